@@ -110,7 +110,26 @@ impl SignedGroup {
 
     /// The signature to check.
     pub fn check(&self, chain: &Digest) -> Check {
-        let statement = statement(chain, &self.client, &self.digest());
+        self.check_of(chain, &self.digest())
+    }
+
+    /// What it decodes to and the signature to check; its bytes are hashed once for both.
+    pub(crate) fn open(
+        &self,
+        chain: &Digest,
+        bounds: &Bounds,
+    ) -> Result<(Group, Check), GroupError> {
+        let group = Group {
+            client: self.client,
+            transactions: self.transactions(bounds)?,
+            digest: self.digest(),
+        };
+        let check = self.check_of(chain, &group.digest);
+        Ok((group, check))
+    }
+
+    fn check_of(&self, chain: &Digest, digest: &Digest) -> Check {
+        let statement = statement(chain, &self.client, digest);
         Check {
             key: self.client,
             statement,
@@ -248,14 +267,8 @@ impl CheckedBatch {
         let mut checks = Vec::with_capacity(count);
         let mut groups = Vec::with_capacity(count);
         for signed in &batch.groups {
-            let signed = signed.within(&bytes);
-            let transactions = signed.transactions(bounds)?;
-            let check = signed.check(chain);
-            groups.push(Group {
-                client: signed.client,
-                digest: signed.digest(),
-                transactions,
-            });
+            let (group, check) = signed.within(&bytes).open(chain, bounds)?;
+            groups.push(group);
             checks.push(check);
         }
         let digest = Digest::of(Domain::Batch, &bytes);

@@ -13,6 +13,8 @@ use blake3::hazmat::{ContextKey, HasherExt, hash_derive_key_context};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::Digest as _;
 
+use super::tally;
+
 /// 32 bytes that name content. Hex in text, raw in binary formats.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Digest(pub [u8; 32]);
@@ -155,6 +157,7 @@ impl Hasher {
 
     /// The digest of all that was added.
     pub fn finish(&self) -> Digest {
+        tally::add(self.0.count());
         Digest(*self.0.finalize().as_bytes())
     }
 
@@ -176,6 +179,7 @@ impl Hasher {
 pub fn sha256(parts: &[&[u8]]) -> Digest {
     let mut hasher = sha2::Sha256::new();
     for part in parts {
+        tally::add(part.len() as u64);
         hasher.update(part);
     }
     Digest(hasher.finalize().into())
@@ -199,9 +203,15 @@ impl FromStr for Digest {
     }
 }
 
+/// `bytes` as hex digits in `room`, which is twice as long: answers are mostly made of these.
+pub(super) fn hex_in<'a>(bytes: &[u8], room: &'a mut [u8]) -> &'a str {
+    hex::encode_to_slice(bytes, room).expect("there are two places for each byte");
+    std::str::from_utf8(room).expect("hex digits are text")
+}
+
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex::encode(self.0))
+        f.write_str(hex_in(&self.0, &mut [0; 64]))
     }
 }
 
@@ -214,7 +224,7 @@ impl fmt::Debug for Digest {
 impl Serialize for Digest {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() {
-            serializer.collect_str(self)
+            serializer.serialize_str(hex_in(&self.0, &mut [0; 64]))
         } else {
             self.0.serialize(serializer)
         }

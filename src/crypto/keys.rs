@@ -14,6 +14,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::{Zeroize, ZeroizeOnDrop};
 
+use super::digest::hex_in;
 use super::{Digest, Domain, ParseDigestError, SignBytes};
 
 /// A public key: 32 bytes, hex in text.
@@ -60,7 +61,7 @@ impl fmt::Debug for Signature {
 impl Serialize for Signature {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() {
-            serializer.serialize_str(&hex::encode(self.0))
+            serializer.serialize_str(hex_in(&self.0, &mut [0; 128]))
         } else {
             let (low, high) = self.0.split_at(32);
             (half(low), half(high)).serialize(serializer)
@@ -177,7 +178,7 @@ const STACK_BYTES: usize = 16 << 10;
 /// Overwrites what the calls before left below: arithmetic with a secret leaves parts of it there.
 #[inline(never)]
 pub(super) fn wipe_stack() {
-    let mut room = [0_u8; STACK_BYTES];
+    let mut room = [0_u128; STACK_BYTES / size_of::<u128>()];
     std::hint::black_box(&mut room).zeroize();
 }
 

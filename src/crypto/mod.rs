@@ -8,12 +8,16 @@
 mod digest;
 mod keys;
 mod sign;
+mod tally;
 pub mod threshold;
+mod unpacked;
 mod verified;
 
 pub use digest::{Digest, Domain, Hasher, ParseDigestError, sha256};
 pub use keys::{PublicKey, SecretKey, Signature};
 pub use sign::{SIGN_VERSION, SignBytes, Tag};
+pub(crate) use tally::hashed_bytes;
+pub use unpacked::UnpackedKeys;
 pub use verified::{Check, Verified, Verifier};
 
 #[cfg(test)]

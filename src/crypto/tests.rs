@@ -108,6 +108,8 @@ fn assert_verdict(check: &Check, expected: bool, what: &str) {
     assert_eq!(reference, expected, "the rule itself: {what}");
     let single = verifier.is_valid(&check.key, &check.statement, &check.signature);
     assert_eq!(single, expected, "single: {what}");
+    let by_table = super::UnpackedKeys::new([check.key]).verdict(check);
+    assert_eq!(by_table, Some(expected), "by its table: {what}");
     let key = SecretKey::from_seed([3; 32]);
     let good = Check {
         key: key.public(),

@@ -7,6 +7,7 @@
 //! | thread | owns | is told | by | when the queue is full |
 //! |---|---|---|---|---|
 //! | `replica` | the replica | [`Inputs`] | `verify`, `prefetched` | they wait |
+//! | | | | the network | `verify-votes` takes the frame |
 //! | | | [`ToReplica`] | every other thread | has room for each answer |
 //! | `verify-votes`, `-bulk` | | frames | the network | that member's frames wait |
 //! | `verify-client` | | [`Submission`] | HTTP, `notifier`, `keys` | refused as busy |

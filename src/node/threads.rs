@@ -43,6 +43,10 @@ use crate::consortium::{Command, PrefetchedBlocks};
 use crate::net::{self, Net};
 use crate::storage::{GroupCommit, GroupOptions};
 
+/// The network has a thread for every two processors, up to so many: more would wake each other for
+/// work that one does as fast.
+const NET_THREADS_MAX: usize = 4;
+
 /// Starts every thread of a member; `prefetched` are blocks that came with its checkpoint.
 ///
 /// Errors: [`NodeError`]; nothing was voted.
@@ -237,12 +241,16 @@ fn network(
     let Config { listen_p2p, .. } = options.config;
     let listen = { options.p2p }.map_or(net::Listen::Address(listen_p2p), net::Listen::Bound);
     let [a, b, c, d, e, f, g, h, ..] = keys::entropy().map_err(NodeError::no_entropy)?;
+    let processors = std::thread::available_parallelism().map_or(2, usize::from);
     let options = net::Options {
         identity: files.identity.clone(),
         chain: files.genesis.chain(),
         listen,
         peers: peers.met(),
-        limits: net::Limits::default(),
+        limits: net::Limits {
+            threads: (processors / 2).clamp(1, NET_THREADS_MAX),
+            ..net::Limits::default()
+        },
         seed: u64::from_le_bytes([a, b, c, d, e, f, g, h]),
     };
     let to_replica = to_replica.clone();

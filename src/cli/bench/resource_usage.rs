@@ -33,6 +33,9 @@ pub(crate) struct Reading {
     pub(crate) log_bytes: Option<f64>,
     pub(crate) table_bytes: Option<f64>,
     pub(crate) syncs: Option<f64>,
+    pub(crate) hashed_bytes: Option<f64>,
+    /// Proposals, votes and acknowledgements, once for each member that they went to.
+    pub(crate) vote_frames: Option<f64>,
     /// Bytes that members sent each other on the connections for votes, and on the others.
     pub(crate) vote_bytes: Option<f64>,
     pub(crate) bulk_bytes: Option<f64>,
@@ -98,6 +101,8 @@ impl Gauge {
             log_bytes: sum(&texts, "log_appended_bytes", ""),
             table_bytes: bytes(|path| !is_log(path)),
             syncs: sum(&texts, "fsync", ""),
+            hashed_bytes: sum(&texts, "hashed_bytes", ""),
+            vote_frames: sum(&texts, "sent_frames", r#"lane="votes""#),
             vote_bytes: sum(&texts, "sent_bytes", r#"lane="votes""#),
             bulk_bytes: sum(&texts, "sent_bytes", r#"lane="bulk""#),
             refusals: sum(&texts, "api_requests", r#"status="4xx""#),

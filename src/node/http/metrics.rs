@@ -207,6 +207,11 @@ fn counted(handle: &Handle, registry: &mut Registry) {
             counts.log.bytes(),
         ),
         (
+            "hashed_bytes",
+            "bytes that went into digests",
+            crate::crypto::hashed_bytes(),
+        ),
+        (
             "transaction_copies",
             "transactions that stood in a block again after they had executed",
             handle.parts.pending_replies.copies(),
@@ -289,7 +294,13 @@ fn network(handle: &Handle, registry: &mut Registry) {
         return;
     };
     let up = Family::<Labels, Gauge>::default();
-    let names = ["sent_bytes", "received_bytes", "frames_lost", "connects"];
+    let names = [
+        "sent_frames",
+        "sent_bytes",
+        "received_bytes",
+        "frames_lost",
+        "connects",
+    ];
     let counters = names.map(|_| Counters::default());
     for (peer, stats) in &stats.peers {
         let member = ("member", peer.to_string());
@@ -297,6 +308,7 @@ fn network(handle: &Handle, registry: &mut Registry) {
         for (lane, stats) in [("votes", &stats.votes), ("bulk", &stats.bulk)] {
             let labels = vec![member.clone(), ("lane", lane.to_owned())];
             let values = [
+                stats.sent,
                 stats.sent_bytes,
                 stats.received_bytes,
                 stats.dropped,

@@ -1,4 +1,5 @@
-//! Threads that check signatures: frames of members and groups of clients.
+//! Checks signatures: of short frames where they are read, of other frames and of clients' groups
+//! on threads of their own.
 //!
 //! In: frames in order per member and lane; submissions.
 //! Out: checked inputs for the replica, many at a time.
@@ -7,6 +8,7 @@
 //! Elsewhere: what is checked (`consortium::FrameChecker`, `blocks`), sockets (`net`).
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::thread;
@@ -19,7 +21,7 @@ use crate::application::Application;
 use crate::blocks::{BatchRef, CheckedBatch, Group, Proposal, SignedGroup};
 use crate::committee::{MemberId, View, Vote};
 use crate::consortium::{Command, FrameChecker, HearError, Heard, Opened};
-use crate::crypto::{Check, Verified};
+use crate::crypto::{Check, UnpackedKeys, Verified};
 use crate::fsm;
 use crate::machine::Input;
 use crate::membership::register;
@@ -32,6 +34,9 @@ const LOG_TARGET: &str = "consortium::node::ears";
 
 /// Frames that are checked before the replica is told.
 const FRAMES_AT_ONCE: usize = 64;
+/// A frame of the votes' lane up to this length is checked where it is read: a vote, or a proposal
+/// of little. Waking a thread for it costs more.
+const SHORT_BYTES_MAX: usize = 2048;
 /// Signatures that are checked together.
 const SIGNATURES_AT_ONCE: usize = 256;
 
@@ -56,6 +61,8 @@ impl DroppedFrames {
 pub(crate) struct Checks {
     /// Formats, bounds and signatures, in the present view.
     frame_checker: RwLock<Arc<FrameChecker>>,
+    /// The keys of its seats.
+    seat_keys: RwLock<UnpackedKeys>,
     /// Operations, by their bytes.
     application: Box<dyn Application>,
     /// Frames that were dropped.
@@ -72,6 +79,7 @@ impl Checks {
         dropped: Arc<DroppedFrames>,
     ) -> Self {
         Self {
+            seat_keys: RwLock::new(seat_keys(&frame_checker.view)),
             frame_checker: RwLock::new(Arc::new(frame_checker)),
             application,
             dropped,
@@ -81,6 +89,10 @@ impl Checks {
 
     /// From here on frames are those of `view`.
     pub(crate) fn enter(&self, view: View) {
+        *self
+            .seat_keys
+            .write()
+            .unwrap_or_else(PoisonError::into_inner) = seat_keys(&view);
         let frame_checker = FrameChecker {
             view,
             ..FrameChecker::clone(&self.frame_checker())
@@ -159,10 +171,18 @@ impl Checks {
     fn judge(
         &self,
         frame_checker: &FrameChecker,
-        opened: Vec<Opened>,
+        mut opened: Vec<Opened>,
     ) -> Vec<Result<Heard, HearError>> {
         let names = opened.iter().map(|one| SignatureCache::names(one.checks()));
         let names: Vec<_> = names.collect();
+        let seat_keys = self
+            .seat_keys
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        for one in &mut opened {
+            one.skip(|check| seat_keys.verdict(check) == Some(true));
+        }
+        drop(seat_keys);
         let judged = frame_checker.judge(opened);
         let sound = names.into_iter().zip(&judged);
         let sound = sound.filter(|(_, heard)| heard.is_ok());
@@ -219,27 +239,35 @@ impl Checks {
     /// Decodes a group and checks everything but its signature.
     fn open_group(&self, signed: &SignedGroup) -> Result<(Group, Check), Refused> {
         let frame_checker = self.frame_checker();
-        let transactions = signed.transactions(&frame_checker.bounds)?;
-        for one in &transactions {
+        let (group, check) = signed.open(frame_checker.view.chain(), &frame_checker.bounds)?;
+        for one in &group.transactions {
             let checked = self.check(&one.operation);
             checked.map_err(|reason| Refused::Operation {
                 sequence: one.sequence,
                 reason,
             })?;
         }
-        let group = Group {
-            client: signed.client,
-            digest: signed.digest(),
-            transactions,
-        };
-        Ok((group, signed.check(frame_checker.view.chain())))
+        Ok((group, check))
     }
+}
+
+fn seat_keys(view: &View) -> UnpackedKeys {
+    UnpackedKeys::new(view.seats().iter().filter_map(|seat| seat.key))
+}
+
+/// The way to one thread that checks frames.
+struct FrameQueue {
+    frames: SyncSender<Inbound>,
+    /// Frames that went in and have not reached the replica's queue.
+    open: Arc<AtomicUsize>,
 }
 
 /// Where frames and submissions go in.
 pub(crate) struct IntakeThreads {
-    votes: Vec<SyncSender<Inbound>>,
-    bulk: Vec<SyncSender<Inbound>>,
+    checks: Arc<Checks>,
+    inbox: WakingSender<Inputs>,
+    votes: Vec<FrameQueue>,
+    bulk: Vec<FrameQueue>,
     submissions: SyncSender<Submission>,
 }
 
@@ -260,9 +288,13 @@ impl IntakeThreads {
                 let (sender, frames) = sync_channel(FRAMES_MAX);
                 let (checks, inbox) = (Arc::clone(checks), inbox.clone());
                 let name = format!("verify-{lane}-{number}");
-                let listen = move || listen(&checks, &frames, &inbox);
+                let open = Arc::<AtomicUsize>::default();
+                senders.push(FrameQueue {
+                    frames: sender,
+                    open: Arc::clone(&open),
+                });
+                let listen = move || listen(&checks, &frames, &open, &inbox);
                 thread::Builder::new().name(name).spawn(listen)?;
-                senders.push(sender);
             }
         }
         let (submissions, waiting) = sync_channel(SUBMISSIONS_MAX);
@@ -276,6 +308,8 @@ impl IntakeThreads {
         }
         let [votes, bulk] = lanes;
         Ok(Self {
+            checks: Arc::clone(checks),
+            inbox: inbox.clone(),
             votes,
             bulk,
             submissions,
@@ -289,9 +323,20 @@ impl IntakeThreads {
             Lane::Bulk => &self.bulk,
         };
         // One member's frames of one lane always meet the same thread, so they keep their order.
-        let place = usize::from(frame.from.as_bytes()[0]) % threads.len();
+        let queue = &threads[usize::from(frame.from.as_bytes()[0]) % threads.len()];
+        let is_short = frame.lane == Lane::Votes && frame.payload.len() <= SHORT_BYTES_MAX;
+        if is_short && queue.open.load(Ordering::Acquire) == 0 {
+            let inputs = self
+                .checks
+                .hear([(MemberId(frame.from), frame.payload.clone())]);
+            // The network does not wait for the replica: where that has no room, the thread does.
+            if inputs.is_empty() || self.inbox.try_send(inputs).is_ok() {
+                return;
+            }
+        }
+        queue.open.fetch_add(1, Ordering::AcqRel);
         // At the end of the process nobody listens, and a frame is a loss that protocols bear.
-        threads[place].send(frame).ok();
+        queue.frames.send(frame).ok();
     }
 
     /// Where submissions go in.
@@ -317,14 +362,21 @@ impl SubmissionQueue {
     }
 }
 
-fn listen(checks: &Checks, frames: &Receiver<Inbound>, inbox: &WakingSender<Inputs>) {
+fn listen(
+    checks: &Checks,
+    frames: &Receiver<Inbound>,
+    open: &AtomicUsize,
+    inbox: &WakingSender<Inputs>,
+) {
     while let Ok(first) = frames.recv() {
         let more = frames.try_iter().take(FRAMES_AT_ONCE - 1);
-        let frames = std::iter::once(first).chain(more);
+        let mut count = 0;
+        let frames = std::iter::once(first).chain(more).inspect(|_| count += 1);
         let inputs = checks.hear(frames.map(|frame| (MemberId(frame.from), frame.payload)));
         if !inputs.is_empty() && inbox.send(inputs).is_err() {
             return;
         }
+        open.fetch_sub(count, Ordering::AcqRel);
     }
 }
 
