@@ -263,7 +263,7 @@ impl Consortium {
         if is_sealed {
             self.seal(now, height, digest, out);
         } else {
-            self.pacing.answered(height, now);
+            self.pacing.answered(height, self.pool.ready_bytes(), now);
         }
         self.certify_reached(now, out);
         if ordered > 0 {

@@ -185,7 +185,7 @@ impl Consortium {
     /// The gate let a certificate of our own header pass.
     pub(crate) fn certify(&mut self, now: Time, certificate: Certificate, out: &mut Out) {
         let height = certificate.ballot.height;
-        self.pacing.answered(height, now);
+        self.pacing.answered(height, self.pool.ready_bytes(), now);
         // It is its own proof, and a quorum holds the block: nobody has to wait until it is saved.
         self.spread(&certificate, out);
         out.emit(Event::Certified(certificate.clone()));
