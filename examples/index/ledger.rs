@@ -16,7 +16,7 @@ use bytes::Bytes;
 use consortium::api::Wait;
 use consortium::application::kv::Operation;
 use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, Doors, Options, Rules, Shown, check_proof};
+use consortium::client::{Api, Client, Doors, Options, Rules, Shown};
 use consortium::crypto::SecretKey;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use rand::TryRng;
@@ -43,7 +43,7 @@ pub(crate) fn program() -> Result<PathBuf, Failed> {
 /// A ledger that runs, and clients of it.
 pub(crate) struct Ledger {
     folder: PathBuf,
-    genesis: Genesis,
+    rules: Rules,
     pub(crate) doors: Vec<Api>,
     dirs: Vec<PathBuf>,
     clients: Vec<Client>,
@@ -100,7 +100,7 @@ impl Ledger {
         let clients = clients.collect();
         Ok(Self {
             folder: dir.to_owned(),
-            genesis,
+            rules,
             doors,
             dirs,
             clients,
@@ -167,7 +167,7 @@ impl Ledger {
                 let answer = door.value(key.as_bytes(), true, LIMIT).await;
                 let answer = answer.map_err(|error| format!("{key}: {error}"))?;
                 let proof = answer.proof.ok_or_else(|| format!("{key}: no proof"))?;
-                match check_proof(&proof, &self.genesis)? {
+                match self.rules.check_proof(&proof)? {
                     Shown::State {
                         key: proved, value, ..
                     } if proved == key.as_bytes() && value.as_deref() == Some(want.as_bytes()) => {

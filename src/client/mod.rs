@@ -8,6 +8,7 @@
 mod backoff;
 mod block_pace;
 mod certified;
+mod checked;
 mod connect;
 mod error;
 mod events;

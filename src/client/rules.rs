@@ -11,12 +11,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 
 use super::ClientError;
+use super::checked::Checked;
 use super::route::Parcel;
 use crate::api::{Outcome, Submitted, Wait, reply_statement};
 use crate::application::Registry;
-use crate::blocks::proof::{Proof, Proved, TransactionProof};
+use crate::blocks::proof::{Proof, ProofError, Proved, TransactionProof};
 use crate::blocks::receipts::{Receipt, outcome_digest, verify_inclusion};
-use crate::blocks::{Genesis, ViewChain};
+use crate::blocks::{Genesis, ViewChain, codec};
 use crate::committee::{Certificate, Height, Kind, MemberId, Sizes, ViewId};
 use crate::consortium::OUTCOME_BYTES_MAX;
 use crate::crypto::{Digest, Domain, Verifier};
@@ -27,6 +28,7 @@ pub struct Rules {
     chain: Digest,
     trust: Trust,
     genesis: Option<Arc<Genesis>>,
+    checked: Checked,
 }
 
 /// What is behind rules.
@@ -48,6 +50,7 @@ impl Rules {
             chain: *views.chain(),
             trust: Trust::Proved(Arc::new(Mutex::new(views))),
             genesis: Some(Arc::new(genesis.clone())),
+            checked: Checked::default(),
         })
     }
 
@@ -57,6 +60,7 @@ impl Rules {
             chain,
             trust: Trust::Unchecked(Sizes::of(members_count.max(1)).f),
             genesis: None,
+            checked: Checked::default(),
         }
     }
 
@@ -143,10 +147,21 @@ impl Rules {
             let view = &certifier.ok_or_else(other)?.view;
             certificate.checks(view).map_err(unproved)?
         };
-        if !Verifier::ed25519().all_valid(&checks) {
-            return Err(unproved("a signature of its certificate does not hold"));
-        }
-        Ok(())
+        self.checked.once(certificate.digest(), || {
+            match Verifier::ed25519().all_valid(&checks) {
+                true => Ok(()),
+                false => Err(unproved("a signature of its certificate does not hold")),
+            }
+        })
+    }
+
+    /// As [`check_proof`], and cheaper for many proofs of one state: its certificate is checked
+    /// once.
+    ///
+    /// Errors: [`ClientError::Unproved`], also without a genesis document.
+    pub fn check_proof(&self, proof: &Proof) -> Result<Shown, ClientError> {
+        let none = || unproved("a proof is checked against the genesis document: take Rules::of");
+        shown(proof, self.genesis().ok_or_else(none)?, &self.checked)
     }
 
     /// What `proof` shows of the transaction that `parcel` holds and `told` is about.
@@ -314,6 +329,10 @@ pub enum Shown {
 ///
 /// Errors: [`ClientError::Unproved`] where it shows nothing.
 pub fn check_proof(proof: &Proof, genesis: &Genesis) -> Result<Shown, ClientError> {
+    shown(proof, genesis, &Checked::default())
+}
+
+fn shown(proof: &Proof, genesis: &Genesis, checked: &Checked) -> Result<Shown, ClientError> {
     let verifier = Verifier::ed25519();
     match proof {
         Proof::Transaction(proof) => {
@@ -321,19 +340,23 @@ pub fn check_proof(proof: &Proof, genesis: &Genesis) -> Result<Shown, ClientErro
             Ok(Shown::Transaction(proved.into_inner()))
         }
         Proof::State(proof) => {
-            let proved = proof.verify(genesis, &verifier).map_err(unproved)?;
+            let header = &proof.header;
+            let name = codec::encode(&(header, &proof.certificate, &proof.views));
+            let verify = || proof.verify(genesis, &verifier).map(drop).map_err(unproved);
+            checked.once(Digest::of(Domain::Audit, &name), verify)?;
+            let root = header.state.ok_or_else(|| unproved(ProofError::NoState))?;
             let registry = Registry::standard().map_err(unproved)?;
             let plugin = registry.get(&genesis.parameters.application);
             let application = (plugin.map_err(unproved)?.make)();
             let value = application
-                .verify(&proved.root, &proof.key, &proof.map)
+                .verify(&root, &proof.key, &proof.map)
                 .map_err(unproved)?;
             Ok(Shown::State {
                 key: proof.key.clone(),
                 value,
-                height: proved.height,
-                header: proved.header,
-                root: proved.root,
+                height: header.height,
+                header: header.digest(),
+                root,
             })
         }
     }

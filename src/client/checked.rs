@@ -1,0 +1,67 @@
+//! What a client found to hold of late: the answers of one block bring the same certificate.
+//!
+//! In: a name, and the check of what it names. Out: its verdict.
+//! Holds: only what held is remembered, the newest [`NAMES_MAX`]. Elsewhere: the checks (`rules`).
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::crypto::Digest;
+
+/// Enough for the newest certificates of several members.
+const NAMES_MAX: usize = 32;
+
+/// Names of what held; clones share them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Checked(Arc<Mutex<VecDeque<Digest>>>);
+
+impl Checked {
+    /// Runs `check`, unless it passed under this `name`, which covers all that it looks at.
+    pub(super) fn once<E>(
+        &self,
+        name: Digest,
+        check: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
+        let names = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if !names().contains(&name) {
+            check()?;
+            let mut names = names();
+            names.push_front(name);
+            names.truncate(NAMES_MAX);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::blocks::Genesis;
+    use crate::blocks::proof::{Proof, StateProof};
+    use crate::client::{Rules, check_proof};
+    use crate::crypto::Digest;
+
+    #[test]
+    fn a_proof_that_was_checked_vouches_for_no_other() {
+        let genesis =
+            Genesis::from_json(include_str!("../../tests/golden/proof-genesis.json")).unwrap();
+        let proof = Proof::from_json(include_str!("../../tests/golden/state.proof.json"));
+        let Ok(Proof::State(proof)) = proof else {
+            panic!("a proof of state");
+        };
+        let changes: [fn(&mut StateProof); 4] = [
+            |_| {},
+            |proof| proof.header.state = Some(Digest::ZERO),
+            |proof| proof.certificate.signatures[0].0[0] ^= 1,
+            |proof| proof.map.clear(),
+        ];
+        let rules = Rules::of(&genesis).unwrap();
+        for (number, change) in changes.iter().enumerate().cycle().take(8) {
+            let mut proof = proof.clone();
+            change(&mut proof);
+            let proof = Proof::State(proof);
+            let (again, afresh) = (rules.check_proof(&proof), check_proof(&proof, &genesis));
+            assert_eq!(format!("{again:?}"), format!("{afresh:?}"));
+            assert!(number == 0 || again.is_err(), "change {number}");
+        }
+    }
+}
