@@ -114,7 +114,7 @@ pub struct Resources {
 impl Default for Resources {
     fn default() -> Self {
         Self {
-            tables_cache_mib: 64,
+            tables_cache_mib: 16,
             log_file_mib: 64,
             verify_threads: 0,
             prune: true,
