@@ -7,18 +7,13 @@
 //! Elsewhere: how one load is measured (`consortium bench`).
 
 use std::fmt::Write;
-use std::hint::black_box;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use clap::Args;
-use consortium::blocks::{SignedGroup, Transaction};
-use consortium::committee::Height;
-use consortium::crypto::{Digest, Domain, SecretKey, Verifier};
 use serde_json::Value;
 
-use super::{Lacking, Plan, tool};
+use super::{Lacking, Plan, pieces, tool};
 
 #[derive(Args)]
 pub(crate) struct Words {
@@ -34,8 +29,6 @@ pub(crate) struct Words {
 const SIZE: usize = 512;
 /// How much more than its best the ledger is offered.
 const TOO_MUCH: f64 = 2.5;
-/// Signatures whose checks are timed.
-const CHECKS: u32 = 4_000;
 
 /// One figure of one round.
 struct Row {
@@ -68,7 +61,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<String, Lacking> {
         one_round(plan, words.seconds)
     });
     let rounds: Vec<Vec<Row>> = rounds.collect();
-    Ok(markdown(plan.members, words, &rounds))
+    Ok(markdown(plan.members, words, &rounds) + "\n" + &pieces::run())
 }
 
 fn one_round(plan: &Plan, seconds: f64) -> Vec<Row> {
@@ -80,7 +73,7 @@ fn one_round(plan: &Plan, seconds: f64) -> Vec<Row> {
         held,
         goal,
     };
-    let checks_us = check_us() * plan.members as f64;
+    let checks_us = pieces::check_us() * plan.members as f64;
     let less_checks = |(ours, theirs): Held| (ours - checks_us, theirs);
 
     let lone = bench("--clients 1 --batch-signature 1 --beside etcd");
@@ -145,28 +138,6 @@ fn beside(told: &Value, place: &str) -> Held {
 fn number(of: &Value, place: &str) -> f64 {
     let found = of.pointer(place).and_then(Value::as_f64);
     found.unwrap_or(f64::NAN)
-}
-
-/// Microseconds that one member takes to check the signature of one client.
-fn check_us() -> f64 {
-    let chain = Digest::of(Domain::Group, b"a chain");
-    let secret = SecretKey::from_seed([7; 32]);
-    let signed = (0..CHECKS).map(|sequence| {
-        let transaction = Transaction {
-            sequence: sequence.into(),
-            expiry: Height(1),
-            operation: Bytes::from(vec![b'x'; SIZE]),
-        };
-        SignedGroup::sign(&chain, &secret, &[transaction]).check(&chain)
-    });
-    let signed: Vec<_> = signed.collect();
-    let verifier = Verifier::ed25519();
-    let start = Instant::now();
-    for check in &signed {
-        let holds = verifier.is_valid(&check.key, &check.statement, &check.signature);
-        assert!(black_box(holds), "it is signed");
-    }
-    start.elapsed().as_secs_f64() * 1e6 / f64::from(CHECKS)
 }
 
 /// Per cent of a core that a member of an idle ledger takes.

@@ -18,6 +18,8 @@
 //! cargo run --release --example campaign -- steady --minutes 60
 //! cargo run --release --example campaign -- neighbours --old FILE      # an earlier release
 //! cargo run --release --example campaign -- bench                      # etcd
+//! cargo run --release --example campaign -- pieces
+//! cargo run --release --example campaign -- growth --transactions 10000000
 //! ```
 
 use std::num::NonZeroU32;
@@ -35,8 +37,10 @@ mod bench;
 mod checkpoints;
 mod failover;
 mod full;
+mod growth;
 mod kills;
 mod neighbours;
+mod pieces;
 mod power;
 mod restart;
 mod steady;
@@ -105,6 +109,10 @@ enum Campaign {
     Neighbours(neighbours::Words),
     /// Measures the ledger against its goals, beside etcd; prints a table in markdown.
     Bench(bench::Words),
+    /// Times each hot piece of a member by itself; prints a table in markdown.
+    Pieces,
+    /// Lets a ledger grow at full rate; memory, a start and a lone write, young and old.
+    Growth(growth::Words),
 }
 
 fn main() -> ExitCode {
@@ -132,6 +140,8 @@ fn main() -> ExitCode {
         Campaign::Steady(words) => steady::run(&plan, &words),
         Campaign::Neighbours(words) => neighbours::run(&plan, &words),
         Campaign::Bench(words) => bench::run(&plan, &words).map(Value::String),
+        Campaign::Pieces => Ok(pieces::run().into()),
+        Campaign::Growth(words) => growth::run(&plan, &words),
     };
     match report {
         Ok(Value::String(text)) => {

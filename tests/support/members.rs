@@ -247,6 +247,16 @@ impl Members {
         (ticks(11) + ticks(12)) / 100.0 // ticks, of which Linux counts a hundred a second
     }
 
+    /// MiB that a member's process holds in memory, by proc(5).
+    pub(crate) fn resident_mib(&self, number: usize) -> Option<u64> {
+        let child = self.all[number].child.as_ref()?;
+        let status = fs::read_to_string(format!("/proc/{}/status", child.id())).ok()?;
+        let line = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmRSS:"))?;
+        Some(line.split_whitespace().next()?.parse::<u64>().ok()? >> 10)
+    }
+
     pub(crate) fn is_running(&self, number: usize) -> bool {
         self.all[number].child.is_some()
     }
