@@ -523,11 +523,14 @@ impl Ordering {
         self.generate(&view::Event::Connected(seat));
         // What was sent before may be lost, and so may the answer to our first question.
         let state = self.normal_state();
-        if state.votes() {
+        let is_starting = state == NormalState::Synchronising {};
+        if state.votes() || is_starting {
             let message = Message::Status(self.core.status(true));
             out.send(To::One(seat), message);
-        } else if state == (NormalState::Synchronising {}) {
-            self.normal(now, &normal::Event::Resend, out);
+        }
+        if is_starting {
+            let core = &mut self.core;
+            Scene { core, now, out }.ask_recall_of(seat);
         }
     }
 

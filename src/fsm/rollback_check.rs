@@ -188,18 +188,22 @@ impl Core {
 impl Scene<'_> {
     /// Asks every seat that has not answered what it holds from us.
     pub(super) fn ask_recall(&mut self) {
+        for index in 0..self.core.view.sizes().n {
+            let seat = Seat(u16::try_from(index).expect("a view has at most 256 seats"));
+            self.ask_recall_of(seat);
+        }
+    }
+
+    /// Asks `seat` what it holds from us, unless it or a quorum has answered.
+    pub(super) fn ask_recall_of(&mut self, seat: Seat) {
         let Some(own) = self.core.seat().filter(|_| !self.core.is_cleared()) else {
             return;
         };
         if self.core.recall.number == 0 {
             self.core.recall.number = self.now.0.max(1);
         }
-        let question = Message::Recall(Said::Ask(self.core.recall.number));
-        for index in 0..self.core.view.sizes().n {
-            let seat = Seat(u16::try_from(index).expect("a view has at most 256 seats"));
-            if seat != own && !self.core.recall.answered.contains(&seat) {
-                self.send_to(seat, question.clone());
-            }
+        if seat != own && !self.core.recall.answered.contains(&seat) {
+            self.send_to(seat, Message::Recall(Said::Ask(self.core.recall.number)));
         }
     }
 

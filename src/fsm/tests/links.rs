@@ -41,6 +41,16 @@ fn links_to_the_leader_that_fall_cut_what_is_left_short_in_every_state_and_give_
 }
 
 #[test]
+fn a_seat_that_starts_repeats_its_questions_on_the_new_link_alone() {
+    let mut world = World::new(7, 3);
+    let mut first = std::mem::take(&mut world.wires);
+    first.retain(|(from, to, _)| (*from, *to) == (0, 5));
+    assert_eq!(first.len(), 2, "where it stands, and what it holds");
+    link(&mut world, 0, 5, true);
+    assert_eq!(world.wires, first);
+}
+
+#[test]
 fn links_to_others_than_the_leader_change_no_timer() {
     let mut world = World::new(4, 3);
     world.run_until(Height(5));
