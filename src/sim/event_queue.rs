@@ -92,17 +92,27 @@ impl Happening {
 }
 
 /// The queue.
-#[derive(Default)]
-pub(crate) struct Queue {
+pub(crate) struct Queue<T> {
     heap: BinaryHeap<Reverse<(u64, u64, usize)>>,
-    happenings: Vec<Option<Happening>>,
+    happenings: Vec<Option<T>>,
     free: Vec<usize>,
     number: u64,
 }
 
-impl Queue {
+impl<T> Default for Queue<T> {
+    fn default() -> Self {
+        Self {
+            heap: BinaryHeap::new(),
+            happenings: Vec::new(),
+            free: Vec::new(),
+            number: 0,
+        }
+    }
+}
+
+impl<T> Queue<T> {
     /// Something happens at `at`.
-    pub(crate) fn push(&mut self, at: u64, what: Happening) {
+    pub(crate) fn push(&mut self, at: u64, what: T) {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.happenings.push(None);
             self.happenings.len() - 1
@@ -113,7 +123,7 @@ impl Queue {
     }
 
     /// Takes the earliest out, with its time.
-    pub(crate) fn pop(&mut self) -> Option<(u64, Happening)> {
+    pub(crate) fn pop(&mut self) -> Option<(u64, T)> {
         let Reverse((at, _, slot)) = self.heap.pop()?;
         self.free.push(slot);
         Some((at, self.happenings[slot].take()?))

@@ -16,6 +16,7 @@ mod links;
 mod mutant_hunt;
 mod oracles;
 mod rng;
+pub(crate) mod scale;
 mod setting;
 mod shrink;
 mod transport;

@@ -52,7 +52,7 @@ pub(crate) struct Setting {
     /// What each operation of a block takes beside that.
     pub(crate) execute_each_us: u64,
     pub(crate) client_us: u64,
-    timeout_us: u64,
+    pace: PaceOptions,
     /// How long the phase with faults is.
     pub(crate) lasts_us: u64,
     /// How much clocks are fast or slow at most, in millionths.
@@ -111,10 +111,10 @@ impl Setting {
             lasts_us: rng.within(240_000_000, 600_000_000),
             drift,
             // Several round trips and syncs; one world in five has to learn that it is too short.
-            timeout_us: match rng.below(5) {
+            pace: pace(match rng.below(5) {
                 0 => (delay_us * 2).max(10_000),
                 patience => (delay_us * 10).max(200_000) * patience,
-            },
+            }),
             resend_us: (delay_us * 4).max(50_000),
             large: [0, 5, 40, 400][rng.index(4)],
             keeping: checkpoint_hints::Keeping::draw(options),
@@ -122,13 +122,30 @@ impl Setting {
         }
     }
 
+    /// Founders alone, with the parameters that a new ledger has but for checkpoints.
+    pub(crate) fn standard(options: &Options, pace: PaceOptions, resend: Span) -> Self {
+        let checkpoints = CheckpointRules {
+            every_blocks: 0,
+            every_bytes: 0,
+            ..CheckpointRules::default()
+        };
+        Self {
+            newcomers: 0,
+            observers: 0,
+            later: 0,
+            pace,
+            resend_us: resend.0,
+            parameters: Parameters {
+                checkpoints,
+                ..Parameters::default()
+            },
+            ..Self::draw(options)
+        }
+    }
+
     /// Bounds of the progress timeout.
     pub(crate) fn pace(&self) -> PaceOptions {
-        PaceOptions {
-            first: Span(self.timeout_us),
-            least: Span(self.timeout_us / 4),
-            most: Span::from_ms(30_000),
-        }
+        self.pace
     }
 
     /// Whether member `n` is told of no control body that is due.
@@ -160,7 +177,11 @@ impl Setting {
     }
 
     pub(crate) fn client_secrets(&self) -> Vec<SecretKey> {
-        (0..5).map(|n| self.secret(2, n)).collect()
+        (0..5).map(|n| self.client_secret(n)).collect()
+    }
+
+    pub(crate) fn client_secret(&self, n: usize) -> SecretKey {
+        self.secret(2, n)
     }
 
     /// The genesis document, its view, and how signatures are checked.
@@ -244,6 +265,14 @@ impl Setting {
         };
         let count = self.founders + self.newcomers + self.observers + self.later;
         (0..count).map(member).collect()
+    }
+}
+
+fn pace(timeout_us: u64) -> PaceOptions {
+    PaceOptions {
+        first: Span(timeout_us),
+        least: Span(timeout_us / 4),
+        most: Span::from_ms(30_000),
     }
 }
 

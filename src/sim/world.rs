@@ -59,11 +59,35 @@ pub(crate) struct Ground {
     pub(crate) frame_checkers: BTreeMap<ViewId, FrameChecker>,
 }
 
+impl Ground {
+    /// Founds the ledger of `setting`, and gives its members, none of which runs yet.
+    pub(crate) fn found(options: &Options, setting: Setting) -> (Self, Vec<Member>) {
+        let (genesis, view, verifier) = setting.found(options);
+        let frame_checkers = FrameChecker {
+            view: view.clone(),
+            bounds: genesis.parameters.bounds(),
+            ahead_max: genesis.parameters.ahead_max,
+            verifier,
+        };
+        let members = setting.members(&genesis);
+        let ground = Self {
+            options: options.clone(),
+            by_id: members.iter().enumerate().map(|(i, m)| (m.id, i)).collect(),
+            setting,
+            genesis,
+            view,
+            verifier,
+            frame_checkers: BTreeMap::from([(ViewId(0), frame_checkers)]),
+        };
+        (ground, members)
+    }
+}
+
 /// A world.
 pub(crate) struct World {
     pub(crate) ground: Ground,
     pub(crate) now: u64,
-    queue: Queue,
+    queue: Queue<Happening>,
     pub(crate) members: Vec<Member>,
     pub(crate) net: Net,
     pub(crate) clients: Clients,
@@ -105,26 +129,17 @@ pub(crate) struct Counts {
 
 impl World {
     pub(crate) fn new(options: &Options) -> Self {
-        let setting = Setting::draw(options);
-        let (genesis, view, verifier) = setting.found(options);
-        let frame_checkers = FrameChecker {
-            view: view.clone(),
-            bounds: genesis.parameters.bounds(),
-            ahead_max: genesis.parameters.ahead_max,
-            verifier,
-        };
-        let members = setting.members(&genesis);
+        let (ground, members) = Ground::found(options, Setting::draw(options));
+        let (setting, genesis) = (&ground.setting, &ground.genesis);
         let rng = |part| Rng::new(options.seed, part);
         let parameters = genesis.parameters.clone();
-        let by_id: BTreeMap<MemberId, usize> =
-            members.iter().enumerate().map(|(i, m)| (m.id, i)).collect();
         let faulty: Vec<bool> = members.iter().map(|m| m.villain.is_some()).collect();
         Self {
             now: BEGINNING_US,
             queue: Queue::default(),
             net: Net::new(setting.weather, members.len(), rng(2)),
-            clients: Clients::new(&genesis, setting.client_secrets(), setting.large, rng(3)),
-            oracle: Oracle::new(view.clone(), verifier, parameters, faulty),
+            clients: Clients::new(genesis, setting.client_secrets(), setting.large, rng(3)),
+            oracle: Oracle::new(ground.view.clone(), ground.verifier, parameters, faulty),
             promises: Promises::default(),
             known: HashSet::new(),
             rng: rng(4),
@@ -135,21 +150,13 @@ impl World {
             newcomer_group: NewcomerGroup::new(options, members.len()),
             hints: Hints::new(rng(20)),
             has_membership_plan: setting.newcomers > 0,
-            membership_plan: MembershipPlan::new(options, &genesis, by_id.clone()),
+            membership_plan: MembershipPlan::new(options, genesis, ground.by_id.clone()),
             next_act: 0,
             burst: 0,
             is_calm: false,
             audit: Audit::new(),
             counts: Counts::default(),
-            ground: Ground {
-                options: options.clone(),
-                by_id,
-                setting,
-                genesis,
-                view,
-                verifier,
-                frame_checkers: BTreeMap::from([(ViewId(0), frame_checkers)]),
-            },
+            ground,
             members,
         }
     }

@@ -81,7 +81,7 @@ impl Ground {
 }
 
 /// How long records wait for a sync that nothing else waits for, at most.
-const LINGERS_US: u64 = 10_000;
+pub(crate) const LINGERS_US: u64 = 10_000;
 
 impl World {
     /// A member starts from its disk.

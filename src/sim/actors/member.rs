@@ -205,6 +205,13 @@ impl Running {
         }
     }
 
+    /// Whether something waits for which `node` would sync at once: of an admission it tells
+    /// nobody.
+    pub(crate) fn awaits_sync(&self) -> bool {
+        let mut waiting = self.waiting.iter();
+        waiting.any(|(_, what)| !matches!(what, Leaving::Emit(Event::Submitted(_, Ok(())))))
+    }
+
     /// How much waits behind the barrier.
     pub(crate) fn waits(&self) -> usize {
         self.waiting.len()

@@ -149,6 +149,11 @@ impl Disk {
         self.durable
     }
 
+    /// The records that are written and not durable.
+    pub(crate) fn unsynced(&self) -> &[Record] {
+        &self.records[self.durable..]
+    }
+
     /// Whether the block with this header is durable.
     pub(crate) fn holds(&self, height: Height, header: &Digest) -> bool {
         let record = self.blocks.get(&height).map(|index| &self.records[*index]);

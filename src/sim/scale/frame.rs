@@ -1,0 +1,53 @@
+//! A frame between members, with what the cost model asks about it.
+//!
+//! In: a message. Out: what is heard, its size, purpose and signatures.
+//! Holds: it is encoded, decoded and checked as in `node`, but once for all its receivers.
+//! Elsewhere: what each of them is charged (`server`).
+
+use super::costs::Purpose;
+use crate::committee::MemberId;
+use crate::consortium::{FrameChecker, Heard, Message};
+use crate::crypto::{Check, Digest};
+use crate::fsm;
+
+/// A frame on its way.
+pub(super) struct Frame {
+    pub(super) from: MemberId,
+    pub(super) heard: Heard,
+    pub(super) bytes: usize,
+    pub(super) purpose: Purpose,
+    /// Names of its signatures. Those of the overlay are not among them: it checks them itself.
+    pub(super) signatures: Vec<Digest>,
+}
+
+impl Frame {
+    pub(super) fn new(checker: &FrameChecker, from: MemberId, message: &Message) -> Self {
+        let bytes = message.to_bytes();
+        let opened = checker.open(&from, &bytes);
+        let opened = opened.expect("correct members of one view send sound frames");
+        let signatures = opened.checks().iter().map(Check::name).collect();
+        let heard = checker.judge(vec![opened]).remove(0);
+        Self {
+            from,
+            heard: heard.expect("signatures of correct members hold"),
+            bytes: bytes.len(),
+            purpose: purpose(message),
+            signatures,
+        }
+    }
+}
+
+fn purpose(message: &Message) -> Purpose {
+    match message {
+        Message::Order(fsm::Message::Propose(..)) => Purpose::Proposal,
+        Message::Order(fsm::Message::Vote(_)) | Message::Persist(_) => Purpose::Vote,
+        Message::Batch(_) => Purpose::Batch,
+        Message::Held(_) => Purpose::Acknowledgement,
+        Message::Overlay(_) => Purpose::Overlay,
+        Message::Order(_) | Message::Fetch(_) | Message::Request(_) => Purpose::Other,
+        Message::Extent(_) | Message::Certificate(_) | Message::Engine(_) => Purpose::Other,
+        Message::Key(_) | Message::Beacon(..) | Message::Vacant(_) => Purpose::Other,
+        Message::Snapshot(_) | Message::Bootstrap(_) => Purpose::Other,
+        Message::Pruned(_) | Message::Shorter(_) => Purpose::Other,
+    }
+}

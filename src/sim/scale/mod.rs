@@ -1,0 +1,131 @@
+//! What a ledger of any size would do under load: real replicas, counted and priced by a model.
+//!
+//! Source: `docs/internals/simulator.md`. In: an [`Experiment`]. Out: [`Figures`].
+//! Holds: counts are what the replicas did, and only times come from the model; the same experiment
+//! gives the same figures. Elsewhere: prices (`costs`), worlds with faults and rules (`world`).
+
+mod cluster;
+mod costs;
+mod frame;
+mod load;
+mod server;
+
+use serde::Serialize;
+
+use self::cluster::{Cluster, ROUND_SECONDS_MAX};
+pub(crate) use self::costs::{Costs, Counts};
+pub(crate) use self::load::{Load, OPERATION_BYTES};
+use crate::fsm::PaceOptions;
+use crate::machine::Span;
+
+/// Rounds that are measured at least, however slow the ledger is.
+const ROUNDS_MIN: u64 = 10;
+/// Rounds that are measured at most: members keep their whole logs in memory.
+const ROUNDS_MAX: u64 = 1_000;
+/// The measurement is so many times as long as the warm-up before it.
+const WARM_UP_DIVISOR: u64 = 5;
+
+/// One ledger under one load.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Experiment {
+    /// Each has a seat.
+    pub(crate) members: usize,
+    pub(crate) load: Load,
+    pub(crate) costs: Costs,
+    /// Simulated time that is measured.
+    pub(crate) length: Span,
+    /// See [`crate::consortium::Options::pace`].
+    pub(crate) pace: PaceOptions,
+    /// See [`crate::consortium::Options::resend`].
+    pub(crate) resend: Span,
+}
+
+impl Experiment {
+    /// Warms the ledger up and measures it; `progress` hears the share that is measured, 0 to 1.
+    ///
+    /// Errors: [`Stalled`].
+    pub(crate) fn run(&self, progress: impl FnMut(f64)) -> Result<Figures, Stalled> {
+        let mut cluster = Cluster::new(self);
+        self.run_rounds(&mut cluster, WARM_UP_DIVISOR, |_| {})?;
+        cluster.take_tally();
+        let length_ns = self.run_rounds(&mut cluster, 1, progress)? as f64;
+        let mut tally = cluster.take_tally();
+        tally.latencies_ns.sort_unstable();
+        let groups = tally.latencies_ns.len();
+        let committed = groups * self.load.batch_signature;
+        let blocks = tally.applied as f64 / self.members as f64;
+        let busiest_ns = tally.busy_ns.iter().copied().max().unwrap_or_default();
+        Ok(Figures {
+            members: self.members,
+            load: self.load,
+            simulated_seconds: length_ns / 1e9,
+            committed,
+            committed_per_second: committed as f64 * 1e9 / length_ns,
+            p50_ms: tally.latencies_ns[groups / 2] as f64 / 1e6,
+            tx_per_block: committed as f64 / blocks,
+            // A turn is charged when it begins, so the last one may reach beyond the end.
+            busiest_percent: (busiest_ns as f64 * 100.0 / length_ns).min(100.0),
+            refusals: tally.refusals,
+            leader_changes: cluster.around.regency,
+            per_tx: tally.counts.per(committed as f64),
+            per_block: tally.counts.per(blocks),
+        })
+    }
+
+    /// Runs for the experiment's length by `divisor`, and gives the nanoseconds that it became.
+    ///
+    /// Answers come in bursts, so a stretch of anything but whole rounds would bend the rate.
+    fn run_rounds(
+        &self,
+        cluster: &mut Cluster,
+        divisor: u64,
+        mut progress: impl FnMut(f64),
+    ) -> Result<u64, Stalled> {
+        let (since_ns, length_ns) = (cluster.now_ns, self.length.0 * 1_000);
+        let share = |part: u64, whole: u64| (part * divisor) as f64 / whole as f64;
+        let (mut rounds, mut done) = (0, 0.0);
+        while done < 1.0 {
+            cluster.round()?;
+            rounds += 1;
+            let by_time = share(cluster.now_ns - since_ns, length_ns);
+            done = by_time.clamp(share(rounds, ROUNDS_MAX), share(rounds, ROUNDS_MIN));
+            progress(done.min(1.0));
+        }
+        Ok(cluster.now_ns - since_ns)
+    }
+}
+
+/// What an experiment shows.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(crate) struct Figures {
+    pub(crate) members: usize,
+    #[serde(flatten)]
+    pub(crate) load: Load,
+    pub(crate) simulated_seconds: f64,
+    pub(crate) committed: usize,
+    pub(crate) committed_per_second: f64,
+    /// From sending a transaction until its client hears that it is durable.
+    pub(crate) p50_ms: f64,
+    pub(crate) tx_per_block: f64,
+    /// How much of the time the busiest member's processor was taken.
+    pub(crate) busiest_percent: f64,
+    pub(crate) refusals: u64,
+    /// Since members started.
+    pub(crate) leader_changes: u64,
+    /// Of all members together.
+    pub(crate) per_tx: Counts,
+    /// Of all members together.
+    pub(crate) per_block: Counts,
+}
+
+/// The ledger does not order: the costs are beyond its timeouts, or it has a bug.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "clients waited for {ROUND_SECONDS_MAX} simulated seconds (changes of leader: {leader_changes})"
+)]
+pub(crate) struct Stalled {
+    leader_changes: u64,
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,300 @@
+//! One member on a machine of its own, with one processor and one disk.
+//!
+//! Source: `src/node/replica/driver.rs`. In: what arrived while it was busy.
+//! Out: frames, answers, timers, syncs. Holds: it does one thing at a time, and nothing leaves
+//! before the work that precedes it is paid for; one sync serves all that a turn saved.
+//! Elsewhere: the barrier (`actors::member`), prices (`costs`), who runs next (`cluster`).
+
+use std::collections::HashSet;
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::cluster::{Happening, Surroundings};
+use super::costs::{Purpose, Work, nanoseconds};
+use super::frame::Frame;
+use super::load::{OPERATION_BYTES, Request};
+use crate::committee::{Height, MemberId};
+use crate::consortium::{
+    Applied, Change, Command, Consortium, Denied, Event, Message, Timer, Verdict, log_records,
+    serve,
+};
+use crate::crypto::Digest;
+use crate::machine::{Input, Time, To};
+use crate::sim::actors::lifecycle::LINGERS_US;
+use crate::sim::actors::member::{Leaving, Member, Running};
+use crate::sim::disks::log::{self, Disk};
+use crate::sim::world::{BEGINNING_US, Ground};
+
+/// When a client asks again that was refused and not told how long to wait.
+const RETRY_MS: u64 = 50;
+
+/// Something that waits for a member's processor.
+pub(super) enum Task {
+    Frame(Rc<Frame>),
+    Request(Box<Request>),
+    Command(Box<Command>),
+    /// A timer ran out, if the number is still its own.
+    Timer(Timer, u64),
+    /// A sync that covers so many records ended.
+    Synced(usize),
+    /// Records that nothing waits for may have lingered long enough.
+    Lingered,
+}
+
+/// A member and its machine.
+pub(super) struct Server {
+    index: usize,
+    id: MemberId,
+    running: Running,
+    disk: Disk,
+    /// Until when its processor is taken.
+    clock_ns: u64,
+    /// Where something waits here, a turn is in the queue.
+    inbox: Vec<Task>,
+    /// Signatures that it made or checked, by name; nobody goes through them.
+    known: HashSet<Digest>,
+    /// What its overlay signed last.
+    envelope: Bytes,
+    lingers_until_ns: Option<u64>,
+    /// Requests without an answer, and the block of those that executed.
+    open: Vec<(Option<Height>, Box<Request>)>,
+}
+
+impl Server {
+    pub(super) fn new(index: usize, mut member: Member, ground: &Ground) -> Self {
+        let keys = (&member.identity, &member.keys);
+        let booted = ground.boot(member.id, keys, &mut member.disk, Time(BEGINNING_US));
+        Self {
+            index,
+            id: member.id,
+            running: booted.running,
+            disk: member.disk,
+            clock_ns: 0,
+            inbox: Vec::new(),
+            known: HashSet::new(),
+            envelope: Bytes::new(),
+            lingers_until_ns: None,
+            open: Vec::new(),
+        }
+    }
+
+    /// A task arrives, and waits for the next turn.
+    pub(super) fn enqueue(&mut self, now_ns: u64, task: Task, around: &mut Surroundings) {
+        if self.inbox.is_empty() {
+            self.clock_ns = self.clock_ns.max(now_ns);
+            around
+                .queue
+                .push(self.clock_ns, Happening::Turn(self.index));
+        }
+        self.inbox.push(task);
+    }
+
+    /// Does all that waits in the driver's order: news of its own machine first, timers last.
+    pub(super) fn turn(&mut self, around: &mut Surroundings) {
+        let mut tasks = std::mem::take(&mut self.inbox);
+        tasks.sort_by_key(|task| match task {
+            Task::Synced(_) | Task::Command(_) => 0,
+            Task::Frame(_) | Task::Request(_) => 1,
+            Task::Timer(..) | Task::Lingered => 2,
+        });
+        for task in tasks {
+            match task {
+                Task::Frame(frame) => self.hear(&frame, around),
+                Task::Request(request) => self.submit(request, around),
+                Task::Command(command) => self.handle(Input::Command(*command), around),
+                Task::Timer(timer, number) if self.running.take_timer(&timer, number) => {
+                    self.handle(Input::Timer(timer), around);
+                }
+                Task::Synced(upto) => self.synced(upto, around),
+                Task::Timer(..) | Task::Lingered => {}
+            }
+        }
+        self.sync(around);
+    }
+
+    fn hear(&mut self, frame: &Frame, around: &mut Surroundings) {
+        self.charge(Work::Receive { bytes: frame.bytes }, around);
+        let of_overlay = usize::from(frame.purpose == Purpose::Overlay);
+        let signatures = self.learn(&frame.signatures) + of_overlay;
+        self.charge(Work::Check { signatures }, around);
+        let (from, message) = (frame.from, frame.heard.clone());
+        self.handle(Input::Message { from, message }, around);
+    }
+
+    fn submit(&mut self, request: Box<Request>, around: &mut Surroundings) {
+        let submission = request.submission.clone();
+        let (signed, group) = &*submission;
+        let bytes = group.transactions.len() * OPERATION_BYTES;
+        self.charge(Work::Receive { bytes }, around);
+        self.charge(Work::Check { signatures: 1 }, around);
+        self.learn(&[signed.check(around.ground.view.chain()).name()]);
+        self.open.push((None, request));
+        self.handle(Input::Command(Command::Submit(submission)), around);
+    }
+
+    fn handle(&mut self, input: Input<Consortium>, around: &mut Surroundings) {
+        let now = Time(BEGINNING_US + self.clock_ns / 1_000);
+        let mut leaving = Vec::new();
+        self.running
+            .handle(now, input, &mut self.disk, &mut leaving);
+        self.carry_out(leaving, around);
+    }
+
+    /// Begins a sync where none is under way, and records are awaited or have lingered.
+    fn sync(&mut self, around: &mut Surroundings) {
+        if self.running.syncs || self.disk.unsynced().is_empty() {
+            return;
+        }
+        let is_late = self.lingers_until_ns.is_some_and(|at| at <= self.clock_ns);
+        if is_late || self.running.awaits_sync() {
+            let records = self.disk.unsynced().iter().cloned();
+            let bytes = records.map(|one| log_records::encode(one).1.len()).sum();
+            self.charge(Work::Sync { bytes }, around);
+            (self.running.syncs, self.lingers_until_ns) = (true, None);
+            let wait_ns = nanoseconds(around.costs.sync_wait_us);
+            self.later(wait_ns, Task::Synced(self.disk.written()), around);
+        } else if self.lingers_until_ns.is_none() {
+            self.lingers_until_ns = Some(self.clock_ns + LINGERS_US * 1_000);
+            self.later(LINGERS_US * 1_000, Task::Lingered, around);
+        }
+    }
+
+    fn synced(&mut self, upto: usize, around: &mut Surroundings) {
+        let is_durable = self.disk.synced(upto);
+        assert!(is_durable, "no disk fails here");
+        self.running.syncs = false;
+        let mut leaving = Vec::new();
+        self.running.release(&self.disk, &mut leaving);
+        self.carry_out(leaving, around);
+    }
+
+    fn carry_out(&mut self, leaving: Vec<Leaving>, around: &mut Surroundings) {
+        for what in leaving {
+            match what {
+                Leaving::Send(to, message) => self.send(to, &message, around),
+                Leaving::Emit(event) => self.on_event(event, around),
+                Leaving::Arm(timer, after, number) => {
+                    self.later(after.0 * 1_000, Task::Timer(timer, number), around);
+                }
+                Leaving::Bytes(..) | Leaving::Later(..) | Leaving::Wake(..) => {
+                    unreachable!("nobody is a villain here")
+                }
+            }
+        }
+    }
+
+    fn send(&mut self, to: To<MemberId>, message: &Message, around: &mut Surroundings) {
+        let ground = &around.ground;
+        let checker = &ground.frame_checkers[&ground.view.id()];
+        let frame = Rc::new(Frame::new(checker, self.id, message));
+        let count = ground.by_id.len();
+        let receivers: Vec<usize> = match to {
+            To::One(member) => vec![ground.by_id[&member]],
+            // Each begins with its neighbour, so that no member is always the last to hear.
+            To::Committee | To::Members => (1..count).map(|n| (self.index + n) % count).collect(),
+        };
+        // A signature that leaves and never came was made here.
+        for _ in 0..self.learn(&frame.signatures) {
+            self.charge(Work::Sign, around);
+        }
+        // Copies of a broadcast share their bytes; offers are signed one by one, equal or not.
+        if let Message::Overlay(envelope) = message
+            && envelope.as_ptr() != self.envelope.as_ptr()
+        {
+            self.envelope = envelope.clone();
+            self.charge(Work::Sign, around);
+        }
+        let (purpose, bytes) = (frame.purpose, frame.bytes);
+        for receiver in receivers {
+            self.charge(Work::Send { purpose, bytes }, around);
+            let task = Task::Frame(Rc::clone(&frame));
+            around.transmit(self.clock_ns, Happening::Task(receiver, task));
+        }
+    }
+
+    fn on_event(&mut self, event: Event, around: &mut Surroundings) {
+        match event {
+            Event::Execute(block) => {
+                let transactions = block.operations.len();
+                self.charge(Work::Execute { transactions }, around);
+                let executed = Command::Executed(log::run(&mut *self.running.app, &block));
+                self.later(0, Task::Command(Box::new(executed)), around);
+            }
+            Event::Applied(applied) => {
+                around.tally.applied += 1;
+                self.note_executed(&applied);
+            }
+            Event::Certified(certificate) => self.answer(certificate.ballot.height, around),
+            Event::Submitted(group, Err(denied)) => self.refuse(&group, denied, around),
+            Event::Serve(member, wanted) => {
+                for answer in serve::answer(&self.disk, &wanted) {
+                    self.send(To::One(member), &answer, around);
+                }
+            }
+            Event::Changed(Change::Regency(regency, _)) => {
+                around.regency = around.regency.max(regency);
+            }
+            Event::Submitted(_, Ok(())) | Event::Ordered(..) | Event::Changed(_) => {}
+            // The view never ends, nothing is pruned, and no newcomer comes.
+            Event::MakeKey(_) | Event::View(_) | Event::Snapshot(_) | Event::Resaved(..) => {}
+            Event::Settled(_) | Event::Anchored(..) | Event::TooFar | Event::Shorter => {}
+        }
+    }
+
+    /// A group stands whole in one block, so its first transaction tells of all.
+    fn note_executed(&mut self, applied: &Applied) {
+        for (height, request) in self.open.iter_mut().filter(|(height, _)| height.is_none()) {
+            let group = &request.submission.1;
+            let name = (group.transactions[0].sequence, group.client);
+            let mut answers = applied.answers.iter();
+            let answer = answers.find(|answer| (answer.sequence, answer.client) == name);
+            if let Some(Verdict::Executed(executed)) = answer.map(|answer| &answer.verdict) {
+                *height = Some(executed.height);
+            }
+        }
+    }
+
+    fn answer(&mut self, certified: Height, around: &mut Surroundings) {
+        let is_durable = |height: Option<Height>| height.is_some_and(|at| at <= certified);
+        while let Some(place) = self.open.iter().position(|(at, _)| is_durable(*at)) {
+            let (_, request) = self.open.remove(place);
+            self.charge(Work::Answer, around);
+            around.transmit(self.clock_ns, Happening::Answer(request));
+        }
+    }
+
+    /// The client comes again with the same group, and its latency runs on.
+    fn refuse(&mut self, group: &Digest, denied: Denied, around: &mut Surroundings) {
+        let mut open = self.open.iter();
+        let place = open.position(|(_, request)| request.submission.1.digest == *group);
+        let (_, request) = self.open.remove(place.expect("it was submitted here"));
+        self.charge(Work::Answer, around);
+        around.tally.refusals += 1;
+        let rest_ms = match denied {
+            Denied::Busy { retry_after_ms } => retry_after_ms,
+            Denied::Expired { .. } | Denied::NotListed | Denied::NotReady { .. } => RETRY_MS,
+        };
+        let after_ns = rest_ms * 1_000_000 + 2 * nanoseconds(around.costs.link_us);
+        self.later(after_ns, Task::Request(request), around);
+    }
+
+    /// Notes signatures, and gives how many are new here.
+    fn learn(&mut self, signatures: &[Digest]) -> usize {
+        let before = self.known.len();
+        self.known.extend(signatures);
+        self.known.len() - before
+    }
+
+    fn charge(&mut self, work: Work, around: &mut Surroundings) {
+        let price_ns = around.costs.price_ns(work);
+        self.clock_ns += price_ns;
+        around.tally.busy_ns[self.index] += price_ns;
+        around.tally.counts.add(work, price_ns);
+    }
+
+    fn later(&self, after_ns: u64, task: Task, around: &mut Surroundings) {
+        let happening = Happening::Task(self.index, task);
+        around.queue.push(self.clock_ns + after_ns, happening);
+    }
+}
