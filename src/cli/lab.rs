@@ -4,6 +4,8 @@
 //! Out: rows as a table, JSON or CSV. Holds: what is measured is the code that the ledger runs.
 //! Elsewhere: how many seats a committee needs (`committee`), measuring a ledger (`bench`).
 
+mod scale;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -22,6 +24,9 @@ pub(crate) enum LabVerb {
     /// ones.
     #[command(after_help = COMMITTEE_HELP)]
     Committee(CommitteeArgs),
+    /// Prints what ledgers of several sizes would do under load, by a cost model.
+    #[command(after_help = scale::HELP)]
+    Scale(scale::ScaleArgs),
 }
 
 const COMMITTEE_HELP: &str = "\
@@ -68,6 +73,7 @@ pub(crate) struct CommitteeArgs {
 pub(crate) fn run(common: &Common, verb: &LabVerb) -> Result<ExitCode, Failure> {
     match verb {
         LabVerb::Committee(args) => committee(common, args),
+        LabVerb::Scale(args) => scale::run(common, args),
     }
 }
 

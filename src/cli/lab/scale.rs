@@ -1,0 +1,229 @@
+//! `lab scale`: what ledgers of several sizes would do under load, by a cost model.
+//!
+//! Source: `docs/internals/simulator.md`. In: sizes, loads and prices. Out: tables or JSON.
+//! Holds: figures are printed with the prices that they follow from.
+//! Elsewhere: the simulated ledger (`sim::scale`), measuring a real one (`bench`).
+
+use std::ops::RangeInclusive;
+use std::process::ExitCode;
+
+use clap::Args;
+use serde::Serialize;
+
+use crate::cli::args::Common;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Meter, Output, table};
+use crate::committee::SEATS_MAX;
+use crate::machine::Span;
+use crate::node::Timing;
+use crate::sim::scale::{Costs, Counts, Experiment, Figures, Load, OPERATION_BYTES};
+
+pub(super) const HELP: &str = "\
+Real replicas run in the simulator, each with a processor and a disk of its own.
+Example:  consortium lab scale --members 4,31 --clients 1024 --link-us 5000 -o json";
+
+/// Steps of progress for each member of each ledger: a run takes about as long as it is large.
+const STEPS_PER_MEMBER: usize = 100;
+
+/// `lab scale`.
+#[derive(Debug, Args)]
+#[command(allow_negative_numbers = true)]
+pub(crate) struct ScaleArgs {
+    /// Sizes of the ledgers; every member has a seat.
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "4,10,31,100",
+        value_parser = clap::value_parser!(u16).range(4..=SEATS_MAX as i64)
+    )]
+    members: Vec<u16>,
+    /// Loads: 1 or 32 clients with a signature each, 1024 with 32 under one.
+    #[arg(long, value_delimiter = ',', default_value = "1,32,1024", value_parser = load)]
+    clients: Vec<Load>,
+    /// Simulated seconds that are measured of each ledger and load.
+    #[arg(long, default_value_t = 1.0, value_parser = seconds)]
+    seconds: f64,
+    /// Microseconds of processor time to make a signature.
+    #[arg(long, default_value_t = Costs::STANDARD.sign_us, value_parser = price)]
+    sign_us: f64,
+    /// Microseconds of processor time to check a signature.
+    #[arg(long, default_value_t = Costs::STANDARD.check_us, value_parser = price)]
+    check_us: f64,
+    /// Microseconds of processor time for a frame, at either end.
+    #[arg(long, default_value_t = Costs::STANDARD.frame_us, value_parser = price)]
+    frame_us: f64,
+    /// Microseconds of processor time for a KiB that is sent, received or logged.
+    #[arg(long, default_value_t = Costs::STANDARD.kib_us, value_parser = price)]
+    kib_us: f64,
+    /// Microseconds of processor time for a sync of the log.
+    #[arg(long, default_value_t = Costs::STANDARD.sync_us, value_parser = price)]
+    sync_us: f64,
+    /// Microseconds of processor time to execute a transaction.
+    #[arg(long, default_value_t = Costs::STANDARD.transaction_us, value_parser = price)]
+    transaction_us: f64,
+    /// Microseconds that a sync waits for the disk.
+    #[arg(long, default_value_t = Costs::STANDARD.sync_wait_us, value_parser = price)]
+    sync_wait_us: f64,
+    /// Microseconds that a link takes, one way.
+    #[arg(long, default_value_t = Costs::STANDARD.link_us, value_parser = delay)]
+    link_us: f64,
+}
+
+impl ScaleArgs {
+    fn costs(&self) -> Costs {
+        Costs {
+            sign_us: self.sign_us,
+            check_us: self.check_us,
+            frame_us: self.frame_us,
+            kib_us: self.kib_us,
+            sync_us: self.sync_us,
+            transaction_us: self.transaction_us,
+            sync_wait_us: self.sync_wait_us,
+            link_us: self.link_us,
+        }
+    }
+
+    /// Every size under every load, with the timeouts that members have by default.
+    fn experiments(&self) -> impl Iterator<Item = Experiment> {
+        self.clients.iter().flat_map(move |&load| {
+            self.members.iter().map(move |&members| Experiment {
+                members: members.into(),
+                load,
+                costs: self.costs(),
+                length: Span((self.seconds * 1e6) as u64),
+                pace: Timing::default().pace(),
+                resend: Timing::default().resend(),
+            })
+        })
+    }
+}
+
+pub(super) fn run(common: &Common, args: &ScaleArgs) -> Result<ExitCode, Failure> {
+    let members: usize = args.experiments().map(|one| one.members).sum();
+    let mut meter = Meter::new(common, "scale", (members * STEPS_PER_MEMBER) as u64);
+    let report = Report::measure(args, |done| meter.set(done));
+    meter.finish();
+    Output::new(common).document(&report?, Report::text)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+#[derive(Serialize)]
+struct Report {
+    costs: Costs,
+    operation_bytes: usize,
+    ledgers: Vec<Figures>,
+}
+
+/// The head of a column, and the cell that it makes of a row.
+type Column<T> = (&'static str, fn(&T) -> String);
+
+const SPEED: [Column<Figures>; 6] = [
+    ("committed/s", |row| number(row.committed_per_second)),
+    ("p50_ms", |row| number(row.p50_ms)),
+    ("tx/block", |row| number(row.tx_per_block)),
+    ("busiest", |row| format!("{:.0} %", row.busiest_percent)),
+    ("refusals", |row| row.refusals.to_string()),
+    ("leader_changes", |row| row.leader_changes.to_string()),
+];
+
+const COUNTS: [Column<Counts>; 8] = [
+    ("processor_us", |row| number(row.processor_us)),
+    ("frames", |row| number(row.frames)),
+    ("votes", |row| number(row.votes)),
+    ("sent_bytes", |row| number(row.sent_bytes)),
+    ("signed", |row| number(row.signatures_made)),
+    ("checked", |row| number(row.signatures_checked)),
+    ("syncs", |row| number(row.syncs)),
+    ("log_bytes", |row| number(row.log_bytes)),
+];
+
+impl Report {
+    fn measure(args: &ScaleArgs, mut progress: impl FnMut(u64)) -> Result<Self, Failure> {
+        let (mut ledgers, mut before) = (Vec::new(), 0.0);
+        for experiment in args.experiments() {
+            let (members, clients) = (experiment.members, experiment.load.clients);
+            let steps = (members * STEPS_PER_MEMBER) as f64;
+            let figures = experiment.run(|share| progress((before + share * steps) as u64));
+            ledgers.push(figures.map_err(|stalled| {
+                let what = format!("at --members {members} --clients {clients}, {stalled}");
+                Failure::refused(what, "name lower costs or fewer members")
+            })?);
+            before += steps;
+        }
+        Ok(Self {
+            costs: args.costs(),
+            operation_bytes: OPERATION_BYTES,
+            ledgers,
+        })
+    }
+
+    fn text(&self) -> String {
+        let Costs {
+            sign_us,
+            check_us,
+            frame_us,
+            kib_us,
+            sync_us,
+            transaction_us,
+            sync_wait_us,
+            link_us,
+        } = self.costs;
+        format!(
+            "A model: one processor for each member, operations of {OPERATION_BYTES} bytes. \
+             In microseconds:\nsign {sign_us}, check {check_us}, frame {frame_us}, KiB {kib_us}, \
+             sync {sync_us} and {sync_wait_us} of waiting, transaction {transaction_us}, \
+             link {link_us}\n\n{}\n\n\
+             For each transaction, all members together\n{}\n\n\
+             For each block, all members together\n{}",
+            self.table(&SPEED, |ledger| ledger),
+            self.table(&COUNTS, |ledger| &ledger.per_tx),
+            self.table(&COUNTS, |ledger| &ledger.per_block),
+        )
+    }
+
+    /// A row for each ledger: which it is, and `columns` of one `part` of its figures.
+    fn table<T>(&self, columns: &[Column<T>], part: fn(&Figures) -> &T) -> String {
+        let mut heads = vec!["clients", "members"];
+        heads.extend(columns.iter().map(|(head, _)| *head));
+        let rows = self.ledgers.iter().map(|ledger| {
+            let mut row = vec![ledger.load.clients.to_string(), ledger.members.to_string()];
+            row.extend(columns.iter().map(|(_, cell)| cell(part(ledger))));
+            row
+        });
+        table(&heads, &rows.collect::<Vec<_>>())
+    }
+}
+
+/// The smaller a number is, the more decimals it has.
+fn number(value: f64) -> String {
+    let steps = [100.0, 10.0, 1.0].into_iter();
+    let decimals = steps.filter(|step| value < *step).count();
+    format!("{value:.decimals$}")
+}
+
+fn load(text: &str) -> Result<Load, &'static str> {
+    let mut loads = Load::ALL.into_iter();
+    let named = loads.find(|load| text.parse() == Ok(load.clients));
+    named.ok_or("the loads are 1, 32 and 1024 clients")
+}
+
+fn seconds(text: &str) -> Result<f64, String> {
+    within(text, 0.001..=60.0, "seconds")
+}
+
+fn price(text: &str) -> Result<f64, String> {
+    within(text, 0.0..=1e6, "microseconds")
+}
+
+/// Never 0, so that time passes whatever the prices are.
+fn delay(text: &str) -> Result<f64, String> {
+    within(text, 1.0..=1e6, "microseconds")
+}
+
+fn within(text: &str, range: RangeInclusive<f64>, unit: &str) -> Result<f64, String> {
+    let number = text.parse().ok().filter(|number| range.contains(number));
+    number.ok_or_else(|| format!("give {} to {} {unit}", range.start(), range.end()))
+}
+
+#[cfg(test)]
+mod tests;
