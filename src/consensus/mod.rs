@@ -11,13 +11,20 @@
 //! barrier. What the host made durable tells it where to go on: after a restart it emits again
 //! whatever was agreed above [`EngineSetup::emitted`].
 //!
-//! As the group engine it lives for one view of the chain: the block that ends the view is the last
-//! place it emits, and the next engine begins above it with the members that the chain lists then.
-//! Hosts submit the certified blocks that they hear of, so some places may be submitted by a few
-//! participants only. Who lags far behind is not carried along by the engine: the host makes a new
-//! one above what enough others say they emitted.
+//! A group engine that [agrees](Engine::agrees) lives for one view of the chain: the block that
+//! ends the view is the last place it emits, and the next engine begins above it with the members
+//! that the chain lists then. Its setup names the view in [`EngineSetup::chain`], and its keys are
+//! the members' identity keys, since only seats have others. It can rely on this:
+//!
+//! - All that a correct host submits lies on one chain, also across its restarts. Places have gaps,
+//!   and other gaps at other hosts; the newest item reaches every correct host in the end, and is
+//!   submitted again after a restart.
+//! - Links lose messages: the engine says again what matters, while it has something open.
+//! - It need not carry along a member that lags: once more members than may be faulty say that they
+//!   emitted an item, the host makes a new engine above it, with the journal.
 
 mod certified;
+mod choice;
 pub mod conformance;
 mod mod_smart;
 mod registry;
@@ -27,6 +34,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub use self::certified::{Conflict, PAYLOAD_BYTES_MAX, RECENT_PLACES_MAX};
+pub use self::choice::{ChoiceError, EngineChoice};
 pub use self::registry::{EngineRegistration, EngineRegistry, EngineRegistryError, engines};
 use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey, SecretKey, Verifier};
@@ -243,6 +251,46 @@ pub trait Engine: Send {
     fn judge_by(&mut self, judge: ItemJudge) {
         drop(judge);
     }
+
+    /// Whether it agrees with the others before it emits, and is hosted as the module's head says.
+    ///
+    /// One that does not is made once for each start, of the founders and without a key, and is
+    /// given the certificates of blocks that executed here.
+    fn agrees(&self) -> bool {
+        false
+    }
+
+    /// Is given, before its start, what the genesis document says behind its name:
+    /// `snowball:k=20,beta=12` gives two pairs.
+    ///
+    /// Errors: a sentence that names the parameter and what it may be.
+    fn configure(&mut self, parameters: &[(&str, &str)]) -> Result<(), String> {
+        match parameters.first() {
+            Some((name, _)) => Err(format!("it has no parameters, so leave '{name}' out")),
+            None => Ok(()),
+        }
+    }
+
+    /// What it needs, gives and costs, for people who choose one.
+    fn profile(&self) -> Option<EngineProfile> {
+        None
+    }
+
+    /// About how many bytes it holds for places that are open; the conformance suite bounds them.
+    fn held_bytes(&self) -> usize {
+        0
+    }
+}
+
+/// An engine in a few words each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EngineProfile {
+    /// What it assumes of members and the network.
+    pub needs: &'static str,
+    /// What becomes of two certified blocks at one height.
+    pub gives: &'static str,
+    /// Messages and steps for a block.
+    pub costs: &'static str,
 }
 
 /// Whether an item is one that a correct host could submit. It answers by the item's bytes alone,
