@@ -12,6 +12,7 @@ use std::sync::Mutex;
 use clap::Args;
 
 use super::args::Common;
+use super::engines::Role;
 use super::failure::Failure;
 #[cfg(feature = "plants")]
 use super::output;
@@ -76,6 +77,9 @@ pub(crate) struct SimulateArgs {
     /// One member is a villain of this kind, whatever the seed would draw.
     #[arg(long, value_name = "NAME")]
     villain: Option<String>,
+    /// The engine by which all members agree on blocks, with its parameters if any.
+    #[arg(long, value_name = "CHOICE", conflicts_with = "twins")]
+    group_engine: Option<String>,
     /// Runs every scenario of one doubled seat among four instead of a seed.
     #[arg(long, conflicts_with_all = ["seed", "seeds", "faults", "villain"])]
     twins: bool,
@@ -113,6 +117,7 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
         checkpoint_blocks: args.checkpoint_blocks,
         joiners: args.joiners,
         villain,
+        group_engine: args.group_engine.clone(),
         plant: plant(args)?,
     };
     if options.members == 0 || options.members > 100 {
@@ -120,6 +125,9 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
             "a world has 1 to 100 members",
             "simulate --members 4",
         ));
+    }
+    if let Some(text) = &options.group_engine {
+        Role::Group.choose(text, options.members)?;
     }
     if options.sample && !(5..10).contains(&options.members) {
         return Err(Failure::usage(

@@ -117,6 +117,8 @@ pub enum Timer {
     Key,
     /// Our word on our snapshot is sent again.
     Snapshot,
+    /// What waits for the group engine is offered and asked about again.
+    Gate,
 }
 
 /// One block for the application.
@@ -311,6 +313,8 @@ pub enum Wanted {
     End(ViewId, Height),
     /// What a newcomer asks for, see [`crate::bootstrap::snapshot_source`].
     Bootstrap(bootstrap::Ask),
+    /// Which block stands at this height, which is final here.
+    Final(Height),
 }
 
 /// Something that operators see.
@@ -338,6 +342,16 @@ pub enum Change {
         /// The certified digest.
         certified: Digest,
     },
+    /// The committee certified two blocks at one height: the view is dead.
+    Forked {
+        /// Where.
+        height: Height,
+        /// The seats that signed both.
+        culprits: Vec<MemberId>,
+    },
+    /// The group engine could not be made, and why: until the next view this member only follows
+    /// what the others agree on.
+    EngineRefused(String),
     /// Voting has halted: our snapshot differs from the certified one of the same height.
     Diverged {
         /// Ours.

@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
+use super::gate::HEADERS_MAX;
+use super::journal::{Entry, Owner};
 use super::ledger::is_sealed;
 use super::pool::COMMITTED_MAX;
 use super::{Block, Fault, Ledger, Record, Restored};
@@ -19,7 +21,7 @@ use crate::blocks::{BatchRef, Body, CheckedBatch, Link, Parameters, Proposal};
 use crate::committee::{
     Certificate, Height, Kind, Opening, Promises, View, ViewId, Voter, VoterRecord,
 };
-use crate::crypto::{Digest, SecretKey, Verified};
+use crate::crypto::{Digest, PublicKey, SecretKey, Verified};
 use crate::fsm;
 
 /// Views of which promises are kept while a log is read: the present one, the one that it may not
@@ -35,7 +37,10 @@ pub(crate) struct LogReplay {
     /// In the order in which they were saved: of too many of one height the oldest give way.
     payloads: Vec<(Height, fsm::Payload)>,
     decisions: Vec<Certificate>,
+    /// Of an engine that knows no views.
     journal: Vec<Bytes>,
+    /// Of those that live for a view, by their numbers, each with its place.
+    entries: BTreeMap<(ViewId, Owner, u64), (u64, Bytes)>,
     faults: Vec<Fault>,
     /// Batches that blocks name, the newest ones.
     committed: VecDeque<Digest>,
@@ -69,13 +74,24 @@ impl LogReplay {
                 self.decisions.push(decision.clone());
             }
             Record::Certificate(certificate) => self.certify(certificate),
-            Record::Engine(_, bytes) if self.journal.contains(bytes) => {} // Saved again.
-            Record::Engine(_, bytes) => self.journal.push(bytes.clone()),
+            Record::Engine(_, bytes) => self.journal(bytes),
             Record::Fault(fault) if self.faults.contains(fault) => {} // Saved again.
             Record::Fault(fault) => self.faults.push(fault.clone()),
             Record::Payload(..) | Record::Decision(_) => {} // Settled.
             Record::Block(block) => self.commit(&block.body),
             Record::Batch(_) => {}
+        }
+    }
+
+    fn journal(&mut self, bytes: &Bytes) {
+        match Entry::from_bytes(bytes) {
+            Some(entry) if entry.place <= self.certified().0 => {}
+            Some(entry) => {
+                let name = (entry.view, entry.owner, entry.number);
+                self.entries.insert(name, (entry.place, bytes.clone()));
+            }
+            None if self.journal.contains(bytes) => {} // Saved again.
+            None => self.journal.push(bytes.clone()),
         }
     }
 
@@ -105,6 +121,8 @@ impl LogReplay {
             self.certificates.pop_first();
         }
         let settled = self.certified();
+        self.entries
+            .retain(|(view, ..), (place, _)| *view >= ballot.view && *place > settled.0);
         self.payloads.retain(|(height, _)| *height > settled);
         let decisions = &mut self.decisions;
         decisions.retain(|decision| decision.ballot.height > settled);
@@ -129,10 +147,23 @@ impl LogReplay {
         let is_ours = |payload: &fsm::Payload| {
             Proposal::from_bytes(&payload.bytes).is_ok_and(|proposal| proposal.view == id)
         };
+        let certified = self.certified();
+        let heights = beside.recent.iter().rev().map(|(height, ..)| *height);
+        let open = heights
+            .filter(|height| *height > certified)
+            .take(HEADERS_MAX);
+        let headers = open
+            .filter_map(beside.block)
+            .map(|block| block.header)
+            .collect();
+        self.journal
+            .extend(self.entries.into_values().map(|(_, bytes)| bytes));
         let payloads = self.payloads.into_iter();
         let decisions = self.decisions.into_iter();
         Ok(Restored {
             opened: place.opened,
+            listed: place.listed,
+            headers,
             ending: place.ending.clone(),
             voter: voter.map(|voter| voter.resumed(promises)),
             certificate: self.certificates.remove(&id),
@@ -164,14 +195,16 @@ impl LogReplay {
             return Ok(Place {
                 view: beside.founders.clone(),
                 opened: None,
+                listed: Vec::new(),
                 ending: None,
             });
         };
         if let Some(opened) = certificate(before, link.height) {
-            let (view, _) = opened_at(beside, link)?;
+            let (view, body) = opened_at(beside, link)?;
             return Ok(Place {
                 view,
                 opened: Some(opened),
+                listed: identities(&body),
                 ending: None,
             });
         }
@@ -179,9 +212,12 @@ impl LogReplay {
         let (_, body) = opened_at(beside, link)?;
         let block = (beside.block)(link.height).ok_or(link.height)?;
         let earlier = block.header.reconfiguration;
-        let view = match before {
-            ViewId(0) => beside.founders.clone(),
-            ViewId(_) => opened_at(beside, earlier)?.0,
+        let (view, listed) = match before {
+            ViewId(0) => (beside.founders.clone(), Vec::new()),
+            ViewId(_) => {
+                let (view, body) = opened_at(beside, earlier)?;
+                (view, identities(&body))
+            }
         };
         let opening = Opening {
             height: link.height,
@@ -190,6 +226,7 @@ impl LogReplay {
         let earlier_view = before.0.checked_sub(1).map(ViewId);
         Ok(Place {
             view,
+            listed,
             opened: earlier_view.and_then(|view| certificate(view, earlier.height)),
             ending: Some((opening, Box::new(body))),
         })
@@ -199,6 +236,7 @@ impl LogReplay {
 /// Where a log ends.
 struct Place {
     view: View,
+    listed: Vec<PublicKey>,
     opened: Option<Certificate>,
     ending: Option<(Opening, Box<Reconfiguration>)>,
 }
@@ -215,6 +253,11 @@ fn opened_at(beside: &Beside<'_>, link: Link) -> Result<(View, Reconfiguration),
     };
     let view = body.view(&block.header.chain, opening);
     Ok((view.map_err(|_| link.height)?, body))
+}
+
+/// The identity keys of the members that `body` lists.
+pub(crate) fn identities(body: &Reconfiguration) -> Vec<PublicKey> {
+    body.members.iter().map(|member| member.identity).collect()
 }
 
 /// What a replica remembers of a stored block: height, header digest and whether it is sealed.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use super::ledger::Snapshots;
 use super::{Consortium, FaultKind, LostSeats};
 use crate::committee::{Height, MemberId, Regency};
+use crate::consensus::Finality;
 
 /// Where a replica stands, for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +43,10 @@ pub struct Overview {
     pub pool: PoolOverview,
     /// When the next snapshot is due.
     pub snapshots: Snapshots,
+    /// What an emission of the group engine is worth in this view.
+    pub finality: Finality,
+    /// Among how many members it runs.
+    pub participants: usize,
 }
 
 /// What waits to be ordered, for operators.
@@ -64,7 +69,13 @@ impl Consortium {
             Some(_) if self.ordering.is_leading() => "leader",
             Some(_) => "follower",
         };
+        let (finality, participants) = match &self.gate {
+            Some(gate) => (gate.finality, gate.sizes().n),
+            None => (self.plugins.finality, self.options.genesis.founders.len()),
+        };
         Overview {
+            finality,
+            participants,
             role,
             state: self.ordering.state(),
             regency_state: self.ordering.regency_state(),

@@ -17,6 +17,8 @@ use super::catchup::machine::{self as catchup, CatchUp};
 use super::checkpoints::Checkpoints;
 use super::contract::{Change, Command, Event, Fault, Record, Timer};
 use super::faults::Faults;
+use super::forks::{Witnessed, block_of};
+use super::gate::Gate;
 use super::log_replay::held_by;
 use super::message::{FrameChecker, Heard, Message};
 use super::pool::{self, Pool};
@@ -25,10 +27,10 @@ use super::views::committee_draw::Draw;
 use super::views::lost_seats::Vacancies;
 use super::wall_clock::WallClock;
 use crate::blocks::body::Reconfiguration;
-use crate::blocks::{CheckedBatch, Genesis};
+use crate::blocks::{CheckedBatch, Genesis, Header};
 use crate::committee::{Certificate, Height, MemberId, Opening, Regency, View, Voter};
 use crate::consensus::EngineInput;
-use crate::crypto::{Digest, SecretKey, Verified, Verifier};
+use crate::crypto::{Digest, PublicKey, SecretKey, Verified, Verifier};
 use crate::fsm::{self, NormalState, Ordering, PaceOptions, Resumed};
 use crate::machine::{Input, Machine, Outbox, Output, Span, Time, To};
 use crate::membership::{List, OverlayInput, Roster};
@@ -42,7 +44,7 @@ pub struct Options {
     pub genesis: Genesis,
     /// The signature scheme.
     pub verifier: Verifier,
-    /// This member's identity key: it signs what the overlay spreads and nothing else.
+    /// This member's identity key: it signs what the overlay spreads and the group engine says.
     pub identity: SecretKey,
     /// The overlay, by name.
     pub overlay: String,
@@ -59,6 +61,16 @@ pub struct Options {
 }
 
 impl Options {
+    /// What frames are checked against in `view`.
+    pub(crate) fn frame_checker(&self, view: &View) -> FrameChecker {
+        FrameChecker {
+            view: view.clone(),
+            bounds: self.genesis.parameters.bounds(),
+            ahead_max: self.genesis.parameters.ahead_max,
+            verifier: self.verifier,
+        }
+    }
+
     /// What ordering is made with in every view.
     pub(crate) fn ordering(&self) -> fsm::Options {
         let parameters = &self.genesis.parameters;
@@ -80,6 +92,8 @@ pub struct Restored {
     pub view: View,
     /// That certificate; none in view 0.
     pub opened: Option<Certificate>,
+    /// The identity keys of the members that its block lists; none in view 0.
+    pub listed: Vec<PublicKey>,
     /// The last block of the view, where it is applied and its certificate is not durable.
     pub ending: Option<(Opening, Box<Reconfiguration>)>,
     /// The voter, its records applied; none without a seat.
@@ -88,11 +102,13 @@ pub struct Restored {
     pub certificate: Option<Certificate>,
     /// Applied blocks from the certificate's height on: header digest and whether it is sealed.
     pub recent: Vec<(Height, Digest, bool)>,
+    /// Headers of applied blocks above the certificate.
+    pub headers: Vec<Header>,
     /// Payloads of heights above the certificate.
     pub payloads: Vec<(Height, fsm::Payload)>,
     /// Decisions of heights above the certificate.
     pub decisions: Vec<Certificate>,
-    /// What the group engine journalled, in order.
+    /// What engines journalled, in order.
     pub journal: Vec<bytes::Bytes>,
     /// Faults of others that were kept.
     pub faults: Vec<Fault>,
@@ -113,6 +129,9 @@ pub struct Consortium {
     pub(crate) pacing: Pacing,
     pub(crate) catchup: CatchUp,
     pub(crate) plugins: Plugins,
+    /// Where the group engine agrees with the others before it emits.
+    pub(crate) gate: Option<Gate>,
+    pub(crate) witnessed: Witnessed,
     pub(crate) roster: Roster,
     pub(crate) faults: Faults,
     pub(crate) handover: Handover,
@@ -146,9 +165,17 @@ impl Consortium {
     ///
     /// Errors: [`PlugError`] when a plug-in is unknown.
     pub fn new(options: Options, restored: Restored, now: Time) -> Result<Self, PlugError> {
+        let gate = Gate::restore(&options, &restored)?;
         let view = restored.view;
         let newest = restored.certificate.as_ref().or(restored.opened.as_ref());
-        let plugins = Plugins::make(&options, newest, restored.journal)?;
+        let mut plugins = Plugins::make(&options)?;
+        if gate.is_none() {
+            plugins.make_engine(&options, newest, restored.journal)?;
+        }
+        let mut witnessed = Witnessed::default();
+        if let Some(certificate) = &restored.certificate {
+            witnessed.keep(certificate, certificate.ballot.height);
+        }
         let parameters = &options.genesis.parameters;
         let ordering = options.ordering();
         let resumed = Resumed {
@@ -189,6 +216,8 @@ impl Consortium {
             pacing: Pacing::default(),
             catchup: CatchUp::in_view(options.me, &view),
             plugins,
+            gate,
+            witnessed,
             roster: Roster::new(list),
             pool,
             view,
@@ -232,12 +261,7 @@ impl Consortium {
 
     /// What frames to this replica are checked against.
     pub fn frame_checker(&self) -> FrameChecker {
-        FrameChecker {
-            view: self.view.clone(),
-            bounds: self.options.genesis.parameters.bounds(),
-            ahead_max: self.options.genesis.parameters.ahead_max,
-            verifier: self.options.verifier,
-        }
+        self.options.frame_checker(&self.view)
     }
 
     /// The newest block certificate; at the start of a view the one that opened it.
@@ -271,18 +295,32 @@ impl Consortium {
             }
             // Blocks tell who halted nothing: its state is another one.
             Heard::Extent(_) | Heard::Pruned(_) | Heard::Shorter(_) if self.chain.has_halted => {}
+            Heard::Extent(extent) if self.gate.is_some() => {
+                self.hold_extent(now, from, extent, out)
+            }
             Heard::Extent(extent) => self.on_extent(now, extent, out),
-            Heard::Certificate(certificate) => self.on_certificate(now, certificate, out),
+            Heard::Certificate(certificate) => {
+                self.hear_final(from, block_of(&certificate));
+                self.on_certificate(now, certificate, out);
+            }
             Heard::Overlay(bytes) => {
                 self.overlay(now, OverlayInput::Message { from, bytes }, out);
             }
-            Heard::Engine(bytes) => self.gate(now, EngineInput::Message { from, bytes }, out),
+            Heard::Engine(bytes) if self.gate.is_some() => {
+                self.on_gate_frame(now, from, &bytes, out)
+            }
+            Heard::Engine(bytes) => {
+                self.tell_engine(now, EngineInput::Message { from, bytes }, out)
+            }
             Heard::Key(key) => self.on_key(now, &key, out),
             Heard::Beacon(freeze, part) => self.on_beacon(&from, &freeze, part),
             Heard::Vacant(view) => self.on_vacant(from, view),
             Heard::Snapshot(vote) => self.on_snapshot(vote),
             Heard::Bootstrap(message) => self.on_newcomer(now, from, *message, out),
-            Heard::Pruned(first) => self.on_pruned(now, from, first, out),
+            Heard::Pruned(first) => {
+                self.hear_pruned(from, first);
+                self.on_pruned(now, from, first, out);
+            }
             Heard::Shorter(height) => {
                 self.catch_up(now, catchup::Input::Shorter(from, height), out);
             }
@@ -452,7 +490,8 @@ impl Consortium {
             Timer::Propose => {} // Behind every input the leader looks whether it may propose.
             Timer::Fetch => self.catch_up(now, catchup::Input::Timer, out),
             Timer::Tell => self.spread_newest(now, out),
-            Timer::Engine(timer) => self.gate(now, EngineInput::Timer(timer), out),
+            Timer::Gate => self.on_gate_tick(now, out),
+            Timer::Engine(timer) => self.tell_engine(now, EngineInput::Timer(timer), out),
             Timer::Overlay(timer) => self.overlay(now, OverlayInput::Timer(timer), out),
             Timer::Spread => self.spread_more(out),
             Timer::Held => self.say_held(now, out),
@@ -462,7 +501,8 @@ impl Consortium {
     }
 
     /// What every input may have made possible.
-    fn settle(&mut self, now: Time, before: NormalState, out: &mut Out) {
+    pub(crate) fn settle(&mut self, now: Time, before: NormalState, out: &mut Out) {
+        self.pass_gate(now, out);
         self.apply(now, out);
         self.lead(now, out);
         if !self.decisions.is_empty() {
@@ -477,11 +517,10 @@ impl Consortium {
         // What a leader has left out for a short while is no backlog of its own making.
         let patience = Span(self.ordering.timeout().0 / 2);
         let oldest = self.pool.oldest_wait(now);
+        let is_due =
+            self.pool.has_work() || is_open || self.needs_successor() || self.is_control_due();
         let work = fsm::Work {
-            is_due: self.pool.has_work()
-                || is_open
-                || self.needs_successor()
-                || self.is_control_due(),
+            is_due: is_due && !self.waits_for_gate(),
             oldest: oldest.filter(|wait| *wait >= patience).unwrap_or_default(),
             ordered: self.ordered,
         };
@@ -496,6 +535,9 @@ impl Consortium {
                 self.seal_again(now, out);
             }
             out.emit(Event::Changed(Change::State(state.name())));
+        }
+        if self.gate.as_ref().is_some_and(Gate::is_stirred) {
+            self.settle(now, state, out); // Our own vote has just made a certificate.
         }
     }
 }

@@ -4,6 +4,7 @@ mod checkpoints;
 mod clocks;
 #[cfg(feature = "threshold")]
 mod committee_draw;
+mod gate;
 mod halts;
 mod lagging;
 mod lost_seats;
@@ -45,6 +46,8 @@ thread_local! {
     static RULES: Cell<ViewRules> = Cell::default();
     /// When checkpoints are due there.
     static CHECKPOINTS: Cell<CheckpointRules> = Cell::default();
+    /// Its group engine.
+    static GROUP_ENGINE: Cell<&'static str> = const { Cell::new("certified") };
     /// How many members it has.
     static MEMBERS: Cell<usize> = const { Cell::new(4) };
 }
@@ -76,6 +79,7 @@ fn genesis() -> Genesis {
         founded_us: 1,
         parameters: Parameters {
             views: RULES.get(),
+            group_engine: GROUP_ENGINE.get().into(),
             checkpoints: CHECKPOINTS.get(),
             ..Parameters::default()
         },
@@ -112,6 +116,8 @@ fn fresh(n: usize) -> Restored {
     Restored {
         view: view.clone(),
         opened: None,
+        listed: Vec::new(),
+        headers: Vec::new(),
         ending: None,
         ledger: Ledger::genesis(&genesis()),
         voter: Voter::new(&view, secret(2, n)),
@@ -233,6 +239,8 @@ struct Bench {
     pruned: Option<(Height, Option<usize>)>,
     /// Who heard that it is too far behind.
     stranded: BTreeSet<usize>,
+    /// What the operator of each was told.
+    changes: Vec<(usize, Change)>,
 }
 
 impl Bench {
@@ -259,6 +267,7 @@ impl Bench {
             late: None,
             pruned: None,
             stranded: BTreeSet::new(),
+            changes: Vec::new(),
         };
         for n in 0..members() {
             bench.input(n, Input::Command(Command::Start));
@@ -316,7 +325,8 @@ impl Bench {
             Event::Applied(applied) => return self.generate(n, &applied),
             Event::MakeKey(call) if !self.keyless.contains(&n) => return self.make_key(n, call),
             Event::View(view) => return self.step_over(n, &view),
-            Event::MakeKey(_) | Event::Serve(..) | Event::Changed(_) => return,
+            Event::MakeKey(_) | Event::Serve(..) => return,
+            Event::Changed(change) => return self.changes.push((n, change)),
             Event::Submitted(..) | Event::Ordered(..) => return,
             Event::Certified(_) | Event::Snapshot(_) => return,
             Event::Resaved(..) | Event::Settled(_) => return,
@@ -350,7 +360,10 @@ impl Bench {
         let mut frames = 0;
         while self.deliver_one() {
             frames += 1;
-            assert!(frames < 10_000, "members answer each other without end");
+            assert!(
+                frames < 2_500 * members(),
+                "members answer each other without end"
+            );
         }
     }
 

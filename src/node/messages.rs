@@ -12,6 +12,7 @@
 //! | `verify-client` | | [`Submission`] | HTTP, `notifier`, `keys` | refused as busy |
 //! | the log's | the log | groups of records | `replica` | `replica` takes nothing in |
 //! | `executor` | the application | [`ApplicationWork`] | `replica` | `replica` waits |
+//! | `engine` | a heavy engine, job by job | [`Job`] | `replica` | has room for each engine |
 //! | `notifier` | whom to tell | [`News`] | `replica` | `replica` waits |
 //! | `write-behind` | the tables | [`TableNote`] | `notifier`, `executor`, `checkpointer` | wait |
 //! | `checkpointer` | snapshots | [`CheckpointWork`] | `executor`, `notifier` | said again later |
@@ -31,6 +32,7 @@ use crate::application::{self, Change};
 use crate::blocks::{Call, SignedGroup};
 use crate::checkpoint::assembler::ASKS_MAX;
 use crate::committee::{Height, MemberId, View};
+use crate::consortium::hosted::Job;
 use crate::consortium::ledger::Base;
 use crate::consortium::log_records::Name;
 use crate::consortium::{
@@ -52,6 +54,8 @@ pub(crate) enum ToReplica {
     Durable(u64, Result<Vec<Position>, LogError>),
     /// An answer to an event, or a link that came or went.
     Command(Command),
+    /// A heavy engine has computed.
+    Computed(Job),
     /// The tables do not need log files below this number any more.
     Prune(u64),
     /// What the ledger remembers of a client's transaction is asked for.
@@ -63,6 +67,9 @@ pub(crate) enum ToReplica {
 /// Messages from our own threads that may wait: each answers an output, and outputs that want an
 /// answer are bounded by [`GROUPS_MAX`] and by the heights that may be executed ahead.
 pub(crate) const TO_REPLICA_MAX: usize = 8192 + GROUPS_MAX;
+
+/// Jobs that wait for the thread of engines: one of the group's and one of the committee's.
+pub(crate) const JOBS_MAX: usize = 2;
 
 /// Frames that wait for one thread. The network's own bound per member is reached before; a full
 /// queue would make its threads wait.

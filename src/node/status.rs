@@ -272,6 +272,14 @@ impl SharedStatus {
                 );
                 self.state().halted = Some(of_snapshot(ours, certified));
             }
+            Change::Forked { height, culprits } => {
+                let why = of_fork(*height, culprits);
+                tracing::error!(target: LOG_TARGET, %why, "the view is dead");
+                self.halt(why);
+            }
+            Change::EngineRefused(why) => {
+                tracing::error!(target: LOG_TARGET, %why, "no group engine runs here in this view");
+            }
             Change::Reached(member, true) => {
                 tracing::info!(target: LOG_TARGET, %member, "reached again")
             }
@@ -301,9 +309,18 @@ impl SharedStatus {
                     %height, ours = %ours.digest(), state = ?ours.state, %certified,
                     "our block differs from the certified one; voting has stopped"
                 );
-                self.state().halted = Some(of_block(*height, ours, certified));
+                self.halt(of_block(*height, ours, certified));
             }
         }
+    }
+
+    /// A seat that executed the loser of a fork has two reasons.
+    fn halt(&self, why: String) {
+        let halted = &mut self.state().halted;
+        *halted = Some(match halted.take() {
+            Some(first) => format!("{first}; {why}"),
+            None => why,
+        });
     }
 
     /// Whose proposals are refused for their time; tells the log when it is another leader.
@@ -441,6 +458,16 @@ impl SharedStatus {
 const REPAIR: &str = "nothing is signed any more. Stop this member, and: consortium rejoin \
                       --dir MEMBER_DIR --api URL --replace-data --start fetches the state from \
                       the others";
+
+/// What an operator must know of two certified blocks at one height.
+fn of_fork(height: Height, culprits: &[crate::committee::MemberId]) -> String {
+    let culprits: Vec<String> = culprits.iter().map(ToString::to_string).collect();
+    format!(
+        "the committee certified two blocks at height {height}, and {} signed both; the view is \
+         dead: found a successor without them",
+        culprits.join(", ")
+    )
+}
 
 /// What an operator must know of a block of ours that the others contradict.
 fn of_block(height: Height, ours: &Header, certified: &Digest) -> String {

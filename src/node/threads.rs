@@ -18,8 +18,8 @@ use super::keys;
 use super::keys::key_worker::KeyWorker;
 use super::member_files::MemberFiles;
 use super::messages::{
-    APPLICATION_WORK_MAX, BLOCK_REQUESTS_MAX, CHECKPOINT_WORK_MAX, INBOX_MAX, KEY_WORK_MAX,
-    NEWS_MAX, TABLE_NOTES_MAX, TO_REPLICA_MAX, ToReplica,
+    APPLICATION_WORK_MAX, BLOCK_REQUESTS_MAX, CHECKPOINT_WORK_MAX, INBOX_MAX, JOBS_MAX,
+    KEY_WORK_MAX, NEWS_MAX, TABLE_NOTES_MAX, TO_REPLICA_MAX, ToReplica,
 };
 use super::peers::Peers;
 use super::recovery::Recovered;
@@ -39,6 +39,7 @@ use super::sync::request_queue::{Missed, sync_queue};
 use super::sync::sync_server::{SharedLeases, SyncServer, quota};
 use crate::bootstrap::QuotaOptions;
 use crate::committee::MemberId;
+use crate::consortium::hosted::Job;
 use crate::consortium::{Command, PrefetchedBlocks};
 use crate::net::{self, Net};
 use crate::storage::{GroupCommit, GroupOptions};
@@ -64,6 +65,7 @@ pub(super) fn start(
     let (inbox, inputs) = waking_queue(&wakeup, INBOX_MAX);
     let (to_replica, told) = waking_queue(&wakeup, TO_REPLICA_MAX);
     let (to_executor, application_work) = sync_channel(APPLICATION_WORK_MAX);
+    let (to_engine, jobs) = sync_channel::<Job>(JOBS_MAX);
     let (to_notifier, news) = sync_channel(NEWS_MAX);
     let (to_write_behind, notes) = sync_channel(TABLE_NOTES_MAX);
     let (to_checkpointer, checkpoint_work) = sync_channel(CHECKPOINT_WORK_MAX);
@@ -136,6 +138,15 @@ pub(super) fn start(
     };
     threads.start("executor", move || executor.run(&application_work))?;
 
+    let computed = to_replica.clone();
+    threads.start("engine", move || {
+        for mut job in jobs {
+            job.run();
+            // At the end of the process nobody listens.
+            computed.send(ToReplica::Computed(job)).ok();
+        }
+    })?;
+
     let submissions = submission_queue.clone();
     let key_worker = KeyWorker::new(files.keys, &who, Arc::clone(&checks), submissions);
     let is_woken = Arc::clone(&key_worker.is_woken);
@@ -182,6 +193,7 @@ pub(super) fn start(
         log,
         to_replica: to_replica.clone(),
         work: to_executor,
+        jobs: to_engine,
         members: to_sync_members,
         newcomers: to_sync_newcomer,
         news: to_notifier,

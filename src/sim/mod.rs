@@ -70,6 +70,8 @@ pub struct Options {
     pub joiners: Option<u32>,
     /// One member is a villain of this kind, whatever the seed would draw.
     pub villain: Option<VillainKind>,
+    /// The group engine, as a genesis document names it; none for that of a new ledger.
+    pub group_engine: Option<String>,
     /// Test only: the bug that its machines have; only with the feature `plants`.
     pub plant: Option<Mutant>,
 }
@@ -89,6 +91,7 @@ impl Options {
             checkpoint_blocks,
             joiners,
             villain,
+            group_engine,
             plant,
         } = self;
         let mut replay = format!(
@@ -116,6 +119,9 @@ impl Options {
         if let Some(villain) = villain {
             replay += &format!(" --villain {villain}");
         }
+        if let Some(engine) = group_engine {
+            replay += &format!(" --group-engine {engine}");
+        }
         if let Some(plant) = plant {
             replay += &format!(" --plant {}", plant.name());
         }
@@ -137,6 +143,7 @@ impl Default for Options {
             checkpoint_blocks: 0,
             joiners: None,
             villain: None,
+            group_engine: None,
             plant: None,
         }
     }

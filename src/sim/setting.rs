@@ -284,8 +284,10 @@ fn parameters(rng: &mut Rng, options: &Options) -> Parameters {
     };
     let window = [1, 2, 8, 16][rng.index(4)];
     let seal_every = [1, 3, 8, 16][rng.index(4)];
+    let group_engine = options.group_engine.clone();
     Parameters {
         clients: Clients::Open,
+        group_engine: group_engine.unwrap_or(Parameters::default().group_engine),
         seal_every,
         window,
         ahead_max: window + seal_every + [0, 0, 16][rng.index(3)],

@@ -1,6 +1,7 @@
 //! Whole worlds, small and large.
 
 mod checkpoints;
+mod engines;
 mod forgotten;
 mod handover;
 mod load;

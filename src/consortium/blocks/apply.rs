@@ -234,6 +234,9 @@ impl Consortium {
         let is_control = applied.block.body.is_control();
         let ordered = transactions as u64 + u64::from(is_control);
         self.chain.recent.insert(height, (digest, is_sealed));
+        if let Some(gate) = &mut self.gate {
+            gate.executed(&applied.block.header);
+        }
         self.on_effect(now, &applied, out);
         if is_sealed && mutants::is(Mutant::EagerPersist) {
             self.seal(now, height, digest, out);
@@ -318,11 +321,17 @@ impl Consortium {
 
     /// Our state contradicts a certificate: nothing is signed any more, and why is said once.
     pub(crate) fn halt(&mut self, now: Time, why: Change, out: &mut Out) {
-        if self.chain.has_halted {
+        if !self.chain.has_halted {
+            out.emit(Event::Changed(why));
+        }
+        self.stop(now, out);
+    }
+
+    /// Halts, for a reason that was told.
+    pub(crate) fn stop(&mut self, now: Time, out: &mut Out) {
+        if std::mem::replace(&mut self.chain.has_halted, true) {
             return;
         }
-        self.chain.has_halted = true;
-        out.emit(Event::Changed(why));
         self.tell(now, fsm::Command::Change(fsm::Role::Failed), out);
         self.count_losses();
         self.tell_vacancy(To::Members, out);

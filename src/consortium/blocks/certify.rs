@@ -155,6 +155,7 @@ impl Consortium {
         certificate: Verified<Certificate>,
         out: &mut Out,
     ) {
+        self.witness(now, &certificate, out);
         let ballot = certificate.ballot;
         if ballot.height <= self.certified() {
             return;
@@ -164,6 +165,9 @@ impl Consortium {
                 self.catch_up(now, Input::Certificate, out);
             }
             return;
+        }
+        if self.gate.is_some() || self.witnessed.fork.is_some() {
+            return; // Which block counts is for the gate to say, or for nobody.
         }
         match self.chain.recent.get(&ballot.height) {
             Some((ours, _)) if *ours == ballot.digest => {

@@ -4,7 +4,8 @@
 //! In: block certificates, messages of the group engine and the overlay.
 //! Out: certificates that the whole membership agrees on. Holds: nothing above `ordered` is final
 //! before the engine emits it; what it emitted is never undone.
-//! Elsewhere: the engines (`consensus`), the overlays (`membership`).
+//! Elsewhere: the engines (`consensus`), hosting those that agree (`gate`), the overlays
+//! (`membership`).
 
 use std::collections::BTreeSet;
 
@@ -13,12 +14,14 @@ use bytes::Bytes;
 use crate::blocks::codec;
 use crate::committee::{Certificate, Height, MemberId};
 use crate::consensus::{
-    Engine, EngineFaultKind, EngineInput, EngineOutput, EngineSetup, Item, Mark, Participant,
+    Engine, EngineChoice, EngineFault, EngineFaultKind, EngineInput, EngineOutput, EngineSetup,
+    Finality, Item, Mark, Participant,
 };
 use crate::consortium::contract::{Change, Event, Fault, FaultKind, Record, Timer};
+use crate::consortium::forks::block_of;
+use crate::consortium::journal::Entry;
 use crate::consortium::message::{HearError, Message};
 use crate::consortium::replica::{Consortium, Out};
-use crate::crypto::{Digest, Verified};
 use crate::machine::{Span, Time, To};
 use crate::membership::register::Register;
 use crate::membership::{List, Overlay, OverlayInput, OverlayOutput, OverlaySetup};
@@ -30,7 +33,10 @@ const SPREAD_EVERY: Span = Span::from_ms(50);
 
 /// The plug-ins that a chain and a member have chosen.
 pub(crate) struct Plugins {
-    gate: Box<dyn Engine>,
+    /// None where the engine agrees: the gate has it then.
+    engine: Option<Box<dyn Engine>>,
+    /// What its emissions are worth.
+    pub(crate) finality: Finality,
     overlay: Box<dyn Overlay>,
     /// Whom the overlay was told of.
     listed: BTreeSet<MemberId>,
@@ -56,11 +62,42 @@ impl PlugError {
 }
 
 impl Plugins {
-    pub(crate) fn make(
+    pub(crate) fn make(options: &crate::consortium::Options) -> Result<Self, PlugError> {
+        let engines = crate::consensus::engines().map_err(PlugError::new)?;
+        let parameters = &options.genesis.parameters;
+        let committee = engines.get(&parameters.committee_engine);
+        if !committee.map_err(PlugError::new)?.roles.orders_committee {
+            let name = &parameters.committee_engine;
+            let reason = format!("engine '{name}' does not order inside the committee");
+            return Err(PlugError { reason });
+        }
+        let overlays = crate::membership::overlays().map_err(PlugError::new)?;
+        let plugin = overlays.get(&options.overlay).map_err(PlugError::new)?;
+        let overlay = (plugin.make)(OverlaySetup {
+            chain: options.genesis.chain(),
+            identity: options.identity.clone(),
+            verifier: options.verifier,
+            seed: options.seed,
+            first_counter: options.first_counter,
+        });
+        Ok(Self {
+            engine: None,
+            finality: Finality::Certificate,
+            overlay,
+            listed: BTreeSet::new(),
+            is_armed: false,
+            journal: Vec::new(),
+        })
+    }
+
+    /// Makes a group engine that does not agree: once for each start, of the founders.
+    pub(crate) fn make_engine(
+        &mut self,
         options: &crate::consortium::Options,
         certificate: Option<&Certificate>,
-        journal: Vec<Bytes>,
-    ) -> Result<Self, PlugError> {
+        mut journal: Vec<Bytes>,
+    ) -> Result<(), PlugError> {
+        journal.retain(|bytes| Entry::from_bytes(bytes).is_none());
         let genesis = &options.genesis;
         let (chain, genesis_digest) = (genesis.chain(), genesis.header().digest());
         let mut participants: Vec<Participant> = genesis
@@ -95,41 +132,37 @@ impl Plugins {
         // Nobody knows any more when it may be dropped; an engine journals once in a view at most.
         let kept = setup.journal.iter().map(|bytes| (u64::MAX, bytes.clone()));
         let kept = kept.collect();
-        let engines = crate::consensus::engines().map_err(PlugError::new)?;
-        let parameters = &genesis.parameters;
-        let committee = engines.get(&parameters.committee_engine);
-        if !committee.map_err(PlugError::new)?.roles.orders_committee {
-            let name = &parameters.committee_engine;
-            let reason = format!("engine '{name}' does not order inside the committee");
-            return Err(PlugError { reason });
-        }
-        let plugin = engines
-            .get(&parameters.group_engine)
+        let choice = EngineChoice::parse(&genesis.parameters.group_engine);
+        let engine = choice
+            .and_then(|choice| choice.make(setup))
             .map_err(PlugError::new)?;
-        let gate = (plugin.make)(setup).map_err(PlugError::new)?;
-        let overlays = crate::membership::overlays().map_err(PlugError::new)?;
-        let plugin = overlays.get(&options.overlay).map_err(PlugError::new)?;
-        let overlay = (plugin.make)(OverlaySetup {
-            chain,
-            identity: options.identity.clone(),
-            verifier: options.verifier,
-            seed: options.seed,
-            first_counter: options.first_counter,
-        });
-        Ok(Self {
-            gate,
-            overlay,
-            listed: BTreeSet::new(),
-            is_armed: false,
-            journal: kept,
-        })
+        if engine.agrees() {
+            return Err(PlugError::new(
+                "the group engine refuses the members of this view",
+            ));
+        }
+        self.finality = engine.finality();
+        (self.engine, self.journal) = (Some(engine), kept);
+        Ok(())
+    }
+}
+
+/// A block certificate, as engines are given it.
+pub(crate) fn item_of(certificate: &Certificate) -> Item {
+    Item {
+        place: certificate.ballot.height.0,
+        digest: certificate.ballot.digest,
+        payload: Bytes::from(codec::encode(certificate)),
     }
 }
 
 impl Consortium {
     /// Both plug-ins begin: the overlay with the certified list.
     pub(crate) fn start_plugins(&mut self, now: Time, out: &mut Out) {
-        self.gate(now, EngineInput::Start, out);
+        match self.gate {
+            Some(_) => self.start_gate(now, out),
+            None => self.tell_engine(now, EngineInput::Start, out),
+        }
         self.tell_members(now, out);
     }
 
@@ -164,24 +197,17 @@ impl Consortium {
     }
 
     /// A certificate of our own header asks to pass.
-    pub(crate) fn submit_to_gate(
-        &mut self,
-        now: Time,
-        certificate: &Verified<Certificate>,
-        out: &mut Out,
-    ) {
-        let item = Item {
-            place: certificate.ballot.height.0,
-            digest: certificate.ballot.digest,
-            payload: Bytes::from(codec::encode(&**certificate)),
-        };
-        self.gate(now, EngineInput::Submit(item), out);
+    pub(crate) fn submit_to_gate(&mut self, now: Time, certificate: &Certificate, out: &mut Out) {
+        self.tell_engine(now, EngineInput::Submit(item_of(certificate)), out);
     }
 
     /// Hands one input to the group engine and carries out what it wants.
-    pub(crate) fn gate(&mut self, now: Time, input: EngineInput, out: &mut Out) {
+    pub(crate) fn tell_engine(&mut self, now: Time, input: EngineInput, out: &mut Out) {
+        let Some(engine) = &mut self.plugins.engine else {
+            return self.drive_engine(now, input, out);
+        };
         let mut outputs = Vec::new();
-        self.plugins.gate.handle(now, input, &mut outputs);
+        engine.handle(now, input, &mut outputs);
         for output in outputs {
             match output {
                 EngineOutput::Save(record) => {
@@ -202,29 +228,27 @@ impl Consortium {
                         self.certify(now, certificate, out);
                     }
                 }
-                EngineOutput::Fault(fault) if fault.what == EngineFaultKind::DeadView => {
-                    let height = self.chain.ledger.height();
-                    self.halt_at(now, height, Some(Digest::ZERO), out);
-                }
-                EngineOutput::Fault(fault) => {
-                    let kind = match fault.what {
-                        EngineFaultKind::Equivocation => FaultKind::Equivocation,
-                        EngineFaultKind::BadMessage | EngineFaultKind::DeadView => {
-                            FaultKind::BadMessage
-                        }
-                    };
-                    if let Some(who) = fault.who {
-                        self.fault(
-                            Fault {
-                                who,
-                                kind,
-                                evidence: None,
-                            },
-                            out,
-                        );
-                    }
-                }
+                EngineOutput::Fault(fault) => self.on_engine_fault(now, &fault, out),
             }
+        }
+    }
+
+    /// The group engine noticed misbehaviour.
+    pub(crate) fn on_engine_fault(&mut self, now: Time, fault: &EngineFault, out: &mut Out) {
+        let kind = match fault.what {
+            EngineFaultKind::DeadView => return self.on_dead_view(now, &fault.evidence, out),
+            EngineFaultKind::Equivocation => FaultKind::Equivocation,
+            EngineFaultKind::BadMessage => FaultKind::BadMessage,
+        };
+        if let Some(who) = fault.who {
+            self.fault(
+                Fault {
+                    who,
+                    kind,
+                    evidence: None,
+                },
+                out,
+            );
         }
     }
 
@@ -264,9 +288,9 @@ impl Consortium {
     /// A member spread a certificate; the overlay vouches for who said it, not for what it says.
     fn on_delivery(&mut self, now: Time, who: MemberId, bytes: &[u8], out: &mut Out) {
         let decoded: Result<Certificate, _> = codec::decode(bytes, CERTIFICATE_BYTES_MAX);
-        let is_old = decoded
-            .as_ref()
-            .is_ok_and(|c| c.ballot.height <= self.certified());
+        let is_old = decoded.as_ref().is_ok_and(|c| {
+            c.ballot.height <= self.certified() && self.witnessed.rival(block_of(c)).is_none()
+        });
         if is_old {
             return;
         }

@@ -11,6 +11,7 @@ use crate::blocks::codec;
 use crate::bootstrap::Ask;
 use crate::committee::{Certificate, Height, Taken, ViewId};
 use crate::consortium::contract::Wanted;
+use crate::consortium::gate::Say;
 use crate::consortium::message::{Block, DIGESTS_MAX, EXTENT_BLOCKS_MAX, Extent, Message};
 use crate::crypto::Digest;
 
@@ -96,6 +97,13 @@ pub fn answer(archive: &dyn Archive, wanted: &Wanted) -> Vec<Message> {
             });
             fit.map(Message::Batch).collect()
         }
+        Wanted::Final(height) => match archive.block(*height) {
+            Some(Block { header, .. }) => {
+                vec![Say::Final((*height, header.digest())).in_view(header.view)]
+            }
+            None if *height < archive.first() => vec![Message::Pruned(archive.first())],
+            None => Vec::new(),
+        },
         // Answered by whoever keeps snapshots.
         Wanted::Bootstrap(_) => Vec::new(),
     }

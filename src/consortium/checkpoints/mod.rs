@@ -181,5 +181,8 @@ impl Consortium {
         faults.for_each(|fault| out.save(Record::Fault(fault.clone())));
         let journal = self.plugins.journal.iter();
         journal.for_each(|(place, bytes)| out.save(Record::Engine(*place, bytes.clone())));
+        if let Some(gate) = &self.gate {
+            gate.save_again(out);
+        }
     }
 }

@@ -5,7 +5,7 @@ use crate::committee::{Regency, View};
 use crate::consortium::log_replay::{self, Beside, LogReplay};
 
 /// What member `n` resumes with out of `records`, which stand behind the blocks of `all`.
-fn restored(bench: &Bench, n: usize, all: &[Record], records: &[Record]) -> Restored {
+pub(super) fn restored(bench: &Bench, n: usize, all: &[Record], records: &[Record]) -> Restored {
     let mut log_replay = LogReplay::default();
     records.iter().for_each(|record| log_replay.take(record));
     let block = |height: Height| {

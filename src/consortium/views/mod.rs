@@ -15,7 +15,9 @@ use std::collections::BTreeMap;
 use super::blocks::certify::Seals;
 use super::catchup::machine::{self, CatchUp};
 use super::contract::{Applied, Change, Event, Timer, Wanted};
+use super::forks::Witnessed;
 use super::ledger::{Announced, Due, Effect};
+use super::log_replay::identities;
 use super::message::Message;
 use super::replica::{Consortium, Out};
 use crate::blocks::body::Reconfiguration;
@@ -91,6 +93,11 @@ impl Handover {
     /// Whether one view is over and the next has not begun.
     pub(crate) fn is_between(&self) -> bool {
         self.next.is_some()
+    }
+
+    /// Whether the last block of the view is applied.
+    pub(crate) fn has_last(&self) -> bool {
+        self.last.is_some()
     }
 
     /// Whether the view has its last block, or we proposed it: nothing is proposed above.
@@ -359,11 +366,18 @@ impl Consortium {
             decisions: Vec::new(),
             is_fresh,
         };
+        let listed = self
+            .handover
+            .last
+            .as_ref()
+            .map(|(_, body)| identities(body));
+        let listed = listed.expect("a view follows a last block");
         self.view = *view;
         self.ordering = Ordering::new(self.view.clone(), self.options.ordering(), resumed);
         self.handover = Handover::new(self.handover.opened.take(), None);
         self.draw = None;
         self.seals = Seals::default();
+        self.witnessed = Witnessed::default();
         let connected = self.catchup.connected().clone();
         self.catchup = CatchUp::in_view(self.options.me, &self.view);
         self.pool.install(&self.view);
@@ -378,6 +392,7 @@ impl Consortium {
         for member in connected {
             self.on_connected(now, member, out);
         }
+        self.enter_gate(now, listed, out);
         self.resume(now, out);
         self.arm_spread(out);
     }

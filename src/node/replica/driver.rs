@@ -18,6 +18,7 @@ use super::save_barrier::{Leaving, SaveBarrier};
 use super::timers::Timers;
 use super::wakeup::Wakeup;
 use crate::committee::MemberId;
+use crate::consortium::hosted::Job;
 use crate::consortium::log_records::Name;
 use crate::consortium::{Command, Consortium, Event, Message, Timer};
 use crate::machine::{Input, Machine, Outbox, Output, Span, Time, To};
@@ -46,6 +47,8 @@ pub(crate) trait Ports {
     fn prune(&mut self, before: u64);
     /// Hands work to the application.
     fn execute(&mut self, work: ApplicationWork);
+    /// Has a heavy engine compute; the job comes back as [`ToReplica::Computed`].
+    fn compute(&mut self, job: Job);
     /// Answers a member from the disk.
     fn serve(&mut self, member: MemberId, sync_request: SyncRequest);
     /// Makes a key, or takes one over and erases what it must.
@@ -118,6 +121,7 @@ impl<P: Ports> Driver<P> {
     /// Errors: the log failed; nothing that waited for it left.
     pub(crate) fn run(mut self, sources: &Sources) -> Result<(), LogError> {
         sources.wakeup.own();
+        self.replica.use_engine_thread();
         self.handle(Input::Command(Command::Start));
         self.finish_turn();
         loop {
@@ -206,6 +210,11 @@ impl<P: Ports> Driver<P> {
                 reply.send(known).ok();
             }
             ToReplica::Command(command) => self.handle(Input::Command(command)),
+            ToReplica::Computed(job) => {
+                let now = self.clock.now();
+                self.replica.finish_job(now, job, &mut self.outbox);
+                self.obey(now);
+            }
             ToReplica::Prune(before) => self.ports.prune(before),
             ToReplica::Durable(number, positions) => {
                 self.barrier.durable(number, positions?, &mut self.leaving);
@@ -231,6 +240,11 @@ impl<P: Ports> Driver<P> {
         let now = self.clock.now();
         self.shared_status.lag.hear(Instant::now(), &input);
         self.replica.handle(now, input, &mut self.outbox);
+        self.obey(now);
+    }
+
+    /// Carries the outbox out.
+    fn obey(&mut self, now: Time) {
         for output in self.outbox.drain() {
             match output {
                 Output::Save(record) => self.barrier.save(record),
@@ -309,6 +323,9 @@ impl<P: Ports> Driver<P> {
     /// One group for the log, one message for the notifier, one look for operators.
     fn finish_turn(&mut self) {
         self.meet();
+        while let Some(job) = self.replica.take_job(self.clock.now()) {
+            self.ports.compute(job);
+        }
         self.save(self.is_late());
         if self.is_news() {
             self.ports.tell(std::mem::take(&mut self.news));

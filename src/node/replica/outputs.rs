@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::driver::Ports;
 use super::wakeup::WakingSender;
 use crate::committee::MemberId;
+use crate::consortium::hosted::Job;
 use crate::consortium::{Lane, Message};
 use crate::membership::register::Register;
 use crate::net::{self, Net};
@@ -33,6 +34,7 @@ pub(crate) struct OutputPorts {
     pub(crate) log: GroupCommit,
     pub(crate) to_replica: WakingSender<ToReplica>,
     pub(crate) work: SyncSender<ApplicationWork>,
+    pub(crate) jobs: SyncSender<Job>,
     pub(crate) members: RequestSender,
     pub(crate) newcomers: RequestSender,
     pub(crate) news: SyncSender<Vec<News>>,
@@ -76,6 +78,10 @@ impl Ports for OutputPorts {
     fn execute(&mut self, work: ApplicationWork) {
         // A thread that is gone has said why; the process ends.
         self.work.send(work).ok();
+    }
+
+    fn compute(&mut self, job: Job) {
+        self.jobs.send(job).ok(); // as above
     }
 
     fn serve(&mut self, member: MemberId, sync_request: SyncRequest) {

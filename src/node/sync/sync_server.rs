@@ -54,9 +54,9 @@ impl SyncRequest {
     /// Who answers it.
     pub(crate) fn sync_queue(&self) -> SyncQueue {
         match self {
-            Self::Wanted(Wanted::Blocks(_) | Wanted::End(..) | Wanted::Batches(_)) => {
-                SyncQueue::Members
-            }
+            Self::Wanted(
+                Wanted::Blocks(_) | Wanted::End(..) | Wanted::Batches(_) | Wanted::Final(_),
+            ) => SyncQueue::Members,
             Self::Wanted(Wanted::Bootstrap(_)) | Self::Anchor(_) => SyncQueue::Newcomers,
         }
     }
@@ -71,7 +71,8 @@ impl SyncRequest {
         match self {
             Self::Wanted(Wanted::Batches(digests)) => digests.len(),
             Self::Wanted(Wanted::Bootstrap(ask)) => ask.things(),
-            Self::Wanted(Wanted::Blocks(_) | Wanted::End(..)) | Self::Anchor(_) => 1,
+            Self::Wanted(Wanted::Blocks(_) | Wanted::End(..) | Wanted::Final(_))
+            | Self::Anchor(_) => 1,
         }
     }
 }

@@ -421,6 +421,14 @@ impl World {
                 self.oracle.breaks("memory", what);
             }
             Change::Halted { .. } | Change::Diverged { .. } if self.oracle.is_faulty(index) => {}
+            Change::Forked { height, .. } => {
+                let what = format!("member {index} holds two certified blocks at {height}");
+                self.oracle.breaks("agreement", what);
+            }
+            Change::EngineRefused(why) => {
+                self.oracle
+                    .breaks("engine", format!("member {index}: {why}"));
+            }
             Change::Diverged { ours, .. } => {
                 let what = format!("member {index} took another snapshot at {}", ours.height);
                 self.oracle.breaks("agreement", what);

@@ -121,6 +121,8 @@ pub(crate) struct MembershipPlan {
     pub(crate) height: Height,
     /// Who sat in the view before.
     before: Set,
+    /// Where a group engine is chosen: who is listed for this view, and was for the one before.
+    listed: Option<[Set; 2]>,
     by_id: BTreeMap<MemberId, usize>,
 }
 
@@ -155,6 +157,10 @@ impl MembershipPlan {
             views: ledger.views().clone(),
             height: Height(0),
             before: 0,
+            listed: options
+                .group_engine
+                .as_ref()
+                .map(|_| [bit(options.members) - 1, 0]),
             by_id,
         }
     }
@@ -169,6 +175,7 @@ impl MembershipPlan {
         if let Some(views) = &applied.views {
             if views.present != self.views.present {
                 self.before = self.seats();
+                self.listed = self.listed.map(|[present, _]| [self.known(), present]);
             }
             self.views = (**views).clone();
         }
@@ -255,7 +262,12 @@ impl MembershipPlan {
     /// Whether at most f seats of each committee are `suspects`, with one more act and without it.
     pub(crate) fn bears(&self, suspects: Set, certified: Height, more: Option<&Act>) -> bool {
         let count = |set: Set| set.count_ones() as usize;
-        let is_good = |set: &Set| *set != 0 && count(set & suspects) <= faulty_max(count(*set));
+        // A group engine counts members without a seat too.
+        let unseated = self.listed.map_or(0, |[present, before]| {
+            present | before | self.known() | self.busy() | more.map_or(0, Act::members)
+        });
+        let is_good =
+            |set: &Set| *set != 0 && count((set | unseated) & suspects) <= faulty_max(count(*set));
         self.committees(certified, more).iter().all(is_good)
     }
 }

@@ -1,0 +1,184 @@
+//! Makes the group engine of a view, and carries out what it wants.
+//!
+//! In: the list of members, the journal, inputs of the engine. Out: frames, records, timers.
+//! Holds: only participants run one and are heard by it; it is made above a certificate that was
+//! saved; an emission that is no certificate above what is agreed halts the member.
+//! Elsewhere: where it computes (`hosted`), what becomes of an emission (`finality`).
+
+use std::sync::Arc;
+
+use super::{Gate, Say, engine_chain};
+use crate::blocks::codec;
+use crate::committee::{Certificate, Height, MemberId, View};
+use crate::consensus::{
+    ChoiceError, EngineChoice, EngineInput, EngineOutput, EngineSetup, Item, ItemJudge, Mark,
+    PAYLOAD_BYTES_MAX, Participant,
+};
+use crate::consortium::blocks::plugins::item_of;
+use crate::consortium::contract::{Change, Event, Timer};
+use crate::consortium::forks::block_of;
+use crate::consortium::hosted::Job;
+use crate::consortium::message::FrameChecker;
+use crate::consortium::replica::{Consortium, Options, Out};
+use crate::crypto::{Domain, Hasher, PublicKey};
+use crate::fsm::NormalState;
+use crate::machine::{Time, To};
+
+/// Who takes part in a view, of the identity keys that the block which opened it lists.
+pub(crate) fn participants(listed: impl IntoIterator<Item = PublicKey>) -> Vec<Participant> {
+    let all = listed.into_iter().map(|identity| Participant {
+        id: MemberId::of(&identity),
+        key: Some(identity),
+    });
+    let mut all: Vec<Participant> = all.collect();
+    all.sort_by_key(|one| one.id);
+    all.dedup();
+    all
+}
+
+impl Gate {
+    /// Whether the chain's engine agrees. Only one that was made can tell, so one is made as if we
+    /// took part.
+    pub(super) fn is_wanted(&self, options: &Options, view: &View) -> bool {
+        let keys = self.participants.iter().filter_map(|one| one.key);
+        let setup = EngineSetup {
+            participants: participants(keys.chain([options.identity.public()])),
+            journal: Vec::new(),
+            ..self.setup(options, view)
+        };
+        let choice = EngineChoice::parse(&options.genesis.parameters.group_engine);
+        choice.is_ok_and(|choice| (choice.plugin.make)(setup).is_ok_and(|made| made.agrees()))
+    }
+
+    /// A new engine above what is certified takes the place, where we take part.
+    pub(super) fn make_engine(
+        &mut self,
+        options: &Options,
+        view: &View,
+    ) -> Result<(), ChoiceError> {
+        self.engine.replace(None);
+        self.newest.emitted = self.newest.certified;
+        self.ticks.outrun = 0;
+        let choice = EngineChoice::parse(&options.genesis.parameters.group_engine)?;
+        self.finality = choice.finality(self.participants.len())?;
+        if self.takes_part(&options.me) {
+            let mut engine = choice.make(self.setup(options, view))?;
+            engine.judge_by(judge(options.frame_checker(view)));
+            self.engine.replace(Some(engine));
+        }
+        Ok(())
+    }
+
+    fn setup(&self, options: &Options, view: &View) -> EngineSetup {
+        let (Height(place), digest) = self.newest.certified;
+        let mut seed = Hasher::new(Domain::Ring);
+        seed.update(&options.seed).update(digest.as_bytes());
+        seed.update(&options.first_counter.to_le_bytes());
+        EngineSetup {
+            chain: engine_chain(view.chain(), view.id()),
+            participants: self.participants.clone(),
+            me: Some(options.me),
+            secret: Some(options.identity.clone()),
+            verifier: options.verifier,
+            seed: seed.finish().0,
+            emitted: Mark { place, digest },
+            journal: self.journal.contents(),
+        }
+    }
+}
+
+/// An item is a block certificate of the view, under the height and the digest that it names.
+fn judge(checker: FrameChecker) -> ItemJudge {
+    Arc::new(move |item: &Item| {
+        codec::decode(&item.payload, PAYLOAD_BYTES_MAX).is_ok_and(|shown: Certificate| {
+            block_of(&shown) == (Height(item.place), item.digest)
+                && checker.certificate(shown).is_ok()
+        })
+    })
+}
+
+impl Consortium {
+    /// The driver has a thread for heavy engines, and asks for their jobs after its inputs.
+    pub(crate) fn use_engine_thread(&mut self) {
+        if let Some(gate) = &mut self.gate {
+            gate.engine.use_thread();
+        }
+    }
+
+    /// What is to be run on that thread, and given to [`Consortium::finish_job`].
+    pub(crate) fn take_job(&mut self, now: Time) -> Option<Job> {
+        self.gate.as_mut()?.engine.take_job(now)
+    }
+
+    /// An input like any other: a job has run.
+    pub(crate) fn finish_job(&mut self, now: Time, job: Job, out: &mut Out) {
+        let before = self.ordering.normal_state();
+        let outputs = self.gate_mut().engine.finish(job);
+        self.obey_engine(now, outputs, out);
+        self.settle(now, before, out);
+    }
+
+    /// Makes and starts a new engine. Without one the member follows what the others say.
+    pub(super) fn renew_engine(&mut self, now: Time, out: &mut Out) {
+        let Some(gate) = &mut self.gate else { return };
+        match gate.make_engine(&self.options, &self.view) {
+            Ok(()) => self.start_engine(now, out),
+            Err(error) => out.emit(Event::Changed(Change::EngineRefused(error.to_string()))),
+        }
+    }
+
+    pub(super) fn start_engine(&mut self, now: Time, out: &mut Out) {
+        self.drive_engine(now, EngineInput::Start, out);
+        self.submit_to_engine(now, out);
+    }
+
+    /// The engine is given what was noted last as submitted, unless it is past that.
+    pub(super) fn submit_to_engine(&mut self, now: Time, out: &mut Out) {
+        let newest = self.gate().newest;
+        let item = self.witnessed.get(newest.submitted).map(item_of);
+        if let Some(item) = item.filter(|_| newest.submitted.0 > newest.emitted.0) {
+            self.drive_engine(now, EngineInput::Submit(item), out);
+        }
+    }
+
+    /// Hands one input to the engine.
+    pub(crate) fn drive_engine(&mut self, now: Time, input: EngineInput, out: &mut Out) {
+        // A log that was rolled back has lost a part of the journal too.
+        if self.has_left_gate() || self.ordering.normal_state() == (NormalState::Wiped {}) {
+            return self.gate_mut().engine.replace(None);
+        }
+        let outputs = self.gate_mut().engine.handle(now, input);
+        self.obey_engine(now, outputs, out);
+    }
+
+    fn obey_engine(&mut self, now: Time, outputs: Vec<EngineOutput>, out: &mut Out) {
+        for output in outputs {
+            match output {
+                EngineOutput::Save(record) => out.save(self.gate_mut().journal.append(record)),
+                EngineOutput::Send { to, bytes } => {
+                    let message = Say::Engine(bytes).in_view(self.view.id());
+                    match to {
+                        To::One(_) | To::Committee => out.send(to, message),
+                        To::Members => self.tell_participants(&message, out),
+                    }
+                }
+                EngineOutput::Arm { timer, after } => out.arm(Timer::Engine(timer), after),
+                EngineOutput::Cancel(timer) => out.cancel(Timer::Engine(timer)),
+                EngineOutput::Emit(agreed) => self.on_emission(now, &agreed.item, out),
+                EngineOutput::Fault(fault) => self.on_engine_fault(now, &fault, out),
+            }
+        }
+    }
+
+    fn on_emission(&mut self, now: Time, item: &Item, out: &mut Out) {
+        let block = (Height(item.place), item.digest);
+        let certificate = self.witness_payload(now, &item.payload, out);
+        let Some(certificate) = certificate.filter(|held| block_of(held) == block) else {
+            return self.halt_at(now, block.0, None, out);
+        };
+        let gate = self.gate_mut();
+        gate.newest.emitted = block;
+        gate.ticks.outrun = 0;
+        self.agree(now, &certificate, out);
+    }
+}

@@ -1,0 +1,205 @@
+//! An engine that computes here, or on a thread of the driver.
+//!
+//! In: inputs of the engine. Out: its outputs, at once or when its [`Job`] comes back.
+//! Holds: inputs are handled in order; one job is away at most, so neither thread ever waits for
+//! the other; what an engine did that was replaced meanwhile is dropped whole, as by a crash.
+//! Elsewhere: what outputs mean (`gate`), what the engine saved (`journal`), the thread (`node`).
+
+use std::collections::BTreeMap;
+
+use super::journal::Owner;
+use crate::committee::MemberId;
+use crate::consensus::{Engine, EngineInput, EngineOutput};
+use crate::machine::Time;
+
+/// Bytes of one participant's messages that wait; further ones are lost, as on a link.
+const WAITING_BYTES_MAX: usize = 4 << 20;
+/// What a message counts at least, so that their number is bounded too.
+const MESSAGE_BYTES_MIN: usize = 1 << 10;
+
+/// The place of one engine after the other.
+pub(crate) struct Hosted {
+    owner: Owner,
+    /// None while it is away, and where there is none.
+    engine: Option<Box<dyn Engine>>,
+    away: Option<Away>,
+    has_thread: bool,
+    /// Timers and submissions are bounded by the engine and the host, messages by `bytes`.
+    waiting: Vec<EngineInput>,
+    bytes: BTreeMap<MemberId, usize>,
+}
+
+impl Hosted {
+    /// No engine yet.
+    pub(crate) fn new(owner: Owner) -> Self {
+        Self {
+            owner,
+            engine: None,
+            away: None,
+            has_thread: false,
+            waiting: Vec::new(),
+            bytes: BTreeMap::new(),
+        }
+    }
+
+    /// From now on the driver asks for jobs: a heavy engine computes in them alone.
+    pub(crate) fn use_thread(&mut self) {
+        self.has_thread = true;
+    }
+
+    /// Another engine takes the place, or none.
+    pub(crate) fn replace(&mut self, engine: Option<Box<dyn Engine>>) {
+        self.engine = engine;
+        self.away = self.away.map(|_| Away::Replaced);
+        self.waiting.clear();
+        self.bytes.clear();
+    }
+
+    /// Whether there is an engine, here or away.
+    pub(crate) fn is_running(&self) -> bool {
+        self.engine.is_some() || self.away == Some(Away::Present)
+    }
+
+    /// What the engine wants done after `input`; nothing where that waits for a job.
+    pub(crate) fn handle(&mut self, now: Time, input: EngineInput) -> Vec<EngineOutput> {
+        let mut outputs = Vec::new();
+        let here = self.engine.as_mut();
+        if let Some(engine) = here.filter(|engine| !self.has_thread || !engine.is_heavy()) {
+            engine.handle(now, input, &mut outputs);
+        } else if self.is_running() && self.reserve(&input) {
+            self.waiting.push(input);
+        }
+        outputs
+    }
+
+    /// The engine with all that waits for it, unless a job is away.
+    pub(crate) fn take_job(&mut self, now: Time) -> Option<Job> {
+        let is_due = self.away.is_none() && !self.waiting.is_empty();
+        let engine = self.engine.take_if(|_| is_due)?;
+        self.away = Some(Away::Present);
+        self.bytes.clear();
+        Some(Job {
+            owner: self.owner,
+            engine,
+            now,
+            inputs: std::mem::take(&mut self.waiting),
+            outputs: Vec::new(),
+        })
+    }
+
+    /// The job is back: what the engine wants done.
+    pub(crate) fn finish(&mut self, job: Job) -> Vec<EngineOutput> {
+        assert_eq!(job.owner, self.owner, "a job returns to where it began");
+        assert!(job.inputs.is_empty(), "a job returns when it has run");
+        match self.away.take().expect("a job was away") {
+            Away::Replaced => Vec::new(),
+            Away::Present => {
+                self.engine = Some(job.engine);
+                job.outputs
+            }
+        }
+    }
+
+    /// Whether `input` has room to wait.
+    fn reserve(&mut self, input: &EngineInput) -> bool {
+        let EngineInput::Message { from, bytes } = input else {
+            return true;
+        };
+        let held = self.bytes.entry(*from).or_default();
+        *held = held.saturating_add(bytes.len().max(MESSAGE_BYTES_MIN));
+        *held <= WAITING_BYTES_MAX
+    }
+}
+
+/// Which engine is away.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Away {
+    Present,
+    Replaced,
+}
+
+/// An engine on its way to another thread and back.
+pub(crate) struct Job {
+    pub(crate) owner: Owner,
+    engine: Box<dyn Engine>,
+    now: Time,
+    inputs: Vec<EngineInput>,
+    outputs: Vec<EngineOutput>,
+}
+
+impl Job {
+    /// Computes, for however long.
+    pub(crate) fn run(&mut self) {
+        for input in self.inputs.drain(..) {
+            self.engine.handle(self.now, input, &mut self.outputs);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::consensus::Finality;
+    use crate::crypto::Digest;
+
+    /// Answers each input with how many it has had.
+    struct Counter(u64);
+
+    impl Engine for Counter {
+        fn name(&self) -> &'static str {
+            "counter"
+        }
+        fn finality(&self) -> Finality {
+            Finality::Certificate
+        }
+        fn is_heavy(&self) -> bool {
+            true
+        }
+        fn handle(&mut self, _: Time, _: EngineInput, out: &mut Vec<EngineOutput>) {
+            self.0 += 1;
+            out.push(EngineOutput::Cancel(self.0));
+        }
+        fn ignored(&self) -> u64 {
+            0
+        }
+    }
+
+    fn away() -> (Hosted, Job) {
+        let mut hosted = Hosted::new(Owner::Group);
+        hosted.use_thread();
+        hosted.replace(Some(Box::new(Counter(0))));
+        assert_eq!(hosted.handle(Time(0), EngineInput::Start), []);
+        let job = next_job(&mut hosted);
+        (hosted, job)
+    }
+
+    fn next_job(hosted: &mut Hosted) -> Job {
+        let mut job = hosted.take_job(Time(0)).expect("something waits");
+        job.run();
+        job
+    }
+
+    #[test]
+    fn what_a_replaced_engine_did_is_dropped_and_the_next_waits_for_its_return() {
+        let (mut hosted, job) = away();
+        hosted.replace(Some(Box::new(Counter(10))));
+        hosted.handle(Time(0), EngineInput::Start);
+        assert!(hosted.take_job(Time(0)).is_none());
+        assert_eq!(hosted.finish(job), []);
+        let job = next_job(&mut hosted);
+        assert_eq!(hosted.finish(job), [EngineOutput::Cancel(11)]);
+    }
+
+    #[test]
+    fn a_flood_costs_only_its_senders_messages() {
+        let (mut hosted, job) = away();
+        let most = WAITING_BYTES_MAX / MESSAGE_BYTES_MIN;
+        for who in std::iter::repeat_n(1, 2 * most).chain([2]) {
+            let (from, bytes) = (MemberId(Digest([who; 32])), bytes::Bytes::new());
+            hosted.handle(Time(0), EngineInput::Message { from, bytes });
+        }
+        assert_eq!(hosted.finish(job), [EngineOutput::Cancel(1)]);
+        let job = next_job(&mut hosted);
+        assert_eq!(hosted.finish(job).len(), most + 1);
+    }
+}
