@@ -35,6 +35,7 @@ const SAME_FLOOR: &[(&str, &str)] = &[
     ("blocks", "committee"),
     ("bootstrap", "checkpoint"),
     ("consensus", "fsm"),
+    ("membership", "consensus"),
     ("sim", "client"),
     ("cli", "node"),
     ("cli", "client"),
@@ -109,6 +110,7 @@ const SIGNERS: &[(&str, &str)] = &[
         "src/sim/actors/clients.rs",
         "groups of clients that do wrong",
     ),
+    ("src/membership/shared/proposal.rs", "edits of a list"),
     ("src/net/tls.rs", "certificates of transport connections"),
     (
         "src/membership/envelope.rs",

@@ -41,6 +41,23 @@ pub struct Listed {
     pub is_seated: bool,
 }
 
+impl Listed {
+    /// A full member of weight 1, without address and tags.
+    pub fn new(name: &str, identity: PublicKey) -> Self {
+        Self {
+            id: MemberId::of(&identity),
+            name: name.into(),
+            identity,
+            consensus: None,
+            address: String::new(),
+            status: Status::Seated,
+            weight: 1,
+            tags: Vec::new(),
+            is_seated: true,
+        }
+    }
+}
+
 /// The certified list at a height.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct List {

@@ -4,22 +4,28 @@
 //! suspicion. Holds: an overlay may only narrow the certified list, never widen it; every message
 //! is signed by its origin's identity key and checked where it arrives.
 //! Elsewhere: who votes (`committee`), sockets (`net`), what a delivery means (`consortium`).
+//!
+//! A program that is no ledger keeps the same list with [`SharedList`].
 
 mod budget;
+mod consistency;
 mod envelope;
 mod full_gossip;
 mod list;
 pub mod register;
 mod registry;
+mod shared;
 
 use bytes::Bytes;
 
+pub use self::consistency::Consistency;
 pub use self::envelope::{CONTENT_BYTES_MAX, ENVELOPE_BYTES_MAX};
 pub use self::list::{
     CHANGES_KEPT_MAX, Change, ChangeKind, List, ListError, Listed, MissedError, Roster,
 };
 pub use self::register::Status;
 pub use self::registry::{OverlayRegistration, OverlayRegistry, OverlayRegistryError, overlays};
+pub use self::shared::{Edit, EditRule, ListOutput, SharedList, SharedListError, SharedListSetup};
 use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey, SecretKey, Verifier};
 use crate::machine::{Span, Time};

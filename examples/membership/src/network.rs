@@ -1,0 +1,91 @@
+//! What a program brings to a shared list: links, disks and a clock, here all in memory.
+//!
+//! In: workers. Out: their lists. Holds: outputs are carried out in order; a message takes one tick.
+
+use std::collections::BTreeMap;
+
+use consortium::committee::{Height, MemberId};
+use consortium::consensus::JournalRecord;
+use consortium::machine::{Span, Time};
+use consortium::membership::{Edit, ListOutput, SharedList, SharedListSetup};
+
+use crate::{Result, listed};
+
+const TICK: Span = Span::from_ms(10);
+const TICKS_MAX: usize = 6_000;
+
+#[derive(Default)]
+pub(crate) struct Network {
+    running: BTreeMap<MemberId, SharedList>,
+    disks: BTreeMap<MemberId, Vec<JournalRecord>>,
+    /// From whom, to whom, what.
+    pub(crate) under_way: Vec<(MemberId, MemberId, Vec<u8>)>,
+    now: Time,
+}
+
+impl Network {
+    pub(crate) fn start(&mut self, name: &str, setup: SharedListSetup) -> Result<()> {
+        let (id, mut out) = (listed(name).id, Vec::new());
+        let saved = self.disks.entry(id).or_default();
+        let list = SharedList::start(self.now, setup, saved, &mut out)?;
+        self.running.insert(id, list);
+        self.carry_out(id, out);
+        Ok(())
+    }
+
+    pub(crate) fn crash(&mut self, name: &str) {
+        self.running.remove(&listed(name).id);
+    }
+
+    pub(crate) fn list(&self, name: &str) -> &SharedList {
+        &self.running[&listed(name).id]
+    }
+
+    pub(crate) fn propose(&mut self, name: &str, edits: &[Edit]) -> Result<()> {
+        let (id, mut out) = (listed(name).id, Vec::new());
+        let list = self.running.get_mut(&id).ok_or("it does not run")?;
+        list.propose(self.now, edits, &mut out)?;
+        self.carry_out(id, out);
+        Ok(())
+    }
+
+    /// Lets time pass until all who run have the list of `height`.
+    pub(crate) fn run_to(&mut self, height: Height) -> Result<()> {
+        for _ in 0..TICKS_MAX {
+            let mut lists = self.running.values();
+            if lists.all(|one| one.roster().list().height() >= height) {
+                return Ok(());
+            }
+            self.tick()?;
+        }
+        Err(format!("the list of height {height} is not agreed").into())
+    }
+
+    pub(crate) fn tick(&mut self) -> Result<()> {
+        self.now = self.now + TICK;
+        let arrived = std::mem::take(&mut self.under_way);
+        let mut outputs = Vec::new();
+        for (id, list) in &mut self.running {
+            let mut out = Vec::new();
+            for (from, _, bytes) in arrived.iter().filter(|(_, to, _)| to == id) {
+                list.receive(self.now, *from, bytes, &mut out)?;
+            }
+            list.tick(self.now, &mut out)?;
+            outputs.push((*id, out));
+        }
+        for (id, out) in outputs {
+            self.carry_out(id, out);
+        }
+        Ok(())
+    }
+
+    fn carry_out(&mut self, id: MemberId, out: Vec<ListOutput>) {
+        for output in out {
+            match output {
+                ListOutput::Save(record) => self.disks.entry(id).or_default().push(record),
+                ListOutput::Send { to, bytes } => self.under_way.push((id, to, bytes.into())),
+                ListOutput::Fault(fault) => eprintln!("{:?} by {:?}", fault.what, fault.who),
+            }
+        }
+    }
+}

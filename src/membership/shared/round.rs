@@ -1,0 +1,154 @@
+//! The engine by which the members of one list agree on the next.
+//!
+//! In: a list, what was saved about its successor, inputs. Out: records, messages, the proposal that
+//! is agreed. Holds: this member submits one proposal, also across restarts.
+//! Elsewhere: how long a round lives (`super`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::proposal::Basis;
+use super::{Entry, ListOutput, SharedListError, SharedListSetup};
+use crate::committee::{MemberId, Sizes};
+use crate::consensus::{
+    Engine, EngineChoice, EngineInput, EngineOutput, EngineSetup, Mark, Participant,
+};
+use crate::crypto::{Digest, Verifier, sha256};
+use crate::machine::{Time, To};
+use crate::membership::List;
+
+pub(super) struct Round {
+    pub(super) basis: Arc<Basis>,
+    pub(super) engine: Box<dyn Engine>,
+    /// The first good proposal that came here.
+    pub(super) proposal: Option<Bytes>,
+    /// What each member says was agreed.
+    claims: BTreeMap<MemberId, Digest>,
+    pub(super) agreed: Option<Bytes>,
+    me: MemberId,
+    timers: BTreeMap<u64, Time>,
+}
+
+impl Round {
+    pub(super) fn new(
+        setup: &SharedListSetup,
+        list: List,
+        saved: Vec<Entry>,
+    ) -> Result<Self, SharedListError> {
+        let basis = Arc::new(Basis::new(&setup.group, list, Arc::clone(&setup.rule)));
+        let (mut journal, mut proposal, mut agreed) = (Vec::new(), None, None);
+        for entry in saved {
+            match entry {
+                Entry::Open(held) => proposal = held,
+                Entry::Engine(record) => journal.push(record),
+                Entry::Agreed(held) => agreed = Some(held),
+            }
+        }
+        let me = MemberId::of(&setup.identity.public());
+        let is_listed = basis.list.get(&me).is_some();
+        let participant = |(id, key)| Participant { id, key: Some(key) };
+        let mut engine = EngineChoice::parse(&setup.engine)?.make(EngineSetup {
+            chain: basis.digest,
+            participants: basis
+                .list
+                .identities()
+                .into_iter()
+                .map(participant)
+                .collect(),
+            me: is_listed.then_some(me),
+            secret: is_listed.then(|| setup.identity.clone()),
+            verifier: Verifier::ed25519(),
+            seed: sha256(&[&setup.seed, basis.digest.as_bytes()]).0,
+            emitted: Mark {
+                place: basis.list.height().0,
+                digest: basis.digest,
+            },
+            journal,
+        })?;
+        let judge = Arc::clone(&basis);
+        engine.judge_by(Arc::new(move |item| {
+            *item == judge.item(item.payload.clone()) && judge.apply(&item.payload).is_ok()
+        }));
+        Ok(Self {
+            basis,
+            engine,
+            proposal,
+            claims: BTreeMap::new(),
+            agreed,
+            me,
+            timers: BTreeMap::new(),
+        })
+    }
+
+    pub(super) fn start(&mut self, now: Time, out: &mut Vec<ListOutput>) {
+        self.handle(now, EngineInput::Start, out);
+        if let Some(proposal) = self.proposal.clone() {
+            self.handle(now, EngineInput::Submit(self.basis.item(proposal)), out);
+        }
+    }
+
+    /// Takes up a proposal that was judged.
+    pub(super) fn submit(&mut self, now: Time, proposal: Bytes, out: &mut Vec<ListOutput>) {
+        assert!(self.proposal.is_none(), "a member submits one proposal");
+        self.proposal = Some(proposal.clone());
+        let entry = Entry::Open(self.proposal.clone());
+        out.push(entry.save(self.basis.place()));
+        self.send(To::Members, &entry, out);
+        self.handle(now, EngineInput::Submit(self.basis.item(proposal)), out);
+    }
+
+    /// A listed member says that `proposal` was agreed. Of f + 1 who say so, one is correct.
+    pub(super) fn count_claim(&mut self, from: MemberId, proposal: Bytes) {
+        let digest = sha256(&[&proposal]);
+        self.claims.insert(from, digest);
+        let equal = self.claims.values().filter(|claim| **claim == digest);
+        let faulty = Sizes::of(self.basis.list.members().len()).f;
+        if equal.count() > faulty && self.basis.apply(&proposal).is_ok() {
+            self.agreed.get_or_insert(proposal);
+        }
+    }
+
+    pub(super) fn run_timers(&mut self, now: Time, out: &mut Vec<ListOutput>) {
+        let due: Vec<_> = self.timers.extract_if(.., |_, at| *at <= now).collect();
+        for (timer, _) in due {
+            self.handle(now, EngineInput::Timer(timer), out);
+        }
+    }
+
+    pub(super) fn handle(&mut self, now: Time, input: EngineInput, out: &mut Vec<ListOutput>) {
+        if self.basis.list.get(&self.me).is_none() {
+            return; // It learns what was agreed from those who are listed.
+        }
+        let mut outputs = Vec::new();
+        self.engine.handle(now, input, &mut outputs);
+        for output in outputs {
+            match output {
+                EngineOutput::Save(record) => {
+                    out.push(Entry::Engine(record.bytes).save(self.basis.place()))
+                }
+                EngineOutput::Send { to, bytes } => self.send(to, &Entry::Engine(bytes), out),
+                EngineOutput::Arm { timer, after } => _ = self.timers.insert(timer, now + after),
+                EngineOutput::Cancel(timer) => _ = self.timers.remove(&timer),
+                EngineOutput::Emit(agreed) => _ = self.agreed.get_or_insert(agreed.item.payload),
+                EngineOutput::Fault(fault) => out.push(ListOutput::Fault(fault)),
+            }
+        }
+    }
+
+    pub(super) fn send(&self, to: To<MemberId>, entry: &Entry, out: &mut Vec<ListOutput>) {
+        let bytes = entry.encode(self.basis.place());
+        let send = |to| ListOutput::Send {
+            to,
+            bytes: bytes.clone(),
+        };
+        match to {
+            To::One(id) => out.push(send(id)),
+            To::Committee | To::Members => {
+                let ids = self.basis.list.members().iter().map(|member| member.id);
+                out.extend(ids.filter(|id| *id != self.me).map(send));
+            }
+        }
+    }
+}
