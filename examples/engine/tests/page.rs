@@ -1,0 +1,34 @@
+//! Runs the commands of the page about writing an engine, with the program of this package.
+//!
+//! Source: `docs/use/write-an-engine.md`. In: the page. Out: what its commands said.
+//! Elsewhere: how pages are run, and the marks of their blocks (`tests/docs.rs`).
+
+use std::fs;
+use std::path::Path;
+
+#[expect(dead_code, reason = "the other pages use the rest")]
+#[path = "../../../tests/docs/typing.rs"]
+mod typing;
+
+const NAME: &str = "echo-engine";
+const PROGRAM: &str = env!("CARGO_BIN_EXE_echo-engine");
+
+fn root() -> &'static Path {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = package.ancestors().nth(2);
+    root.expect("this package stands two folders below the root")
+}
+
+#[test]
+fn dev_runs_with_the_engine_and_a_write_is_proved() {
+    let name = "docs/use/write-an-engine.md";
+    let page = fs::read_to_string(root().join(name)).expect("is there");
+    let said = typing::run_page(name, &page);
+    for words in [
+        "\"group_engine\": \"echo\"",
+        "persistence  durable",
+        "ledger_sequence",
+    ] {
+        assert!(said.contains(words), "'{words}' is not in:\n{said}");
+    }
+}
