@@ -32,11 +32,13 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_consortium");
 
 /// Typed by the tests of `examples/accounts`, whose program it is about.
 const APPLICATION: &str = "docs/use/write-an-application.md";
+/// Typed by the tests of `examples/engine`.
+const ENGINE: &str = "docs/use/write-an-engine.md";
 
 /// Declares a test for each page, and the list of all.
 macro_rules! pages {
     ($($test:ident: $path:literal,)*) => {
-        const PAGES: &[&str] = &[APPLICATION, $($path),*];
+        const PAGES: &[&str] = &[APPLICATION, ENGINE, $($path),*];
         $(
             #[test]
             fn $test() {
@@ -52,6 +54,7 @@ pages! {
     use_http: "docs/use/http.md",
     use_proofs: "docs/use/proofs.md",
     use_client: "docs/use/write-a-client.md",
+    use_engines: "docs/use/choose-an-engine.md",
     operate_install: "docs/operate/install.md",
     operate_configure: "docs/operate/configure.md",
     operate_members: "docs/operate/members.md",

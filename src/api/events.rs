@@ -26,6 +26,7 @@ use super::host::Events;
 use super::problem::{Problem, Refusal};
 use super::reads::within;
 use super::routes::{Door, closed};
+use crate::blocks::{Chance, WithChance};
 
 /// Bytes of events that leave as one piece where they are at hand.
 const PIECE_BYTES: usize = 16 << 10;
@@ -162,9 +163,10 @@ impl Reader {
             () = sleep(keep_alive) => return ":\n\n".to_owned(),
         };
         let mut text = String::with_capacity(512);
+        let chance = self.door.host.chance();
         let mut event = Some(event);
         while let Some(found) = event.take() {
-            text += &self.write(found);
+            text += &self.write(found, chance);
             if !self.ended && text.len() < PIECE_BYTES {
                 event = self.events.next().now_or_never();
             }
@@ -172,11 +174,11 @@ impl Reader {
         text
     }
 
-    fn write(&mut self, event: Option<Result<Event, Refusal>>) -> String {
+    fn write(&mut self, event: Option<Result<Event, Refusal>>, chance: Option<Chance>) -> String {
         match event {
             Some(Ok(event)) if event.sequence == self.next => {
                 self.next += 1;
-                let json = serde_json::to_string(&event);
+                let json = serde_json::to_string(&WithChance::new(&event, chance));
                 let json = json.expect("an event of strings and numbers has a JSON form");
                 format!("id: {}\ndata: {json}\n\n", event.sequence)
             }

@@ -17,7 +17,7 @@ use super::data::{
 };
 use super::problem::Refusal;
 use super::proved::ProvedAnswers;
-use crate::blocks::SignedGroup;
+use crate::blocks::{Chance, SignedGroup};
 use crate::committee::{Height, ViewId};
 use crate::crypto::PublicKey;
 
@@ -61,6 +61,11 @@ pub trait Host: Send + Sync + 'static {
 
     /// How far the members' clocks are apart, where the host knows; must answer from memory.
     fn clocks(&self) -> Option<Clocks> {
+        None
+    }
+
+    /// The chance in the present view, where finality is probabilistic; must answer from memory.
+    fn chance(&self) -> Option<Chance> {
         None
     }
 

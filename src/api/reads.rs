@@ -23,6 +23,7 @@ use super::extract::{Ask, Named, switch};
 use super::host::Answer;
 use super::problem::{Problem, respond};
 use super::routes::Door;
+use crate::blocks::WithChance;
 use crate::committee::{Height, ViewId};
 use crate::crypto::PublicKey;
 
@@ -117,20 +118,20 @@ pub(super) async fn within<T>(limit: Duration, answer: Answer<'_, T>) -> Result<
 pub(super) async fn status(
     State(door): State<Door>,
     Ask(NoQuery {}): Ask<NoQuery>,
-) -> Result<Json<Now>, Problem> {
+) -> Result<Json<WithChance<Now>>, Problem> {
     let status = within(door.limits.read, door.host.status()).await?;
-    Ok(Json(Now {
+    Ok(Json(door.with_chance(Now {
         status,
         clocks: door.host.clocks(),
         warnings: door.host.warnings(),
-    }))
+    })))
 }
 
 pub(super) async fn block(
     State(door): State<Door>,
     Named(height): Named<u64>,
     Ask(query): Ask<PageQuery>,
-) -> Result<Json<Block>, Problem> {
+) -> Result<Json<WithChance<Block>>, Problem> {
     let limit = query.limit.unwrap_or(PAGE_TRANSACTIONS_MAX);
     if limit > PAGE_TRANSACTIONS_MAX {
         let message = format!("limit is at most {PAGE_TRANSACTIONS_MAX}");
@@ -138,14 +139,15 @@ pub(super) async fn block(
     }
     let first = query.first;
     let block = door.host.block(Height(height), Page { first, limit });
-    Ok(Json(within(door.limits.read, block).await?))
+    let block = within(door.limits.read, block).await?;
+    Ok(Json(door.with_chance(block)))
 }
 
 pub(super) async fn transaction(
     State(door): State<Door>,
     Named((client, sequence)): Named<(String, u64)>,
     Ask(query): Ask<ProofQuery>,
-) -> Result<Json<Transaction>, Problem> {
+) -> Result<Json<WithChance<Transaction>>, Problem> {
     let client: PublicKey = client
         .parse()
         .map_err(|why| Problem::malformed(format!("client: {why}")))?;
@@ -160,7 +162,7 @@ pub(super) async fn transaction(
         level(&door).await?;
         found = ask().await;
     }
-    Ok(Json(found?))
+    Ok(Json(door.with_chance(found?)))
 }
 
 pub(super) async fn value_of_path(
@@ -197,7 +199,7 @@ async fn value(door: &Door, key: &str, query: &ValueQuery) -> Result<Response, P
     let value = door.host.value(Bytes::from(key), query.certified);
     let value = within(door.limits.read, value).await?;
     if value.value.is_some() {
-        return Ok(Json(value).into_response());
+        return Ok(Json(door.with_chance(value)).into_response());
     }
     let help = "Nothing was ever put under this key, or it was deleted.";
     let problem = Problem::new(404, "absent", "this key is absent", help);
@@ -205,7 +207,7 @@ async fn value(door: &Door, key: &str, query: &ValueQuery) -> Result<Response, P
         problem: &problem,
         value: &value,
     };
-    Ok(respond(&problem, &absent))
+    Ok(respond(&problem, &door.with_chance(absent)))
 }
 
 /// Waits a moment until what is here is what the others have; else a client that asked for the

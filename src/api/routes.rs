@@ -19,6 +19,7 @@ use tokio::sync::{Semaphore, watch};
 use super::extract::GROUP_FRAME_BYTES;
 use super::host::Host;
 use super::{checkpoints, events, reads, submit};
+use crate::blocks::WithChance;
 
 /// What the door takes at most, of everything that a client can grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +90,11 @@ impl Door {
             readers: Arc::new(Semaphore::new(limits.readers_max)),
             closing,
         }
+    }
+
+    /// `answer`, with the chance that it is not final where there is one.
+    pub(super) fn with_chance<T>(&self, answer: T) -> WithChance<T> {
+        WithChance::new(answer, self.host.chance())
     }
 }
 

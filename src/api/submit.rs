@@ -58,14 +58,15 @@ pub(super) async fn submit(
         Media::Octets => {
             let group = read_group(&body)?;
             let answers = wait(&door, limit, door.host.submit_proved(group, query.wait)).await?;
-            Ok(list(&answers))
+            Ok(list(&door, &answers))
         }
         Media::Json => {
             let operation: Operation = serde_json::from_slice(&body)
                 .map_err(|why| Problem::malformed(format!("not an operation: {why}")))?;
             check_id(&operation)?;
             let answer = door.host.submit_operation(operation, query.wait);
-            one(wait(&door, limit, answer).await?).map(|submitted| Json(submitted).into_response())
+            let submitted = one(wait(&door, limit, answer).await?)?;
+            Ok(Json(door.with_chance(submitted)).into_response())
         }
     }
 }
@@ -122,7 +123,7 @@ async fn wait<T>(door: &Door, limit: Duration, answer: Answer<'_, T>) -> Result<
 }
 
 /// The answer to a group: 200 where anything is done, else the status of the first refusal.
-fn list(answers: &ProvedAnswers) -> Response {
+fn list(door: &Door, answers: &ProvedAnswers) -> Response {
     let is_done = |settled: &Settled| matches!(settled, Settled::Done(_));
     let transactions = answers.transactions.as_slice();
     match transactions.first() {
@@ -134,7 +135,7 @@ fn list(answers: &ProvedAnswers) -> Response {
             };
             respond(problem, &all)
         }
-        Some(_) | None => Json(answers).into_response(),
+        Some(_) | None => Json(door.with_chance(answers)).into_response(),
     }
 }
 

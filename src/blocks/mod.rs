@@ -6,6 +6,7 @@
 //! Elsewhere: disk (`storage`), execution (`application`), votes (`committee`).
 
 pub mod body;
+mod chance;
 mod checkpoint;
 mod checkpoint_rules;
 pub mod codec;
@@ -31,6 +32,8 @@ pub use body::{
     BLOCK_BATCHES_MAX, BatchRef, BlockCertificate, Body, BodyError, MEMBERS_MAX,
     THRESHOLD_BYTES_MAX,
 };
+pub use chance::Chance;
+pub(crate) use chance::WithChance;
 pub use checkpoint::CheckpointError;
 pub use checkpoint_rules::{CheckpointRules, SEGMENT_BYTES_MAX};
 pub use genesis::{

@@ -11,6 +11,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::chance::{Chance, WithChance};
 use super::genesis::Genesis;
 use super::header::Header;
 use super::outcome::Outcome;
@@ -166,6 +167,17 @@ pub enum ProofError {
 impl Proof {
     /// Reads a proof file; its content is judged by `verify`.
     pub fn from_json(text: &str) -> Result<Self, ProofError> {
+        Self::from_json_with_chance(text).map(|(proof, _)| proof)
+    }
+
+    /// As [`Proof::from_json`], with the chance that the file names. No signature covers that:
+    /// compare it with what the group engine states for [`Proof::members_count`].
+    pub fn from_json_with_chance(text: &str) -> Result<(Self, Option<Chance>), ProofError> {
+        #[derive(Deserialize)]
+        struct Named {
+            chance: Chance,
+        }
+
         if text.len() > PROOF_BYTES_MAX {
             let reason = format!(
                 "{} bytes, at most {PROOF_BYTES_MAX} are allowed",
@@ -176,16 +188,33 @@ impl Proof {
         let proof: Self = serde_json::from_str(text).map_err(|error| ProofError::Json {
             reason: error.to_string(),
         })?;
-        if proof.to_json() != text {
+        let chance = serde_json::from_str(text)
+            .ok()
+            .map(|Named { chance }| chance);
+        if proof.to_json_with(chance) != text {
             return Err(ProofError::NotCanonical);
         }
-        Ok(proof)
+        Ok((proof, chance))
     }
 
     /// The file.
     pub fn to_json(&self) -> String {
-        let text = serde_json::to_string_pretty(self);
+        self.to_json_with(None)
+    }
+
+    /// The file, which ends with `chance` where there is one.
+    pub fn to_json_with(&self, chance: Option<Chance>) -> String {
+        let text = serde_json::to_string_pretty(&WithChance::new(self, chance));
         text.expect("a proof of strings and numbers has a JSON form") + "\n"
+    }
+
+    /// How many members the view lists that certified it, if it holds.
+    pub fn members_count(&self, genesis: &Genesis) -> usize {
+        let opening = match self {
+            Self::Transaction(proof) => proof.views.last(),
+            Self::State(proof) => proof.views.last(),
+        };
+        opening.map_or(genesis.founders.len(), |step| step.body.members.len())
     }
 }
 

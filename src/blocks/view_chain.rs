@@ -150,6 +150,8 @@ pub struct ViewChain {
     genesis: Link,
     /// By view id; never empty.
     seated: Vec<Seated>,
+    /// How many members the newest view lists, seated or not.
+    members_count: usize,
     signatures: u64,
 }
 
@@ -170,6 +172,7 @@ impl ViewChain {
                 view: genesis.view()?,
                 members: members.collect(),
             }],
+            members_count: genesis.founders.len(),
             signatures: 0,
         })
     }
@@ -199,6 +202,11 @@ impl ViewChain {
         self.newest().view.chain()
     }
 
+    /// How many members the newest view lists, seated or not.
+    pub fn members_count(&self) -> usize {
+        self.members_count
+    }
+
     /// Signatures that were checked on the way.
     pub fn signatures(&self) -> u64 {
         self.signatures
@@ -212,7 +220,11 @@ impl ViewChain {
         let known = self.seated.len();
         let walked = self.follow(steps, verifier);
         match walked {
-            Ok(signatures) => self.signatures += signatures,
+            Ok(signatures) => {
+                self.signatures += signatures;
+                let listed = steps.last().map(|step| step.body.members.len());
+                self.members_count = listed.unwrap_or(self.members_count);
+            }
             Err(_) => self.seated.truncate(known),
         }
         walked.map(|_| ())

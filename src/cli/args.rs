@@ -12,6 +12,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 use super::archive::ArchiveArgs;
 use super::checkpoint::{CheckpointVerb, CheckpointsOfGenesis};
+use super::engines::{EngineArgs, EnginesArgs};
 use super::lab::LabVerb;
 use super::member::MembersVerb;
 use super::member::rejoin::RejoinArgs;
@@ -237,9 +238,9 @@ pub(crate) enum ToolVerb {
     /// Runs members in one process under a seed: a fault found is a seed that replays it.
     #[command(after_help = "Example:  consortium simulate --seeds 100 --members 4 --shrink")]
     Simulate(SimulateArgs),
-    /// Lists the engines that can order or gate.
+    /// Lists the engines that can order or gate: what each needs, gives and costs.
     #[command(after_help = "Example:  consortium engines -o json")]
-    Engines,
+    Engines(EnginesArgs),
     /// Lists the membership protocols.
     #[command(after_help = "Example:  consortium overlays -o json")]
     Overlays,
@@ -344,12 +345,8 @@ pub(crate) struct DevArgs {
     /// Ends by itself so many seconds after it is ready.
     #[arg(long)]
     pub(crate) seconds: Option<f64>,
-    /// What orders inside the committee.
-    #[arg(long, default_value = "mod-smart")]
-    pub(crate) committee_engine: String,
-    /// What gates blocks for all.
-    #[arg(long, default_value = "certified")]
-    pub(crate) group_engine: String,
+    #[command(flatten)]
+    pub(crate) engines: EngineArgs,
     /// The membership protocol.
     #[arg(long, default_value = "full-gossip")]
     pub(crate) overlay: String,
@@ -439,6 +436,8 @@ pub(crate) struct InitArgs {
     /// A client key that may submit, by its hex; without any, every key may.
     #[arg(long, value_name = "KEY")]
     pub(crate) client: Vec<String>,
+    #[command(flatten)]
+    pub(crate) engines: EngineArgs,
     #[command(flatten)]
     pub(crate) views: ViewsOfGenesis,
     #[command(flatten)]
@@ -530,6 +529,8 @@ pub(crate) struct BenchArgs {
     /// What keeps tables.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) tables: Tables,
+    #[command(flatten)]
+    pub(crate) engines: EngineArgs,
     /// Starts another store on this machine afterwards, and puts the same load on it.
     #[arg(long, value_enum, value_name = "STORE")]
     pub(crate) beside: Option<Store>,

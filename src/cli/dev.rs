@@ -29,6 +29,9 @@ pub(crate) async fn run(common: &Common, args: &DevArgs) -> Result<ExitCode, Fai
         Some(dir) => dir.clone(),
         None => temporary("dev")?,
     };
+    if let Ok(founded) = read_genesis(&dir.join("genesis.json")) {
+        args.engines.check_against(&founded.parameters)?;
+    }
     let mut processes = Processes::start(&dir, &ledger_options)?;
     let ready = tokio::select! {
         ready = processes.ready() => ready,

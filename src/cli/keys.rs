@@ -159,13 +159,15 @@ pub(crate) fn made_members(genesis: &Genesis) -> Vec<MadeMember> {
 }
 
 pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure> {
-    let parameters = Parameters {
+    let mut parameters = Parameters {
         application: tools::known_application(&args.application)?,
         views: tools::view_rules(&args.views)?,
         checkpoints: args.checkpoints.rules()?,
         clients: clients(&args.client)?,
         ..Parameters::of_new_ledgers()
     };
+    let members = args.members.map_or(args.founder.len(), usize::from);
+    args.engines.settle(&mut parameters, members.max(1))?;
     let (path, genesis) = match (args.members, args.founder.as_slice()) {
         (Some(members), []) => {
             let Some(dir) = &common.dir else {

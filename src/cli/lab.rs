@@ -4,9 +4,11 @@
 //! Out: rows as a table, JSON or CSV. Holds: what is measured is the code that the ledger runs.
 //! Elsewhere: how many seats a committee needs (`committee`), measuring a ledger (`bench`).
 
+mod engines;
 mod scale;
+mod snowball;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
@@ -27,6 +29,12 @@ pub(crate) enum LabVerb {
     /// Prints what ledgers of several sizes would do under load, by a cost model.
     #[command(after_help = scale::HELP)]
     Scale(scale::ScaleArgs),
+    /// Compares the group engines: what a block costs, by members and under loss.
+    #[command(after_help = engines::HELP)]
+    Engines(engines::EnginesArgs),
+    /// Counts wrong decisions of snowball under forks and liars, beside its bound.
+    #[command(after_help = snowball::HELP)]
+    Snowball(snowball::SnowballArgs),
 }
 
 const COMMITTEE_HELP: &str = "\
@@ -74,6 +82,8 @@ pub(crate) fn run(common: &Common, verb: &LabVerb) -> Result<ExitCode, Failure> 
     match verb {
         LabVerb::Committee(args) => committee(common, args),
         LabVerb::Scale(args) => scale::run(common, args),
+        LabVerb::Engines(args) => engines::run(common, args),
+        LabVerb::Snowball(args) => snowball::run(common, args),
     }
 }
 
@@ -143,8 +153,7 @@ fn committee(common: &Common, args: &CommitteeArgs) -> Result<ExitCode, Failure>
     let committees = committees(args)?;
     let rows: Vec<_> = committees.iter().map(Committee::cells).collect();
     if let Some(path) = &args.csv {
-        let text = csv(&Committee::HEADS, &rows);
-        std::fs::write(path, text).map_err(|error| Failure::file(path, &error))?;
+        write(path, &csv(&Committee::HEADS, &rows))?;
     }
     Output::new(common).document(&Committees { committees }, |_| {
         table(&Committee::HEADS, &rows)
@@ -188,9 +197,25 @@ fn percent(ppm: u32) -> f64 {
     f64::from(ppm) / 10_000.0
 }
 
-/// Rows of plain words and numbers under their heads.
+/// The smaller a number is, the more decimals it has.
+fn number(value: f64) -> String {
+    let steps = [100.0, 10.0, 1.0].into_iter();
+    let decimals = steps.filter(|step| value < *step).count();
+    format!("{value:.decimals$}")
+}
+
+fn write(path: &Path, text: &str) -> Result<(), Failure> {
+    std::fs::write(path, text).map_err(|error| Failure::file(path, &error))
+}
+
+/// Rows under their heads, quoted as RFC 4180 says.
 fn csv(heads: &[&str], rows: &[Vec<String>]) -> String {
-    let lines = rows.iter().map(|row| row.join(","));
+    let cell = |text: &String| match text.contains([',', '"']) {
+        true => format!("\"{}\"", text.replace('"', "\"\"")),
+        false => text.clone(),
+    };
+    let line = |row: &Vec<String>| row.iter().map(cell).collect::<Vec<_>>().join(",");
+    let lines = rows.iter().map(line);
     let lines: Vec<_> = std::iter::once(heads.join(",")).chain(lines).collect();
     lines.join("\n") + "\n"
 }

@@ -10,9 +10,11 @@ mod advice;
 mod archive;
 mod args;
 mod bench;
+mod chance;
 mod checkpoint;
 mod dev;
 mod documents;
+mod engines;
 mod failure;
 mod faults;
 mod keys;
@@ -107,7 +109,7 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
             ToolVerb::Verify(args) => verify::run(&common, &args),
             ToolVerb::Bench(args) => on_runtime(bench::run(&common, &args)),
             ToolVerb::Simulate(args) => simulate::run(&common, &args),
-            ToolVerb::Engines => tools::engines(&common),
+            ToolVerb::Engines(args) => engines::run(&common, &args),
             ToolVerb::Overlays => tools::overlays(&common),
             ToolVerb::Applications => tools::applications(&common),
             ToolVerb::Completions(args) => tools::completions(&common, &args),

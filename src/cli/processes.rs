@@ -19,7 +19,7 @@ use super::args::{DevArgs, Tables};
 use super::failure::{Exit, Failure};
 use super::output::say;
 use super::target::{Cluster, ClusterMember, read_genesis};
-use super::tools::{self, Seat};
+use super::tools;
 use super::{node_access, ports};
 use crate::blocks::Parameters;
 use crate::client::Api;
@@ -63,14 +63,13 @@ impl LedgerOptions {
 
     /// What the flags of `dev` say; every name must be of this binary and fit its place.
     pub(crate) fn of(args: &DevArgs) -> Result<Self, Failure> {
-        let parameters = Parameters {
+        let mut parameters = Parameters {
             application: tools::known_application(&args.application)?,
-            committee_engine: tools::known_engine(&args.committee_engine, Seat::Committee)?,
-            group_engine: tools::known_engine(&args.group_engine, Seat::Group)?,
             views: tools::view_rules(&args.views)?,
             checkpoints: args.checkpoints.rules()?,
             ..Parameters::of_new_ledgers()
         };
+        args.engines.settle(&mut parameters, args.members.into())?;
         Ok(Self {
             observers: args.observers,
             parameters,

@@ -12,11 +12,13 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::args::{BlockArgs, Common, GetArgs, TailArgs};
+use super::chance;
 use super::failure::Failure;
 use super::output::{Output, pairs, say, short, table};
 use super::submit::shown;
 use super::target::{OTHER_LEDGER, QUICK, Targets};
 use crate::api::{Block, Encoding, Event, Value};
+use crate::blocks::WithChance;
 use crate::client::{Api, AskError};
 
 /// Transactions that `tail` shows without `--from` and `--follow`.
@@ -31,7 +33,8 @@ pub(crate) async fn get(common: &Common, args: &GetArgs) -> Result<ExitCode, Fai
     };
     let output = Output::new(common);
     if output.is_json() {
-        output.document(&value, |_| String::new())?;
+        let chance = chance::present(&targets).await;
+        output.document(&WithChance::new(&value, chance), |_| String::new())?;
     } else if let Some(text) = &value.value {
         match value.encoding {
             Encoding::Utf8 => output.lines(text)?,
@@ -69,8 +72,7 @@ async fn present(targets: &Targets, key: &[u8]) -> Result<Value, Failure> {
 async fn certified(targets: &Targets, args: &GetArgs) -> Result<Value, Failure> {
     let found = targets.certified(args.key.as_bytes()).await?;
     if let Some(path) = &args.proof {
-        let written = std::fs::write(path, found.proof.to_json());
-        written.map_err(|error| Failure::file(path, &error))?;
+        chance::write_proof(path, &found.proof, targets)?;
     }
     let written = found.value.map(|bytes| Encoding::write(&bytes));
     let (value, encoding) = written.unzip();
@@ -90,7 +92,10 @@ pub(crate) async fn block(common: &Common, args: &BlockArgs) -> Result<ExitCode,
     let block = targets
         .first(async |api, limit| whole_block(&api, args.height, limit).await)
         .await?;
-    Output::new(common).document(&block, block_table)?;
+    let chance = chance::present(&targets).await;
+    Output::new(common).document(&WithChance::new(&block, chance), |_| {
+        chance::below(block_table(&block), chance)
+    })?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -15,6 +15,7 @@ use futures_util::future::join_all;
 use serde::Serialize;
 
 use super::args::Common;
+use super::chance;
 use super::failure::Failure;
 use super::output::{Output, short, table};
 use super::target::{Target, Targets, nobody};
@@ -23,6 +24,7 @@ use crate::api::{
     Bootstrap, BootstrapStage, Clocks, Condition, Role, SeatEntry, Standing, Starting, Status,
     ViewStatus,
 };
+use crate::blocks::WithChance;
 use crate::client::{AskError, Surroundings};
 use crate::committee::{Height, MemberId, Regency, Sizes, ViewId};
 use crate::crypto::Digest;
@@ -140,13 +142,17 @@ pub(crate) async fn run(common: &Common) -> Result<ExitCode, Failure> {
     });
     let (answers, surroundings): (Vec<_>, Vec<_>) = join_all(asks).await.into_iter().unzip();
     let mut report = Report::of(&targets.members, &answers);
+    let chances = surroundings.iter().flatten().filter_map(|told| told.chance);
+    let chance = chances.min_by_key(|chance| chance.error_bits);
     let rows = report.members.iter_mut().zip(&targets.members);
     for ((row, member), surroundings) in rows.zip(surroundings) {
         let surroundings = surroundings.ok().filter(|_| row.reachable);
         row.part
             .place(member.dir(common), surroundings.unwrap_or_default());
     }
-    Output::new(common).document(&report, Report::table)?;
+    Output::new(common).document(&WithChance::new(&report, chance), |_| {
+        chance::below(report.table(), chance)
+    })?;
     if answers.iter().any(Result::is_ok) {
         return Ok(ExitCode::SUCCESS);
     }
@@ -338,6 +344,7 @@ impl Report {
             "role",
             "state",
             "height",
+            "group_height",
             "lag",
             "view",
             "seat",
@@ -498,6 +505,7 @@ impl Row {
             cell(role),
             cell(state),
             cell(self.place.height),
+            cell(self.place.group_height),
             cell(self.place.lag),
             cell(self.part.view),
             cell(self.part.views.as_ref().map(Views::seat)),

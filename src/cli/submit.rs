@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use bytes::Bytes;
 
 use super::args::{Common, SubmitArgs, WaitFor};
+use super::chance;
 use super::failure::Failure;
 use super::output::{Output, pairs, say};
 use super::submit_line::operation_of_json;
@@ -17,7 +18,7 @@ use super::target::Targets;
 use crate::api::{Outcome, Submitted, Wait};
 use crate::application::code_name;
 use crate::application::kv::{KEY_BYTES_MAX, Operation};
-use crate::blocks::Parameters;
+use crate::blocks::{Chance, Parameters, WithChance};
 use crate::client::{ClientError, Keystore, Options};
 use crate::membership::register::Refusal;
 
@@ -55,6 +56,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         ..Options::default()
     };
     let client = targets.client(&args.key, options).await?;
+    let chance = chance::present(&targets).await;
     let Some(operation) = operation else {
         let named = args
             .id
@@ -62,6 +64,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
             .map(|id| Ok((Keystore::from_environment()?, id)));
         let sender = Sender {
             client,
+            chance,
             wait: args.wait.into(),
             application: targets.application().to_owned(),
             named: named
@@ -87,10 +90,11 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         if genesis.is_none() {
             say("note: without --genesis the proof was not checked");
         }
-        let written = std::fs::write(path, proof.to_json());
-        written.map_err(|error| Failure::file(path, &error))?;
+        chance::write_proof(path, &proof, &targets)?;
     }
-    Output::new(common).document(&submitted, table)?;
+    Output::new(common).document(&WithChance::new(&submitted, chance), |_| {
+        chance::below(table(&submitted), chance)
+    })?;
     Ok(judge(&submitted))
 }
 
@@ -163,14 +167,15 @@ pub(crate) fn operation_of(words: &[String], is_absent: bool) -> Result<Bytes, F
         .map_err(|error| Failure::usage(error, next))
 }
 
-pub(super) fn row(submitted: &Submitted) -> String {
+pub(super) fn row(submitted: &Submitted, chance: Option<Chance>) -> String {
     let result = submitted.result.as_ref();
     format!(
-        "{}  height {}  {}  {}",
+        "{}  height {}  {}  {}{}",
         submitted.sequence,
         submitted.height,
         persistence(submitted.persistence),
         result.map_or_else(String::new, shown),
+        chance.map_or_else(String::new, |chance| format!("  ({chance})")),
     )
 }
 

@@ -21,7 +21,7 @@ use super::output::{Output, say};
 use super::submit::{judge, row};
 use super::submit_line::operation_of_line;
 use crate::api::{Submitted, Wait};
-use crate::blocks::saved_text;
+use crate::blocks::{Chance, WithChance, saved_text};
 use crate::client::{Client, ClientError, Keystore};
 
 /// Lines that are submitted and not answered yet, at most.
@@ -31,6 +31,8 @@ const UNDER_WAY_MAX: usize = 4_096;
 pub(crate) struct Sender {
     pub(crate) client: Client,
     pub(crate) wait: Wait,
+    /// What each answer names, where finality is probabilistic.
+    pub(crate) chance: Option<Chance>,
     /// Reads the lines that are JSON.
     pub(crate) application: String,
     /// Line n is submitted under this text and n, so the same lines may be given again.
@@ -65,7 +67,8 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
                 let (number, told): (u64, Result<Submitted, ClientError>) = told;
                 match told {
                     Ok(submitted) => {
-                        output.line(&submitted, row)?;
+                        let answer = WithChance::new(&submitted, sender.chance);
+                        output.line(&answer, |_| row(&submitted, sender.chance))?;
                         if submitted.result.as_ref().is_some_and(|outcome| outcome.code != 0) {
                             say(format!("line {number}:"));
                             code = judge(&submitted);

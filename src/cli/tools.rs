@@ -1,8 +1,8 @@
-//! The small verbs: engines, overlays, applications, completions, man.
+//! The small verbs: overlays, applications, completions, man.
 //!
 //! Source: `docs/reference/command-line.md`. In: the grammar, the registries. Out: text.
 //! Holds: what is listed is what this binary can run.
-//! Elsewhere: the grammar (`args`), what an engine does (`consensus`).
+//! Elsewhere: the grammar (`args`), engines (`engines`).
 
 use std::process::ExitCode;
 
@@ -13,7 +13,6 @@ use super::failure::Failure;
 use super::output::{Output, table};
 use crate::application::Registry;
 use crate::blocks::ViewRules;
-use crate::consensus::{self, EngineRoles, Finality};
 use crate::membership;
 
 /// Something that a genesis document or a member's file can name.
@@ -22,15 +21,7 @@ struct Plug {
     name: &'static str,
     /// What it may be chosen for.
     roles: Vec<&'static str>,
-    /// What its answers are worth, where it decides anything.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    finality: Option<String>,
     about: &'static str,
-}
-
-#[derive(Serialize)]
-struct Engines {
-    engines: Vec<Plug>,
 }
 
 #[derive(Serialize)]
@@ -43,37 +34,11 @@ struct Applications {
     applications: Vec<Plug>,
 }
 
-/// Participants among whom a probable finality is told: the smallest group that bears a fault.
-const PARTICIPANTS: usize = 4;
-
-pub(crate) fn engines(common: &Common) -> Result<ExitCode, Failure> {
-    let registry = consensus::engines().map_err(twice)?;
-    let engines = registry.iter().map(|plugin| Plug {
-        name: plugin.name,
-        roles: Seat::ALL
-            .into_iter()
-            .filter(|seat| seat.is_for(plugin.roles))
-            .map(Seat::name)
-            .collect(),
-        finality: Some(match (plugin.finality)(PARTICIPANTS) {
-            Finality::Certificate => "certificate".into(),
-            Finality::Probabilistic { error_bits } => format!("wrong once in 2^{error_bits}"),
-        }),
-        about: plugin.about,
-    });
-    let report = Engines {
-        engines: engines.collect(),
-    };
-    Output::new(common).document(&report, |report| rows(&report.engines))?;
-    Ok(ExitCode::SUCCESS)
-}
-
 pub(crate) fn overlays(common: &Common) -> Result<ExitCode, Failure> {
     let registry = membership::overlays().map_err(twice)?;
     let overlays = registry.iter().map(|plugin| Plug {
         name: plugin.name,
         roles: vec!["overlay"],
-        finality: None,
         about: plugin.about,
     });
     let report = Overlays {
@@ -88,7 +53,6 @@ pub(crate) fn applications(common: &Common) -> Result<ExitCode, Failure> {
     let applications = registry.iter().map(|plugin| Plug {
         name: plugin.name,
         roles: vec!["application"],
-        finality: None,
         about: plugin.about,
     });
     let report = Applications {
@@ -96,49 +60,6 @@ pub(crate) fn applications(common: &Common) -> Result<ExitCode, Failure> {
     };
     Output::new(common).document(&report, |report| rows(&report.applications))?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// What an engine is chosen for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Seat {
-    /// It orders inside the committee.
-    Committee,
-    /// It gates blocks for all.
-    Group,
-}
-
-impl Seat {
-    const ALL: [Self; 2] = [Self::Committee, Self::Group];
-
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Committee => "committee",
-            Self::Group => "group",
-        }
-    }
-
-    fn is_for(self, roles: EngineRoles) -> bool {
-        match self {
-            Self::Committee => roles.orders_committee,
-            Self::Group => roles.gates_group,
-        }
-    }
-}
-
-/// The name of an engine of this binary that fits `seat`; a wrong one is answered with the list.
-pub(crate) fn known_engine(name: &str, seat: Seat) -> Result<String, Failure> {
-    let registry = consensus::engines().map_err(twice)?;
-    let fits: Vec<&str> = registry
-        .iter()
-        .filter(|plugin| seat.is_for(plugin.roles))
-        .map(|plugin| plugin.name)
-        .collect();
-    if fits.contains(&name) {
-        return Ok(name.to_owned());
-    }
-    let (place, known) = (seat.name(), fits.join(", "));
-    let what = format!("no {place} engine is named '{name}'; there are: {known}");
-    Err(Failure::usage(what, "consortium engines"))
 }
 
 /// The name of an overlay of this binary.
@@ -158,7 +79,7 @@ pub(crate) fn known_application(name: &str) -> Result<String, Failure> {
 }
 
 /// Two plug-ins share a name.
-fn twice(error: impl ToString) -> Failure {
+pub(crate) fn twice(error: impl ToString) -> Failure {
     Failure::refused(error.to_string(), "build without one of those crates")
 }
 
@@ -166,16 +87,14 @@ fn rows(plugs: &[Plug]) -> String {
     let rows: Vec<Vec<String>> = plugs
         .iter()
         .map(|plug| {
-            let finality = plug.finality.clone();
             vec![
                 plug.name.to_owned(),
                 plug.roles.join(" "),
-                finality.unwrap_or_else(|| "-".into()),
                 plug.about.to_owned(),
             ]
         })
         .collect();
-    table(&["name", "roles", "finality", "about"], &rows)
+    table(&["name", "roles", "about"], &rows)
 }
 
 pub(crate) fn completions(common: &Common, args: &CompletionsArgs) -> Result<ExitCode, Failure> {

@@ -14,14 +14,15 @@ use std::time::Instant;
 use serde::Serialize;
 
 use super::args::{Common, VerifyArgs};
+use super::chance;
 use super::documents::{self, kind_of};
 use super::failure::Failure;
 use super::node_access;
-use super::output::{Output, pairs, short};
+use super::output::{Output, pairs, say, short};
 use super::target::read_genesis;
 use crate::api::{Encoding, Outcome};
 use crate::blocks::proof::{PROOF_BYTES_MAX, Proof};
-use crate::blocks::{Genesis, Predecessor, Step, saved_text};
+use crate::blocks::{Chance, Genesis, Predecessor, Step, saved_text};
 use crate::client::{Shown, check_proof};
 use crate::committee::{Height, MemberId, ViewId};
 use crate::crypto::{Digest, PublicKey};
@@ -34,6 +35,12 @@ pub(crate) struct Report {
     pub(crate) ok: bool,
     /// How final a block of this ledger is.
     pub(crate) finality: String,
+    /// The bound in the last view that was looked at, where that is probabilistic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) chance: Option<Chance>,
+    /// How many members that view lists; none stands for the founders.
+    #[serde(skip)]
+    pub(crate) members: Option<usize>,
     pub(crate) height: Height,
     pub(crate) digest: Digest,
     pub(crate) state_digest: Option<Digest>,
@@ -41,6 +48,9 @@ pub(crate) struct Report {
     pub(crate) views: u64,
     pub(crate) checkpoints: u64,
     pub(crate) signatures: u64,
+    /// Rounds of `quorum-broadcast` whose signatures a folder keeps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) finished_rounds: Option<u64>,
     pub(crate) seconds: f64,
     pub(crate) faults: Vec<Found>,
     /// What to do about a proof file that does not hold.
@@ -145,6 +155,7 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<ExitCode, Failur
         }
     };
     follow(common, args, &genesis, &mut report)?;
+    report.name_chance(&genesis);
     report.seconds = start.elapsed().as_secs_f64();
     Output::new(common).document(&report, Report::table)?;
     let next = report.next;
@@ -284,14 +295,21 @@ fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure> {
         finality: "certificate".into(),
         ..Report::default()
     };
-    let shown = Proof::from_json(&text)
+    let shown = Proof::from_json_with_chance(&text)
         .map_err(|error| error.to_string())
-        .and_then(|proof| {
+        .and_then(|(proof, named)| {
             let shown = check_proof(&proof, genesis).map_err(|error| error.to_string())?;
+            let stated = chance::among(genesis, proof.members_count(genesis));
+            if named.is_some() && stated.is_ok_and(|stated| stated != named) {
+                return Err("it names another chance than the ledger's engine states".into());
+            }
             Ok((proof, shown))
         });
     match shown {
-        Ok((proof, shown)) => report.fill(&proof, shown),
+        Ok((proof, shown)) => {
+            report.members = Some(proof.members_count(genesis));
+            report.fill(&proof, shown);
+        }
         Err(what) => {
             let (what, next) = mistaken(&bytes, genesis, what);
             report.next = Some(next);
@@ -333,7 +351,8 @@ fn mistaken(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'static 
         let what = format!("a proof of another ledger: of chain {of}, and --genesis founds {ours}");
         return (what, "check it with the genesis document of its own ledger");
     }
-    if check_proof(&proof, genesis).is_err() {
+    let is_as_written = str::from_utf8(bytes).is_ok_and(|text| Proof::from_json(text).is_ok());
+    if is_as_written || check_proof(&proof, genesis).is_err() {
         return (what, DISTRUST);
     }
     let what = "another program rewrote the file: its content holds, and white space, line ends, \
@@ -359,6 +378,17 @@ impl Report {
             |found| format!("{}: {}", found.file, found.what),
         );
         Err(Failure::violation(what, next))
+    }
+
+    /// Says that finality is a chance, where the group engine makes it one.
+    pub(crate) fn name_chance(&mut self, genesis: &Genesis) {
+        match chance::among(genesis, self.members.unwrap_or(genesis.founders.len())) {
+            Ok(None) => {}
+            Ok(chance) => (self.finality, self.chance) = (Chance::FINALITY.into(), chance),
+            Err(error) => say(format!(
+                "note: finality beyond the certificate is not known: {error}"
+            )),
+        }
     }
 
     fn fill(&mut self, proof: &Proof, shown: Shown) {
@@ -411,12 +441,22 @@ impl Report {
             ("height", self.height.to_string()),
             ("digest", self.digest.to_string()),
         ];
+        if let Some(chance) = self.chance {
+            let shown = "the committee's certificate; samples leave nothing to check";
+            rows.splice(
+                2..2,
+                [("chance", chance.to_string()), ("checked", shown.into())],
+            );
+        }
         if let Some(digest) = &self.state_digest {
             rows.push(("state_digest", digest.to_string()));
         }
         rows.push(("blocks", self.blocks.to_string()));
         rows.push(("views", self.views.to_string()));
         rows.push(("signatures", self.signatures.to_string()));
+        if let Some(rounds) = self.finished_rounds {
+            rows.push(("finished_rounds", rounds.to_string()));
+        }
         rows.push(("seconds", format!("{:.3}", self.seconds)));
         match &self.proof {
             Some(ProofReport::Transaction {

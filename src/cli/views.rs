@@ -25,6 +25,7 @@ pub(crate) async fn verify(
 ) -> Result<ExitCode, Failure> {
     let mut report = walked(&Targets::find(common)?, genesis).await?;
     follow(common, args, genesis, &mut report)?;
+    report.name_chance(genesis);
     Output::new(common).document(&report, Report::table)?;
     report.verdict("ask another member, and check that --genesis is of this ledger")
 }
@@ -82,6 +83,7 @@ impl Report {
         };
         self.views = view.id().0 + 1;
         self.blocks = view.id().0;
+        self.members = Some(chain.members_count());
         self.signatures = chain.signatures();
         let seats = newest.members.iter().zip(view.seats());
         let seats = seats.map(|((identity, name), seat)| SeatReport {

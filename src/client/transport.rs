@@ -24,6 +24,7 @@ use crate::api::{
     Settled, Snapshot, Standing, Status, Transaction,
 };
 use crate::api::{Value, Views, Wait};
+use crate::blocks::Chance;
 use crate::committee::{Height, ViewId};
 use crate::crypto::PublicKey;
 
@@ -114,6 +115,7 @@ pub trait Transport: Send + Sync + 'static {
 #[derive(Clone, Debug, Default, serde::Deserialize)]
 pub(crate) struct Surroundings {
     pub(crate) clocks: Option<Clocks>,
+    pub(crate) chance: Option<Chance>,
     #[serde(default)]
     pub(crate) warnings: Vec<String>,
 }
@@ -186,6 +188,11 @@ impl Api {
     /// What is to be mended at the member whether it takes part or not, of `GET /v1/status`.
     pub async fn warnings(&self, limit: Duration) -> Result<Vec<String>, AskError> {
         Ok(self.surroundings(limit).await?.warnings)
+    }
+
+    /// The chance that the member names in its answers, where finality is probabilistic.
+    pub async fn chance(&self, limit: Duration) -> Result<Option<Chance>, AskError> {
+        Ok(self.surroundings(limit).await?.chance)
     }
 
     /// What `GET /v1/status` says beside [`Status`].

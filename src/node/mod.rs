@@ -45,12 +45,12 @@ pub use self::recovery::start_progress::Progress;
 pub use self::replica::single_member::order_alone;
 pub use self::start::{Node, Options};
 pub use self::status::{Certified, Tip};
-pub(crate) use self::verify::process_on;
 pub use self::verify::{
     FAULTS_MAX, Fault, Legacy, SnapshotFault, SnapshotVerdict, SnapshotsVerdict, Verdict,
     VerifyArchive, VerifyDir, VerifyError, archive_legacy, verify_archive, verify_dir,
     verify_legacy, verify_snapshots,
 };
+pub(crate) use self::verify::{GroupSeen, archive_group, process_on, verify_group};
 pub use crate::renamed::node::*;
 
 #[cfg(test)]

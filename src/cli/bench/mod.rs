@@ -71,6 +71,10 @@ pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<ExitCode, F
         let what = "--members names several ledgers, and --api or --dir one that runs";
         return Err(Failure::usage(what, "leave one of them out"));
     }
+    if is_running && args.engines.is_given() {
+        let what = "engines are chosen for a new ledger, and --api or --dir name one that runs";
+        return Err(Failure::usage(what, "leave one of them out"));
+    }
     if args.profile.is_some() && args.members.len() > 1 {
         let what = "--profile draws one ledger, and --members names several";
         return Err(Failure::usage(what, "give one number of members"));
@@ -153,8 +157,10 @@ fn refuse_other_modes(mode: BenchMode) -> Result<(), Failure> {
 impl Bench<'_> {
     /// Measures a new ledger, which is gone afterwards.
     async fn own(&self, members: u16, signals: &mut Signals) -> Result<Report, Failure> {
+        let mut options = LedgerOptions::plain(members, self.args.tables);
+        let engines = &self.args.engines;
+        engines.settle(&mut options.parameters, members.into())?;
         let folder = Folder::make("bench")?;
-        let options = LedgerOptions::plain(members, self.args.tables);
         let mut processes = Processes::start(folder.path(), &options)?;
         let measured = until_signal(signals, async {
             processes.ready().await?;

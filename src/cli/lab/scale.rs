@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use clap::Args;
 use serde::Serialize;
 
+use super::number;
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Meter, Output, table};
@@ -192,13 +193,6 @@ impl Report {
         });
         table(&heads, &rows.collect::<Vec<_>>())
     }
-}
-
-/// The smaller a number is, the more decimals it has.
-fn number(value: f64) -> String {
-    let steps = [100.0, 10.0, 1.0].into_iter();
-    let decimals = steps.filter(|step| value < *step).count();
-    format!("{value:.decimals$}")
 }
 
 fn load(text: &str) -> Result<Load, &'static str> {

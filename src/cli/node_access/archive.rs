@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use super::verify::report;
+use super::verify::{report, report_with_group};
 use crate::blocks::Genesis;
 use crate::cli::args::Common;
 use crate::cli::failure::{Exit, Failure};
@@ -35,7 +35,7 @@ pub(crate) fn verify(
     address: &str,
     (genesis, document): (&Genesis, &Path),
 ) -> Result<Report, Failure> {
-    look(common, address, (genesis, document), node::verify_archive).map(report)
+    look(common, address, (genesis, document), node::archive_group).map(report_with_group)
 }
 
 /// As [`verify`], and what the ledger leaves to a successor.

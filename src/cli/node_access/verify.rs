@@ -22,7 +22,7 @@ pub(crate) fn verify_dir(
     dir: &Path,
     genesis: &Genesis,
 ) -> Result<Report, Failure> {
-    look(common, LOG, dir, genesis, node::verify_dir).map(report)
+    look(common, LOG, dir, genesis, node::verify_group).map(report_with_group)
 }
 
 /// Checks the snapshots below the `data/` of the member in `dir` against `genesis`, and only them.
@@ -100,6 +100,15 @@ fn next_of_look(error: &VerifyError) -> &'static str {
         | VerifyError::NothingArchived { .. } => {
             "name a member's folder, the one that holds member.toml and data/"
         }
+    }
+}
+
+/// As [`report`], with what was seen of the whole membership.
+pub(super) fn report_with_group((verdict, group): (node::Verdict, node::GroupSeen)) -> Report {
+    Report {
+        members: Some(group.members),
+        finished_rounds: Some(group.finished_rounds).filter(|rounds| *rounds > 0),
+        ..report(verdict)
     }
 }
 

@@ -16,7 +16,7 @@ use super::signed_operations::sign;
 use super::values::{certified_value, present_value};
 use super::{metrics, peer_warnings, responses, retention};
 use crate::api::{self, Answer, Answers, ProvedAnswers, Refusal, Wait};
-use crate::blocks::SignedGroup;
+use crate::blocks::{Chance, SignedGroup};
 use crate::committee::{Height, ViewId};
 use crate::consortium::Denied;
 use crate::crypto::PublicKey;
@@ -81,6 +81,11 @@ impl api::Host for Handle {
 
     fn clocks(&self) -> Option<api::Clocks> {
         peer_warnings::clocks(&*self.parts.net.upgrade()?)
+    }
+
+    fn chance(&self) -> Option<Chance> {
+        let (overview, _) = self.parts.shared_status.overview();
+        overview.finality.chance(overview.participants)
     }
 
     fn warnings(&self) -> Vec<String> {

@@ -14,6 +14,7 @@ use std::time::Instant;
 use bytes::Bytes;
 
 use super::findings::{Findings, Place};
+use super::group::GroupSeen;
 use super::replay::Replay;
 use super::signatures::{Checker, Subject};
 use super::views::Views;
@@ -46,6 +47,13 @@ pub struct VerifyArchive<'a> {
 /// Errors: [`VerifyError`].
 pub fn verify_archive(options: VerifyArchive<'_>) -> Result<Verdict, VerifyError> {
     look(options, Cut::FORMAT).map(|(verdict, _)| verdict)
+}
+
+/// As [`verify_archive`], and what it shows of the whole membership.
+pub(crate) fn archive_group(
+    options: VerifyArchive<'_>,
+) -> Result<(Verdict, GroupSeen), VerifyError> {
+    look(options, Cut::FORMAT).map(|(verdict, walked)| (verdict, walked.group))
 }
 
 /// As [`verify_archive`], and what the ledger leaves to a successor.
@@ -83,7 +91,7 @@ pub(super) fn look(options: VerifyArchive<'_>, cut: Cut) -> Result<(Verdict, Wal
     let mut findings = Findings::default();
     let source = (objects, listing);
     let walked = walk(&context, source, cut, &mut findings, progress)?;
-    let mut verdict = settle(&walked, findings, Path::new(""));
+    let mut verdict = settle(&context, &walked, findings, Path::new(""));
     verdict.seconds = started.elapsed().as_secs_f64();
     Ok((verdict, walked))
 }
@@ -195,7 +203,7 @@ impl<'a> Walk<'a> {
             cut,
             findings,
             checker,
-            views: Views::of(&context.founders),
+            views: Views::of(context),
             replay: Replay::new(context),
             last: (header, digest),
             ahead: None,
@@ -513,6 +521,7 @@ impl<'a> Walk<'a> {
             views: self.views.count(),
             checkpoints: self.checkpoints,
             signatures: self.checker.finish(),
+            group: GroupSeen::new(&self.views, 0),
             certified: self.certified,
             is_running: false,
             replay: self.replay,

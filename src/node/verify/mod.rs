@@ -13,6 +13,7 @@ mod checkpoints;
 mod compare;
 mod files;
 mod findings;
+mod group;
 mod locate;
 mod receipt_tiles;
 mod replay;
@@ -30,12 +31,14 @@ use std::time::Instant;
 
 use serde::Serialize;
 
+pub(crate) use self::archive::archive_group;
 pub use self::archive::{VerifyArchive, archive_legacy, verify_archive};
 use self::checkpoints::Kept;
 use self::compare::{Compare, Opened};
 pub(crate) use self::files::owner as process_on;
 use self::files::{Folder, Scratch};
 use self::findings::{Findings, Place};
+pub(crate) use self::group::GroupSeen;
 pub use self::snapshots::{SnapshotFault, SnapshotVerdict, SnapshotsVerdict, verify_snapshots};
 use self::walk::{Context, Walked};
 use super::config::{Config, ConfigError};
@@ -63,7 +66,7 @@ pub struct VerifyDir<'a> {
 pub struct Verdict {
     /// Whether there is no fault.
     pub ok: bool,
-    /// What makes a block final: its certificate.
+    /// What makes a block final: its `certificate`, or a `probabilistic` group engine.
     pub finality: &'static str,
     /// The highest block that the log holds and that follows from genesis.
     pub height: Height,
@@ -170,6 +173,11 @@ impl From<ViewError> for VerifyError {
 /// notes say so and name the process. Errors: [`VerifyError`].
 pub fn verify_dir(options: VerifyDir<'_>) -> Result<Verdict, VerifyError> {
     look(options).map(|(verdict, _)| verdict)
+}
+
+/// As [`verify_dir`], and what it shows of the whole membership.
+pub(crate) fn verify_group(options: VerifyDir<'_>) -> Result<(Verdict, GroupSeen), VerifyError> {
+    look(options).map(|(verdict, walked)| (verdict, walked.group))
 }
 
 /// What a ledger leaves to its successor.
@@ -324,7 +332,7 @@ impl Look<'_> {
             }
         };
         walked.is_running = is_running;
-        let verdict = settle(&walked, findings, self.name);
+        let verdict = settle(self.context, &walked, findings, self.name);
         Ok((verdict, walked))
     }
 
@@ -366,7 +374,7 @@ impl Look<'_> {
 }
 
 /// The verdict on what was read; the names of `findings` are those of files in `folder`.
-fn settle(walked: &Walked, findings: Findings, folder: &Path) -> Verdict {
+fn settle(context: &Context, walked: &Walked, findings: Findings, folder: &Path) -> Verdict {
     let (found, mut notes) = findings.into_parts();
     let tip = walked.height;
     if let Some(certified) = walked.certified
@@ -390,7 +398,7 @@ fn settle(walked: &Walked, findings: Findings, folder: &Path) -> Verdict {
         .collect();
     Verdict {
         ok: faults.is_empty(),
-        finality: "certificate",
+        finality: walked.group.finality(&context.genesis),
         height: tip,
         digest: walked.digest,
         state_digest: walked.state_digest,

@@ -6,23 +6,29 @@
 //! above the one that ends it, while votes and decisions may: they are void there.
 //! Elsewhere: whether a block has an effect (`replay`), signatures (`verify::signatures`).
 
+use super::walk::Context;
 use crate::blocks::Step;
 use crate::blocks::body::Reconfiguration;
 use crate::committee::{Ballot, Height, Opening, View, ViewId};
-use crate::crypto::Check;
+use crate::crypto::{Check, PublicKey};
 
 /// Views by id; never empty.
 pub(super) struct Views {
     made: Vec<View>,
+    /// The identity keys of the members that each of them lists.
+    listed: Vec<Vec<PublicKey>>,
     /// The newest view whose opening certificate was read.
     opened: ViewId,
 }
 
 impl Views {
     /// The founders' view.
-    pub(super) fn of(founders: &View) -> Self {
+    pub(super) fn of(context: &Context) -> Self {
+        let founders = &context.founders;
+        let identities = context.genesis.founders.iter().map(|one| one.identity);
         Self {
             made: vec![founders.clone()],
+            listed: vec![identities.collect()],
             opened: founders.id(),
         }
     }
@@ -39,9 +45,23 @@ impl Views {
                 && let Ok(view) = step.body.view(&chain, opening)
             {
                 self.opened = self.opened.max(view.id());
-                self.made.push(view);
+                self.push(view, &step.body);
             }
         }
+    }
+
+    fn push(&mut self, view: View, body: &Reconfiguration) {
+        let identities = body.members.iter().map(|one| one.identity);
+        self.listed.push(identities.collect());
+        self.made.push(view);
+    }
+
+    /// Whom view `id` lists; nobody where no block made it.
+    pub(super) fn listed(&self, id: ViewId) -> &[PublicKey] {
+        let listed = usize::try_from(id.0)
+            .ok()
+            .and_then(|at| self.listed.get(at));
+        listed.map_or(&[], Vec::as_slice)
     }
 
     /// How many there are.
@@ -63,7 +83,7 @@ impl Views {
         let ending = self.present();
         let checks = body.checks(ending).map_err(|error| error.to_string())?;
         let view = body.view(ending.chain(), opening);
-        self.made.push(view.map_err(|error| error.to_string())?);
+        self.push(view.map_err(|error| error.to_string())?, body);
         Ok(checks)
     }
 

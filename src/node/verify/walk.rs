@@ -15,6 +15,7 @@ use super::batches::Batches;
 use super::checkpoints::Kept;
 use super::compare::Compare;
 use super::findings::{Findings, Place, log_file};
+use super::group::GroupSeen;
 use super::locate;
 use super::replay::Replay;
 use super::signatures::{Checker, Subject};
@@ -63,6 +64,7 @@ pub(super) struct Walked {
     pub(super) views: u64,
     pub(super) checkpoints: u64,
     pub(super) signatures: u64,
+    pub(super) group: GroupSeen,
     pub(super) certified: Option<Height>,
     /// Whether a process wrote to the directory.
     pub(super) is_running: bool,
@@ -83,6 +85,7 @@ impl Walked {
             views: 1,
             checkpoints: 0,
             signatures: 0,
+            group: GroupSeen::new(&Views::of(context), 0),
             certified: None,
             is_running: false,
             replay,
@@ -253,6 +256,8 @@ pub(super) struct Walk<'a> {
 struct Counts {
     blocks: u64,
     checkpoints: u64,
+    rounds: u64,
+    round_signatures: u64,
     certified: Option<Height>,
 }
 
@@ -274,7 +279,7 @@ impl<'a> Walk<'a> {
             base: Height(0),
             passed: None,
             batches: Batches::new(log),
-            views: Views::of(&context.founders),
+            views: Views::of(context),
             votes: Votes::default(),
             replay: Replay::new(context),
             last: (header, digest),
@@ -318,8 +323,12 @@ impl<'a> Walk<'a> {
                 let looked = self.votes.decision(&self.views, &decision);
                 self.looked(looked, position);
             }
-            // Its checksum held; what it says only the engine knows.
-            Record::Engine(..) => {}
+            Record::Engine(_, bytes) => {
+                if let Some(round) = self.finished_round(&bytes, position) {
+                    self.counts.rounds += 1;
+                    self.counts.round_signatures += round.signatures.len() as u64;
+                }
+            }
             Record::Fault(fault) => {
                 let looked = votes::fault((self.context, &self.views), &fault);
                 self.looked(looked, position);
@@ -558,7 +567,8 @@ impl<'a> Walk<'a> {
             blocks: self.counts.blocks,
             views: self.views.count(),
             checkpoints: self.counts.checkpoints,
-            signatures: self.checker.finish() + self.kept.signatures,
+            signatures: self.checker.finish() + self.kept.signatures + self.counts.round_signatures,
+            group: GroupSeen::new(&self.views, self.counts.rounds),
             certified: self.counts.certified,
             is_running: false,
             replay: self.replay,

@@ -1,0 +1,242 @@
+//! `engines`, and the flags that choose them.
+//!
+//! Source: `docs/use/choose-an-engine.md`. In: the registry, flags. Out: text, parameters.
+//! Holds: no genesis document is made whose engines this program would refuse at its start.
+//! Elsewhere: what an engine does (`consensus`), measuring them (`lab`).
+
+use std::process::ExitCode;
+
+use clap::Args;
+use serde::Serialize;
+
+use super::args::Common;
+use super::failure::Failure;
+use super::output::{Output, pairs, table};
+use super::tools::twice;
+use crate::blocks::{NAME_BYTES_MAX, Parameters};
+use crate::consensus::{
+    self, ChoiceError, EngineChoice, EnginePlugin, EngineRegistryError, Finality, MakeError,
+};
+use crate::membership::Consistency;
+
+const NEXT: &str = "consortium engines";
+
+/// The engines that a genesis document starts with.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct EngineArgs {
+    /// What orders inside the committee; mod-smart without it. `engines` lists them.
+    #[arg(long, value_name = "CHOICE")]
+    pub(crate) committee_engine: Option<String>,
+    /// What gates blocks for all, as NAME or NAME:KEY=VALUE,…; certified without it.
+    #[arg(long, value_name = "CHOICE")]
+    pub(crate) group_engine: Option<String>,
+}
+
+impl EngineArgs {
+    /// Whether either flag was given.
+    pub(crate) fn is_given(&self) -> bool {
+        self.committee_engine.is_some() || self.group_engine.is_some()
+    }
+
+    /// Writes what was chosen into the parameters of a ledger of so many members.
+    pub(crate) fn settle(
+        &self,
+        parameters: &mut Parameters,
+        members: usize,
+    ) -> Result<(), Failure> {
+        if let Some(text) = &self.committee_engine {
+            Role::Committee.choose(text, members)?;
+            parameters.committee_engine.clone_from(text);
+        }
+        if let Some(text) = &self.group_engine {
+            Role::Group.choose(text, members)?;
+            parameters.group_engine.clone_from(text);
+        }
+        Ok(())
+    }
+
+    /// Refuses flags that name other engines than a ledger was founded with.
+    pub(crate) fn check_against(&self, founded: &Parameters) -> Result<(), Failure> {
+        for (role, given, has) in [
+            (
+                Role::Committee,
+                &self.committee_engine,
+                &founded.committee_engine,
+            ),
+            (Role::Group, &self.group_engine, &founded.group_engine),
+        ] {
+            if let Some(given) = given.as_ref().filter(|given| *given != has) {
+                let flag = format!("--{}-engine", role.name());
+                return Err(Failure::usage(
+                    format!("{flag} {given}: this ledger was founded with {has}"),
+                    format!("leave {flag} out, or found another ledger: --dir NEW"),
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// What an engine is chosen for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// It orders inside the committee.
+    Committee,
+    /// It gates blocks for all.
+    Group,
+}
+
+impl Role {
+    /// The engine that `text` names, if it can play this role among so many members.
+    pub(crate) fn choose(self, text: &str, members: usize) -> Result<EngineChoice<'_>, Failure> {
+        let role = self.name();
+        if text.len() > NAME_BYTES_MAX {
+            let what =
+                format!("a {role} engine with its parameters has at most {NAME_BYTES_MAX} bytes");
+            return Err(Failure::usage(what, NEXT));
+        }
+        let choice = match EngineChoice::parse(text) {
+            Ok(choice) if self.is_of(choice.plugin) => choice,
+            Ok(_) | Err(ChoiceError::Registry(EngineRegistryError::Unknown { .. })) => {
+                let name = text.split(':').next().unwrap_or_default();
+                let known = self.engines()?.join(", ");
+                let what = format!("no {role} engine is named '{name}'; there are: {known}");
+                return Err(Failure::usage(what, NEXT));
+            }
+            Err(error) => return Err(Failure::usage(error, NEXT)),
+        };
+        match choice.watcher(members) {
+            Err(ChoiceError::Make(MakeError::BuiltIn { name })) if text != name => Err(
+                Failure::usage(format!("engine '{name}': it has no parameters"), NEXT),
+            ),
+            // One that cannot be made without a key judges its parameters when a member starts.
+            Ok(_) | Err(ChoiceError::Make(_)) => Ok(choice),
+            Err(error) => Err(Failure::usage(error, NEXT)),
+        }
+    }
+
+    /// The names of all that can play it.
+    pub(crate) fn engines(self) -> Result<Vec<&'static str>, Failure> {
+        let registry = consensus::engines().map_err(twice)?;
+        let able = registry.iter().filter(|plugin| self.is_of(plugin));
+        Ok(able.map(|plugin| plugin.name).collect())
+    }
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Committee => "committee",
+            Self::Group => "group",
+        }
+    }
+
+    fn is_of(self, plugin: &EnginePlugin) -> bool {
+        match self {
+            Self::Committee => plugin.roles.orders_committee,
+            Self::Group => plugin.roles.gates_group,
+        }
+    }
+}
+
+/// `engines`.
+#[derive(Debug, Args)]
+pub(crate) struct EnginesArgs {
+    /// Only this one, as NAME or NAME:KEY=VALUE,….
+    choice: Option<String>,
+    /// Members among whom a chance is told.
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=10_000))]
+    members: u16,
+}
+
+pub(crate) fn run(common: &Common, args: &EnginesArgs) -> Result<ExitCode, Failure> {
+    let registry = consensus::engines().map_err(twice)?;
+    let texts = match &args.choice {
+        Some(text) => vec![text.as_str()],
+        None => registry.iter().map(|plugin| plugin.name).collect(),
+    };
+    let entries = texts
+        .iter()
+        .map(|text| Entry::of(text, args.members.into()));
+    let engines = entries.collect::<Result<_, _>>();
+    let engines = engines.map_err(|error| Failure::usage(error, NEXT))?;
+    Output::new(common).document(&Report { engines }, Report::text)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+#[derive(Serialize)]
+struct Report {
+    engines: Vec<Entry>,
+}
+
+impl Report {
+    fn text(&self) -> String {
+        let rows: Vec<_> = self.engines.iter().map(Entry::cells).collect();
+        let mut parts = vec![table(&["name", "roles", "finality", "about"], &rows)];
+        parts.extend(self.engines.iter().filter_map(Entry::details));
+        parts.join("\n\n")
+    }
+}
+
+/// What an engine says of itself.
+#[derive(Serialize)]
+struct Entry {
+    name: &'static str,
+    roles: Vec<&'static str>,
+    finality: String,
+    about: &'static str,
+    needs: Option<&'static str>,
+    gives: Option<&'static str>,
+    costs: Option<&'static str>,
+    consistency: Option<String>,
+}
+
+impl Entry {
+    fn of(text: &str, members: usize) -> Result<Self, ChoiceError> {
+        let choice = EngineChoice::parse(text)?;
+        let engine = match choice.watcher(members) {
+            Err(ChoiceError::Make(_)) => None,
+            made => Some(made?),
+        };
+        let profile = engine.as_ref().and_then(|engine| engine.profile());
+        let roles = [Role::Committee, Role::Group].into_iter();
+        Ok(Self {
+            name: choice.plugin.name,
+            roles: roles
+                .filter(|role| role.is_of(choice.plugin))
+                .map(Role::name)
+                .collect(),
+            finality: match choice.finality(members)? {
+                Finality::Certificate => "certificate".into(),
+                Finality::Probabilistic { error_bits } => format!("wrong once in 2^{error_bits}"),
+            },
+            about: choice.plugin.about,
+            needs: profile.map(|profile| profile.needs),
+            gives: profile.map(|profile| profile.gives),
+            costs: profile.map(|profile| profile.costs),
+            consistency: engine.map(|engine| Consistency::of(&*engine).to_string()),
+        })
+    }
+
+    fn cells(&self) -> Vec<String> {
+        let roles = self.roles.join(" ");
+        vec![
+            self.name.into(),
+            roles,
+            self.finality.clone(),
+            self.about.into(),
+        ]
+    }
+
+    fn details(&self) -> Option<String> {
+        let lines = [
+            ("  needs", self.needs),
+            ("  gives", self.gives),
+            ("  costs", self.costs),
+            ("  consistency", self.consistency.as_deref()),
+        ];
+        let said = lines
+            .into_iter()
+            .filter_map(|(head, text)| Some((head, text?.to_owned())));
+        let said: Vec<_> = said.collect();
+        (!said.is_empty()).then(|| format!("{}\n{}", self.name, pairs(&said)))
+    }
+}

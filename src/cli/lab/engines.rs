@@ -1,0 +1,183 @@
+//! `lab engines`: what a block costs under each group engine, by members and by loss.
+//!
+//! Source: `docs/use/choose-an-engine.md`. In: engines, sizes, losses. Out: a table or JSON, CSV, a
+//! picture. Holds: all but processor time follows from the seed.
+//! Elsewhere: the simulated members (`consensus::conformance`), drawing (`picture`).
+
+mod picture;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Args, value_parser};
+use rustix::time::{ClockId, clock_gettime};
+use serde::Serialize;
+
+use super::{csv, number, write};
+use crate::cli::args::Common;
+use crate::cli::engines::Role;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Meter, Output, table};
+use crate::consensus::EngineChoice;
+use crate::consensus::conformance::{Trial, measure};
+
+pub(super) const HELP: &str = "\
+The engines run alone, with real signatures, over simulated links of 10 ms.
+Example:  consortium lab engines --members 4,7,10 --loss 0,10 --svg engines.svg";
+
+/// `lab engines`.
+#[derive(Debug, Args)]
+pub(crate) struct EnginesArgs {
+    /// Engines to compare, as NAME or NAME:KEY=VALUE,…; without it every group engine.
+    #[arg(long, value_name = "CHOICE", num_args = 1..)]
+    group_engine: Vec<String>,
+    /// Sizes of the group.
+    #[arg(long, value_delimiter = ',', default_value = "4,7,10")]
+    #[arg(value_parser = value_parser!(u16).range(1..=1000))]
+    members: Vec<u16>,
+    /// Per cent of all messages that are lost.
+    #[arg(
+        long,
+        value_name = "PERCENT",
+        value_delimiter = ',',
+        default_value = "0,5,20"
+    )]
+    #[arg(value_parser = value_parser!(u32).range(0..=50))]
+    loss: Vec<u32>,
+    /// Blocks that each row is the mean of.
+    #[arg(long, default_value_t = 10, value_parser = value_parser!(u64).range(1..=10_000))]
+    blocks: u64,
+    /// Where all chance comes from.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Writes the rows there as CSV too.
+    #[arg(long, value_name = "FILE")]
+    csv: Option<PathBuf>,
+    /// Draws the rows there.
+    #[arg(long, value_name = "FILE")]
+    svg: Option<PathBuf>,
+}
+
+pub(super) fn run(common: &Common, args: &EnginesArgs) -> Result<ExitCode, Failure> {
+    let trials = trials(args)?;
+    let weight = |trial: &Trial| trial.members.pow(2) as u64;
+    let total = trials.iter().map(|(.., trial)| weight(trial)).sum();
+    let (mut meter, mut done) = (Meter::new(common, "engines", total), 0);
+    let rows = trials.iter().map(|(text, choice, trial)| {
+        let row = Row::measure(text, choice, *trial);
+        done += weight(trial);
+        meter.set(done);
+        row
+    });
+    let rows = rows.collect::<Result<_, _>>();
+    meter.finish();
+    let report = Report { engines: rows? };
+
+    let mut heads = vec!["engine", "members", "loss_percent"];
+    heads.extend(FIGURES.map(|(head, _)| head));
+    let cells: Vec<_> = report.engines.iter().map(Row::cells).collect();
+    // Printed first: a wrong path does not cost the measurement.
+    Output::new(common).document(&report, |_| format!("{TITLE}\n{}", table(&heads, &cells)))?;
+    if let Some(path) = &args.csv {
+        write(path, &csv(&heads, &cells))?;
+    }
+    if let Some(path) = &args.svg {
+        let drawn = picture::draw(&report.engines);
+        write(
+            path,
+            &drawn.map_err(|error| Failure::refused(error, "leave --svg out"))?,
+        )?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Every engine at every size and loss; a wrong choice is refused before anything runs.
+fn trials(args: &EnginesArgs) -> Result<Vec<(&str, EngineChoice<'_>, Trial)>, Failure> {
+    let texts = match args.group_engine.is_empty() {
+        true => Role::Group.engines()?,
+        false => args.group_engine.iter().map(String::as_str).collect(),
+    };
+    let mut trials = Vec::new();
+    for &loss_percent in &args.loss {
+        for &members in &args.members {
+            let trial = Trial {
+                members: members.into(),
+                loss_percent,
+                blocks: args.blocks,
+                seed: args.seed,
+            };
+            for &text in &texts {
+                trials.push((text, Role::Group.choose(text, trial.members)?, trial));
+            }
+        }
+    }
+    Ok(trials)
+}
+
+const TITLE: &str = "For each block, all members together; a link takes 10 ms";
+
+#[derive(Serialize)]
+struct Report<'a> {
+    engines: Vec<Row<'a>>,
+}
+
+/// Means for one block.
+#[derive(Serialize)]
+struct Row<'a> {
+    engine: &'a str,
+    members: usize,
+    loss_percent: u32,
+    messages: f64,
+    bytes: f64,
+    saves: f64,
+    rounds: f64,
+    processor_ms: f64,
+    latency_ms: f64,
+}
+
+/// The name of a number, and where a row has it.
+type Figure = (&'static str, fn(&Row<'_>) -> f64);
+
+const FIGURES: [Figure; 6] = [
+    ("messages", |row| row.messages),
+    ("bytes", |row| row.bytes),
+    ("saves", |row| row.saves),
+    ("rounds", |row| row.rounds),
+    ("processor_ms", |row| row.processor_ms),
+    ("latency_ms", |row| row.latency_ms),
+];
+
+impl<'a> Row<'a> {
+    fn measure(engine: &'a str, choice: &EngineChoice<'_>, trial: Trial) -> Result<Self, Failure> {
+        let (members, loss_percent) = (trial.members, trial.loss_percent);
+        let before_ms = processor_ms();
+        let measured = measure(choice, trial).map_err(|broken| {
+            let what = format!("at --members {members} --loss {loss_percent}, {broken}");
+            Failure::refused(what, "name fewer members or less loss")
+        })?;
+        Ok(Self {
+            engine,
+            members,
+            loss_percent,
+            messages: measured.messages,
+            bytes: measured.bytes,
+            saves: measured.saves,
+            rounds: measured.rounds,
+            processor_ms: (processor_ms() - before_ms) / trial.blocks as f64,
+            latency_ms: measured.latency_ms,
+        })
+    }
+
+    fn cells(&self) -> Vec<String> {
+        let (members, loss) = (self.members.to_string(), self.loss_percent.to_string());
+        let mut cells = vec![self.engine.to_owned(), members, loss];
+        cells.extend(FIGURES.map(|(_, of)| number(of(self))));
+        cells
+    }
+}
+
+/// Of all threads: an engine may have some of its own.
+fn processor_ms() -> f64 {
+    let used = clock_gettime(ClockId::ProcessCPUTime);
+    used.tv_sec as f64 * 1e3 + used.tv_nsec as f64 / 1e6
+}

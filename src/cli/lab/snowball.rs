@@ -1,0 +1,171 @@
+//! `lab snowball`: how often sampling decides wrongly, beside the bound that the engine states.
+//!
+//! Source: `docs/use/choose-an-engine.md`. In: parameters, sizes, liars, forks. Out: a table or JSON,
+//! CSV. Holds: every row follows from the seed. Elsewhere: the experiment (`consensus::snowball`).
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Args, value_parser};
+use serde::Serialize;
+
+use super::{csv, write};
+use crate::cli::args::Common;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Meter, Output, table};
+use crate::consensus::EngineChoice;
+use crate::consensus::snowball::{Experiment, experiment};
+
+pub(super) const HELP: &str = "\
+The bound is stated for at most a tenth of liars.
+Example:  consortium lab snowball --members 1000 --byzantine 10 --split 50 --decisions 1000000";
+
+const NEXT: &str = "consortium lab snowball --help";
+
+/// Decisions between two words about progress.
+const STEP_DECISIONS: u64 = 20_000;
+
+/// `lab snowball`.
+#[derive(Debug, Args)]
+pub(crate) struct SnowballArgs {
+    /// Parameters of the engine, as in k=20,alpha=15,beta=12.
+    #[arg(long)]
+    parameters: Option<String>,
+    /// Sizes of the group.
+    #[arg(long, value_delimiter = ',', default_value = "100,1000")]
+    #[arg(value_parser = value_parser!(u16).range(4..=10_000))]
+    members: Vec<u16>,
+    /// Per cent of the members that lie.
+    #[arg(
+        long,
+        value_name = "PERCENT",
+        value_delimiter = ',',
+        default_value = "0,10"
+    )]
+    #[arg(value_parser = value_parser!(u8).range(0..=50))]
+    byzantine: Vec<u8>,
+    /// Per cent of the correct members that begin with a second block.
+    #[arg(
+        long,
+        value_name = "PERCENT",
+        value_delimiter = ',',
+        default_value = "0,50"
+    )]
+    #[arg(value_parser = value_parser!(u32).range(0..=100))]
+    split: Vec<u32>,
+    /// Decisions of single members for each row, at least.
+    #[arg(long, default_value_t = 10_000, value_parser = value_parser!(u64).range(1..=1 << 32))]
+    decisions: u64,
+    /// Where all chance comes from.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Writes the rows there as CSV too.
+    #[arg(long, value_name = "FILE")]
+    csv: Option<PathBuf>,
+}
+
+impl SnowballArgs {
+    fn rows(&self) -> Vec<Row> {
+        let mut rows = Vec::new();
+        for members in self.members.iter().copied().map(usize::from) {
+            for &percent in &self.byzantine {
+                rows.extend(self.split.iter().map(|&split_percent| Row {
+                    members,
+                    liars: members * usize::from(percent) / 100,
+                    split_percent,
+                    ..Row::default()
+                }));
+            }
+        }
+        rows
+    }
+}
+
+pub(super) fn run(common: &Common, args: &SnowballArgs) -> Result<ExitCode, Failure> {
+    let text = match &args.parameters {
+        Some(parameters) => format!("snowball:{parameters}"),
+        None => "snowball".into(),
+    };
+    let choice = EngineChoice::parse(&text).map_err(|error| Failure::usage(error, NEXT))?;
+    let mut rows = args.rows();
+    let total = args.decisions * rows.len() as u64;
+    let (mut meter, mut done) = (Meter::new(common, "snowball", total), 0);
+    for row in &mut rows {
+        for before in (0..args.decisions).step_by(STEP_DECISIONS as usize) {
+            let decisions = STEP_DECISIONS.min(args.decisions - before);
+            let added = row.add(&choice, decisions, args.seed.wrapping_add(before));
+            added.map_err(|reason| Failure::usage(reason, NEXT))?;
+            done += decisions;
+            meter.set(done);
+        }
+    }
+    meter.finish();
+    let cells: Vec<_> = rows.iter().map(Row::cells).collect();
+    Output::new(common).document(&Report { experiments: rows }, |_| {
+        table(&Row::HEADS, &cells)
+    })?;
+    if let Some(path) = &args.csv {
+        write(path, &csv(&Row::HEADS, &cells))?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+#[derive(Serialize)]
+struct Report {
+    experiments: Vec<Row>,
+}
+
+#[derive(Default, Serialize)]
+struct Row {
+    members: usize,
+    liars: usize,
+    split_percent: u32,
+    decisions: u64,
+    wrong: u64,
+    undecided: u64,
+    rounds_max: u32,
+    error_bits: u32,
+}
+
+impl Row {
+    const HEADS: [&str; 8] = [
+        "members",
+        "liars",
+        "split_percent",
+        "decisions",
+        "wrong",
+        "undecided",
+        "rounds_max",
+        "error_bits",
+    ];
+
+    fn add(&mut self, choice: &EngineChoice<'_>, decisions: u64, seed: u64) -> Result<(), String> {
+        let asked = Experiment {
+            members: self.members,
+            liars: self.liars,
+            split_percent: self.split_percent,
+            decisions,
+            seed,
+        };
+        let outcome = experiment(&choice.parameters, asked)?;
+        self.decisions += outcome.decisions;
+        self.wrong += outcome.wrong;
+        self.undecided += outcome.undecided;
+        self.rounds_max = self.rounds_max.max(outcome.rounds_max);
+        self.error_bits = outcome.error_bits;
+        Ok(())
+    }
+
+    fn cells(&self) -> Vec<String> {
+        vec![
+            self.members.to_string(),
+            self.liars.to_string(),
+            self.split_percent.to_string(),
+            self.decisions.to_string(),
+            self.wrong.to_string(),
+            self.undecided.to_string(),
+            self.rounds_max.to_string(),
+            self.error_bits.to_string(),
+        ]
+    }
+}
