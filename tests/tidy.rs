@@ -109,6 +109,10 @@ const SIGNERS: &[(&str, &str)] = &[
         "src/sim/actors/clients.rs",
         "groups of clients that do wrong",
     ),
+    (
+        "src/consensus/quorum_broadcast/mod.rs",
+        "READY of that engine, by the identity key",
+    ),
     ("src/net/tls.rs", "certificates of transport connections"),
     (
         "src/membership/envelope.rs",

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Agreed, Engine, EngineFault, EngineFaultKind, EngineInput, EngineOutput, EnginePlugin,
-    EngineRoles, EngineSetup, Finality, Item, JournalRecord, MakeError, Mark,
+    EngineProfile, EngineRoles, EngineSetup, Finality, Item, JournalRecord, MakeError, Mark,
 };
 use crate::blocks::codec;
 use crate::crypto::Digest;
@@ -45,7 +45,8 @@ pub(super) static PLUGIN: EnginePlugin = EnginePlugin {
 pub struct Conflict {
     /// Where.
     pub place: u64,
-    /// What was emitted first, which stays.
+    /// What was emitted first, which stays. An engine that agrees may see both before it emits
+    /// either: then this is only the one that it held first.
     pub emitted: Digest,
     /// Its payload; empty when it was emitted before the last start: the host holds it.
     pub emitted_payload: Bytes,
@@ -178,5 +179,17 @@ impl Engine for Certified {
 
     fn ignored(&self) -> u64 {
         self.ignored
+    }
+
+    fn profile(&self) -> Option<EngineProfile> {
+        Some(EngineProfile {
+            needs: "fewer than a third of the committee faulty",
+            gives: "each member keeps the block that it saw first, and the chain stops",
+            costs: "no step, no message",
+        })
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.recent.values().map(|(_, payload)| payload.len()).sum()
     }
 }

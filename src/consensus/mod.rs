@@ -27,7 +27,10 @@ mod certified;
 mod choice;
 pub mod conformance;
 mod mod_smart;
+mod quorum_broadcast;
 mod registry;
+pub mod snowball;
+mod voting;
 
 use std::sync::Arc;
 
@@ -35,6 +38,7 @@ use bytes::Bytes;
 
 pub use self::certified::{Conflict, PAYLOAD_BYTES_MAX, RECENT_PLACES_MAX};
 pub use self::choice::{ChoiceError, EngineChoice};
+pub use self::quorum_broadcast::FinishedRound;
 pub use self::registry::{EngineRegistration, EngineRegistry, EngineRegistryError, engines};
 use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey, SecretKey, Verifier};

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{EnginePlugin, certified, mod_smart};
+use super::{EnginePlugin, certified, mod_smart, quorum_broadcast, snowball};
 
 /// What another crate submits to `inventory`: a plugin in a static of its own.
 #[derive(Debug)]
@@ -27,7 +27,12 @@ pub struct EngineRegistry {
 /// Errors: [`EngineRegistryError::Taken`] where two share a name, [`EngineRegistryError::Name`].
 pub fn engines() -> Result<EngineRegistry, EngineRegistryError> {
     let mut registry = EngineRegistry::default();
-    for plugin in [&certified::PLUGIN, &mod_smart::PLUGIN] {
+    for plugin in [
+        &certified::PLUGIN,
+        &mod_smart::PLUGIN,
+        &quorum_broadcast::PLUGIN,
+        &snowball::PLUGIN,
+    ] {
         registry.register(plugin)?;
     }
     for EngineRegistration(plugin) in inventory::iter::<EngineRegistration> {

@@ -224,13 +224,11 @@ fn names_are_taken_once_and_come_in_order() {
     };
     let mut registry = engines().expect("names differ");
     let names: Vec<_> = registry.iter().map(|plugin| plugin.name).collect();
-    assert_eq!(names, ["certified", "mod-smart"]);
+    assert!(names.is_sorted());
+    assert!(names.contains(&"quorum-broadcast"));
     assert_eq!(registry.register(plugin("certified")), Ok(()));
     let taken = Err(EngineRegistryError::Taken { name: "certified" });
     assert_eq!(registry.register(&OTHER), taken);
     let unknown = registry.get("nobody").expect_err("nobody has that name");
-    assert!(
-        unknown.to_string().contains("certified, mod-smart"),
-        "{unknown}"
-    );
+    assert!(unknown.to_string().contains(&names.join(", ")), "{unknown}");
 }

@@ -103,8 +103,20 @@ pub struct SignBytes(Vec<u8>);
 impl SignBytes {
     /// Opens a statement about `tag` on `chain`.
     pub fn new(tag: Tag, chain: &Digest) -> Self {
+        Self::open(tag.bytes(), chain)
+    }
+
+    /// Opens a statement of the engine named `engine` on `chain`.
+    ///
+    /// Its 16 bytes are no [`Tag`]'s and the name is its first field, so what an engine signs
+    /// passes neither for a statement of the ledger nor for another engine's.
+    pub fn of_engine(engine: &str, chain: &Digest) -> Self {
+        Self::open(b"consort/engine\0\0", chain).bytes(engine.as_bytes())
+    }
+
+    fn open(tag: &[u8; 16], chain: &Digest) -> Self {
         let mut bytes = Vec::with_capacity(160);
-        bytes.extend_from_slice(tag.bytes());
+        bytes.extend_from_slice(tag);
         bytes.push(SIGN_VERSION);
         bytes.extend_from_slice(chain.as_bytes());
         Self(bytes)

@@ -1,0 +1,111 @@
+//! The rule of one participant at one place, and its parameters.
+//!
+//! Source: Buchwald et al., Frosty (2024), the rule named Snowflake+ there.
+//! In: what most of a sample said. Out: a preference, and whether it is decided.
+//! Holds: more than half of a sample turn the preference; alpha of it, beta times in a row, decide.
+//! Elsewhere: messages (`sampling`), the same rule without them (`experiment`).
+
+use std::ops::RangeInclusive;
+
+use rand::RngExt as _;
+use rand::rngs::ChaCha12Rng;
+
+use crate::committee::Sizes;
+
+const K_MAX: usize = 256;
+const BETA_MAX: usize = 64;
+
+/// See the module's head.
+#[derive(Clone, Copy)]
+pub(super) struct Ball<T> {
+    pub(super) preference: Option<T>,
+    streak: usize,
+}
+
+impl<T: Copy + Eq> Ball<T> {
+    pub(super) fn new(preference: Option<T>) -> Self {
+        Self {
+            preference,
+            streak: 0,
+        }
+    }
+
+    /// Takes a round: what had most votes, and how many.
+    pub(super) fn record(&mut self, leader: Option<(T, usize)>, parameters: Parameters) {
+        let (leader, votes) = leader.map_or((None, 0), |(it, votes)| (Some(it), votes));
+        // A participant without an item at this place may be on either branch; a bare majority
+        // must not draw it off the one that it vouched for elsewhere.
+        let enough = match self.preference {
+            Some(_) => parameters.k / 2 + 1,
+            None => parameters.alpha,
+        };
+        if votes >= enough && leader != self.preference {
+            *self = Self::new(leader);
+        }
+        self.streak = if votes >= parameters.alpha {
+            self.streak + 1
+        } else {
+            0
+        };
+    }
+
+    pub(super) fn decision(&self, parameters: Parameters) -> Option<T> {
+        self.preference.filter(|_| self.streak >= parameters.beta)
+    }
+}
+
+/// What a genesis document may choose, whatever the number of members.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Parameters {
+    /// Members in a sample.
+    pub(super) k: usize,
+    /// Equal answers that win a round; more than half of `k`.
+    pub(super) alpha: usize,
+    /// Rounds in a row that decide.
+    pub(super) beta: usize,
+}
+
+impl Parameters {
+    pub(super) const DEFAULT: Self = Self {
+        k: 40,
+        alpha: 32,
+        beta: 15,
+    };
+
+    /// Errors: a sentence that names the parameter and what it may be.
+    pub(super) fn parse(pairs: &[(&str, &str)]) -> Result<Self, String> {
+        let mut names = pairs.iter().map(|(name, _)| *name);
+        if let Some(name) = names.find(|name| !["k", "alpha", "beta"].contains(name)) {
+            return Err(format!(
+                "it has no parameter '{name}'; there are: k, alpha, beta"
+            ));
+        }
+        let read = |name: &str, range: RangeInclusive<usize>, default: usize| {
+            let Some((_, text)) = pairs.iter().find(|(given, _)| *given == name) else {
+                return Ok(default);
+            };
+            let (least, most) = (range.start(), range.end());
+            let value = text.parse().ok().filter(|value| range.contains(value));
+            value.ok_or_else(|| format!("{name} is a number from {least} to {most}, not '{text}'"))
+        };
+        let k = read("k", 1..=K_MAX, Self::DEFAULT.k)?;
+        Ok(Self {
+            k,
+            alpha: read("alpha", k / 2 + 1..=k, (4 * k).div_ceil(5))?,
+            beta: read("beta", 1..=BETA_MAX, Self::DEFAULT.beta)?,
+        })
+    }
+
+    /// Whether a sample would be everybody who is sure to answer.
+    pub(super) fn asks_all(self, members: usize) -> bool {
+        members - Sizes::of(members.max(1)).f <= self.k
+    }
+
+    /// Draws `k` different ones of `pool`, by moving them to its front.
+    pub(super) fn draw<'a, T>(self, pool: &'a mut [T], rng: &mut ChaCha12Rng) -> &'a [T] {
+        for at in 0..self.k {
+            pool.swap(at, rng.random_range(at..pool.len()));
+        }
+        &pool[..self.k]
+    }
+}

@@ -1,0 +1,244 @@
+//! Snowball among many: queries to samples, one place at a time.
+//!
+//! In: items, queries, answers. Out: queries, answers, emissions.
+//! Holds: only a member of the sample is counted, once, and only for an item that was judged; at
+//! most f members are left out of samples for their silence.
+//! Elsewhere: what a round does to the preference (`ball`), small memberships (`census`).
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use rand::rngs::ChaCha12Rng;
+use rand::{RngExt as _, SeedableRng as _};
+use serde::{Deserialize, Serialize};
+
+use super::ball::{Ball, Parameters};
+use super::bound::ROUNDS_COVERED;
+use super::{Turn, target};
+use crate::consensus::EngineInput;
+use crate::consensus::voting::{Event, ItemId, Out, Voting};
+use crate::crypto::Digest;
+
+/// Timeouts of one round after which a member that has not answered is taken to be silent.
+const TRIES_MAX: usize = 4;
+
+/// See the module's head.
+pub(super) struct Sampling {
+    parameters: Parameters,
+    rng: ChaCha12Rng,
+    /// Whom samples are drawn from, this participant too.
+    pool: Vec<usize>,
+    /// The rest. One comes back when it is heard, or as the oldest of more than f.
+    silent: VecDeque<usize>,
+    round: Option<Round>,
+    /// Of each asker the last query, if it is for a place that the host has not reached.
+    held: BTreeMap<usize, Query>,
+    /// The last one. After [`ROUNDS_COVERED`] of them this participant only answers.
+    turn: Option<Turn>,
+}
+
+impl Sampling {
+    pub(super) fn new(
+        parameters: Parameters,
+        members: usize,
+        seed: [u8; 32],
+        turn: Option<Turn>,
+    ) -> Self {
+        Self {
+            parameters,
+            rng: ChaCha12Rng::from_seed(seed),
+            pool: (0..members).collect(),
+            silent: VecDeque::new(),
+            round: None,
+            held: BTreeMap::new(),
+            turn,
+        }
+    }
+
+    pub(super) fn handle(&mut self, voting: &mut Voting, input: EngineInput, out: &mut Out) {
+        match voting.take(input, out) {
+            Some(Event::Submitted(_) | Event::Learned) => {
+                for (asker, query) in std::mem::take(&mut self.held) {
+                    self.answer_or_hold(voting, asker, query, out);
+                }
+            }
+            Some(Event::Vote(from, poll)) => self.hear(voting, from, poll, out),
+            Some(Event::Timeout) => self.time_out(voting, out),
+            None => return,
+        }
+        if voting.me.is_some() {
+            self.advance(voting, out);
+        }
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        self.held.len() * size_of::<(usize, Query)>()
+    }
+
+    fn hear(&mut self, voting: &mut Voting, from: usize, poll: Poll, out: &mut Out) {
+        if let Some(at) = self.silent.iter().position(|voter| *voter == from) {
+            self.pool.extend(self.silent.remove(at));
+        }
+        match poll {
+            Poll::Ask(query) => self.answer_or_hold(voting, from, query, out),
+            // Who lacks the item by now says so, lest a whole branch be left out as silent.
+            Poll::AskAgain(query) => self.answer(voting, from, query, out),
+            Poll::Answer(query, digest) => {
+                let id = digest.map(|digest| ItemId::new(query.place, digest));
+                match self.round.as_mut().filter(|round| round.query == query) {
+                    Some(round) => round.count(from, id),
+                    None => voting.ignored += 1,
+                }
+                if let Some(id) = id {
+                    voting.challenge(from, id, out);
+                }
+            }
+        }
+    }
+
+    fn answer_or_hold(&mut self, voting: &Voting, asker: usize, query: Query, out: &mut Out) {
+        if voting.is_open(query.place) && target(voting) < Some(query.place) {
+            self.held.insert(asker, query);
+        } else {
+            self.answer(voting, asker, query, out);
+        }
+    }
+
+    fn answer(&mut self, voting: &Voting, asker: usize, query: Query, out: &mut Out) {
+        self.held.remove(&asker);
+        if voting.is_dead(query.place) {
+            voting.show_conflict(asker, out);
+        }
+        let digest = self.vouched(voting, query.place).map(|id| id.digest);
+        voting.tell(asker, &Poll::Answer(query, digest), out);
+    }
+
+    /// What this participant says of `place`.
+    fn vouched(&self, voting: &Voting, place: u64) -> Option<ItemId> {
+        let turned = self.turn.map(|turn| turn.id);
+        match turned.filter(|id| voting.submitted_at(id.place) != Some(*id)) {
+            _ if voting.is_dead(place) => None,
+            _ if voting.emitted().place == place => Some(voting.emitted()),
+            Some(id) => (id.place == place).then_some(id),
+            None => voting.submitted_at(place),
+        }
+    }
+
+    /// A round that is not won ends only here, so that a split which lasts costs little.
+    fn time_out(&mut self, voting: &mut Voting, out: &mut Out) {
+        let Some(round) = &self.round else { return };
+        if !round.waiting.is_empty() && voting.timeouts() < TRIES_MAX {
+            for voter in &round.waiting {
+                voting.tell(*voter, &Poll::AskAgain(round.query), out);
+            }
+            return;
+        }
+        self.pool.retain(|voter| !round.waiting.contains(voter));
+        self.silent.extend(&round.waiting);
+        let surplus = self.silent.len().saturating_sub(voting.sizes().f);
+        self.pool.extend(self.silent.drain(..surplus));
+        self.end_round(voting, out);
+    }
+
+    /// Begins and ends rounds until one has to wait, or nothing is open.
+    fn advance(&mut self, voting: &mut Voting, out: &mut Out) {
+        while let Some(place) = target(voting)
+            && self.turn.is_none_or(|turn| turn.number < ROUNDS_COVERED)
+        {
+            let open = self
+                .round
+                .as_ref()
+                .filter(|r| voting.is_open(r.query.place));
+            let Some(round) = open else {
+                self.begin_round(voting, place, Ball::new(self.vouched(voting, place)), out);
+                continue;
+            };
+            let votes = round.leader(voting).map_or(0, |(_, votes)| votes);
+            let is_lost = votes + round.waiting.len() < self.parameters.alpha;
+            if votes >= self.parameters.alpha {
+                self.end_round(voting, out);
+            } else if is_lost && place != round.query.place {
+                self.round = None;
+            } else {
+                return voting.arm(out);
+            }
+        }
+        self.round = None;
+    }
+
+    fn begin_round(&mut self, voting: &mut Voting, place: u64, ball: Ball<ItemId>, out: &mut Out) {
+        let sample = self.parameters.draw(&mut self.pool, &mut self.rng);
+        let mut round = Round {
+            query: Query {
+                place,
+                nonce: self.rng.random(),
+            },
+            ball,
+            waiting: sample.iter().copied().collect(),
+            votes: BTreeMap::new(),
+        };
+        round.count(voting.me.expect("a watcher asks nobody"), ball.preference);
+        for voter in &round.waiting {
+            voting.tell(*voter, &Poll::Ask(round.query), out);
+        }
+        self.round = Some(round);
+        voting.reset_timer(out);
+    }
+
+    fn end_round(&mut self, voting: &mut Voting, out: &mut Out) {
+        let round = self.round.take().expect("only a round that runs is ended");
+        let (place, mut ball, leader) = (round.query.place, round.ball, round.leader(voting));
+        ball.record(leader, self.parameters);
+        if let Some(id) = ball
+            .preference
+            .filter(|_| ball.preference != round.ball.preference)
+        {
+            let number = self.turn.map_or(1, |turn| turn.number + 1);
+            self.turn.insert(Turn { number, id }).save(out);
+        }
+        if let Some(id) = ball.decision(self.parameters) {
+            voting.emit(id, out);
+        } else if leader.is_some_and(|(_, votes)| votes >= self.parameters.alpha) {
+            self.begin_round(voting, place, ball, out);
+        }
+    }
+}
+
+/// One sample that is being asked.
+struct Round {
+    query: Query,
+    ball: Ball<ItemId>,
+    waiting: BTreeSet<usize>,
+    votes: BTreeMap<ItemId, usize>,
+}
+
+impl Round {
+    fn count(&mut self, voter: usize, vote: Option<ItemId>) {
+        if self.waiting.remove(&voter)
+            && let Some(id) = vote
+        {
+            *self.votes.entry(id).or_default() += 1;
+        }
+    }
+
+    /// The judged item with most votes.
+    fn leader(&self, voting: &Voting) -> Option<(ItemId, usize)> {
+        let all = self.votes.iter().map(|(id, votes)| (*id, *votes));
+        let judged = all.filter(|(id, _)| voting.payload(*id).is_some());
+        judged.max_by_key(|(_, votes)| *votes)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Query {
+    pub(super) place: u64,
+    /// Tells an answer from one to an earlier round.
+    pub(super) nonce: u64,
+}
+
+/// The messages.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Poll {
+    Ask(Query),
+    AskAgain(Query),
+    Answer(Query, Option<Digest>),
+}

@@ -1,0 +1,401 @@
+//! What the engines that vote on digests share: participants, items, conflicts and a timer.
+//!
+//! In: the inputs of an engine. Out: [`Event`]s for its rule; items for those who ask; the fault
+//! of a dead view. Holds: an item of another participant is held only if the host's judge takes
+//! it; nothing is emitted above the lowest place at which two items were seen.
+//! Elsewhere: who votes for what, and what is enough (`quorum_broadcast`, `snowball`).
+
+mod tally;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+pub(super) use self::tally::Tally;
+use super::{
+    Agreed, Conflict, EngineFault, EngineFaultKind, EngineInput, EngineOutput, EngineSetup, Item,
+    ItemJudge, JournalRecord, MakeError, PAYLOAD_BYTES_MAX, Participant, RECENT_PLACES_MAX,
+};
+use crate::blocks::codec;
+use crate::committee::{MemberId, Sizes};
+use crate::crypto::Digest;
+use crate::machine::{Span, To};
+
+/// The one timer.
+const TIMER: u64 = 0;
+/// How long an open place waits before anything is said again. It doubles each time.
+const PATIENCE: Span = Span::from_ms(200);
+const DOUBLINGS_MAX: usize = 4;
+/// A conflict is passed to so many next participants, and beyond them at distances that double.
+const NEIGHBOURS: usize = 8;
+
+pub(super) type Out = Vec<EngineOutput>;
+
+/// See the module's head. A *voter* is an index into the participants.
+pub(super) struct Voting {
+    pub(super) participants: Vec<Participant>,
+    /// None watches, and sends nothing.
+    pub(super) me: Option<usize>,
+    pub(super) judge: Option<ItemJudge>,
+    pub(super) ignored: u64,
+    emitted: ItemId,
+    /// What the host submitted: one chain. Above [`RECENT_PLACES_MAX`] the lowest goes.
+    submitted: BTreeMap<ItemId, Bytes>,
+    /// What others showed, under the same bound.
+    shown: BTreeMap<ItemId, Bytes>,
+    /// The lowest one.
+    conflict: Option<Conflict>,
+    is_armed: bool,
+    /// Since the last progress.
+    timeouts: usize,
+}
+
+impl Voting {
+    /// Reads the setup. `recall` is offered each record, and says whether it is the engine's own.
+    pub(super) fn new(
+        setup: &EngineSetup,
+        mut recall: impl FnMut(&[u8]) -> bool,
+    ) -> Result<Self, MakeError> {
+        if !setup.participants.is_sorted_by(|a, b| a.id < b.id) {
+            return Err(MakeError::Participants);
+        }
+        let mut conflicts = Vec::new();
+        for (index, record) in setup.journal.iter().enumerate() {
+            if !recall(record) {
+                let conflict = Conflict::from_bytes(record);
+                conflicts.push(conflict.map_err(|_| MakeError::Journal { index })?);
+            }
+        }
+        let mut voting = Self {
+            participants: setup.participants.clone(),
+            me: None,
+            judge: None,
+            ignored: 0,
+            emitted: ItemId::new(setup.emitted.place, setup.emitted.digest),
+            submitted: BTreeMap::new(),
+            shown: BTreeMap::new(),
+            conflict: conflicts.into_iter().min_by_key(|conflict| conflict.place),
+            is_armed: false,
+            timeouts: 0,
+        };
+        voting.me = setup.me.and_then(|me| voting.voter(me));
+        Ok(voting)
+    }
+
+    /// Does with `input` what all engines do, and gives what is left for the rule.
+    pub(super) fn take<V>(&mut self, input: EngineInput, out: &mut Out) -> Option<Event<V>>
+    where
+        V: Serialize + DeserializeOwned,
+    {
+        match input {
+            EngineInput::Start => {
+                self.report_conflict(out);
+                Some(Event::Learned)
+            }
+            EngineInput::Submit(item) if item.payload.len() <= PAYLOAD_BYTES_MAX => {
+                let id = ItemId::new(item.place, item.digest);
+                self.look_for_conflict(id, &item.payload, out);
+                if self.submitted_at(id.place).is_some() {
+                    return Some(Event::Learned);
+                }
+                keep(&mut self.submitted, id, item.payload);
+                Some(Event::Submitted(id))
+            }
+            EngineInput::Message { from, bytes } => match self.voter(from) {
+                Some(from) if Some(from) != self.me => self.hear(from, &bytes, out),
+                Some(_) | None => self.ignore(),
+            },
+            EngineInput::Timer(TIMER) if self.is_armed => {
+                self.is_armed = false;
+                self.timeouts += 1;
+                Some(Event::Timeout)
+            }
+            EngineInput::Submit(_) | EngineInput::Timer(_) => self.ignore(),
+        }
+    }
+
+    /// None for a stranger, and for a participant without a key.
+    pub(super) fn voter(&self, member: MemberId) -> Option<usize> {
+        let found = self.participants.binary_search_by_key(&member, |p| p.id);
+        found.ok().filter(|at| self.participants[*at].key.is_some())
+    }
+
+    pub(super) fn sizes(&self) -> Sizes {
+        Sizes::of(self.participants.len().max(1))
+    }
+
+    pub(super) fn emitted(&self) -> ItemId {
+        self.emitted
+    }
+
+    pub(super) fn timeouts(&self) -> usize {
+        self.timeouts
+    }
+
+    /// The lowest place at which two items were seen.
+    pub(super) fn contested(&self) -> Option<u64> {
+        self.conflict.as_ref().map(|conflict| conflict.place)
+    }
+
+    /// Whether `place` lies above a conflict.
+    pub(super) fn is_dead(&self, place: u64) -> bool {
+        self.contested().is_some_and(|contested| place > contested)
+    }
+
+    /// Whether something may still be emitted at `place`.
+    pub(super) fn is_open(&self, place: u64) -> bool {
+        place > self.emitted.place && !self.is_dead(place)
+    }
+
+    pub(super) fn submitted_at(&self, place: u64) -> Option<ItemId> {
+        at(&self.submitted, place).next()
+    }
+
+    /// What the host submitted at open places, the newest first.
+    pub(super) fn open(&self) -> impl Iterator<Item = ItemId> {
+        let newest_first = self.submitted.keys().rev().copied();
+        let above = newest_first.take_while(|id| id.place > self.emitted.place);
+        above.filter(|id| !self.is_dead(id.place))
+    }
+
+    /// The payload of an item that is held, so one that was judged.
+    pub(super) fn payload(&self, id: ItemId) -> Option<&Bytes> {
+        let held = self.submitted.get(&id).or_else(|| self.shown.get(&id));
+        held.or_else(|| Some(self.rivals().find(|(rival, _)| *rival == id)?.1))
+    }
+
+    /// Emits an item that is held, at an open place.
+    pub(super) fn emit(&mut self, id: ItemId, out: &mut Out) {
+        assert!(self.is_open(id.place), "an emission is at an open place");
+        let payload = self.payload(id).expect("only what is held is emitted");
+        let (from, item) = (self.emitted.place + 1, id.with(payload.clone()));
+        out.push(EngineOutput::Emit(Agreed { from, item }));
+        self.emitted = id;
+        self.reset_timer(out);
+    }
+
+    pub(super) fn tell(&self, voter: usize, vote: &impl Serialize, out: &mut Out) {
+        self.send(self.to(voter), &Message::Vote(vote), out);
+    }
+
+    pub(super) fn tell_all(&self, vote: &impl Serialize, out: &mut Out) {
+        self.send(To::Members, &Message::Vote(vote), out);
+    }
+
+    /// Asks one of `voters` for an item, another one after each timeout.
+    pub(super) fn fetch(&self, id: ItemId, voters: impl Iterator<Item = usize>, out: &mut Out) {
+        let others: Vec<_> = voters.filter(|voter| Some(*voter) != self.me).collect();
+        if let Some(turn) = self.timeouts.checked_rem(others.len()) {
+            self.send(self.to(others[turn]), &Message::<()>::Want(id), out);
+        }
+    }
+
+    /// Asks `voter` to show what it voted for, if that would prove a conflict.
+    pub(super) fn challenge(&self, voter: usize, id: ItemId, out: &mut Out) {
+        let is_known = id == self.emitted || self.payload(id).is_some();
+        if !is_known && !self.is_dead(id.place) && self.rival_of(id).is_some() {
+            self.fetch(id, [voter].into_iter(), out);
+        }
+    }
+
+    /// Shows `voter` both items of the conflict, if there is one.
+    pub(super) fn show_conflict(&self, voter: usize, out: &mut Out) {
+        for (id, payload) in self.rivals() {
+            let show = Message::<()>::Show(id, payload.clone());
+            self.send(self.to(voter), &show, out);
+        }
+    }
+
+    pub(super) fn blame(&mut self, voter: usize, what: EngineFaultKind, out: &mut Out) {
+        self.ignored += 1;
+        out.push(EngineOutput::Fault(EngineFault {
+            who: Some(self.participants[voter].id),
+            what,
+            evidence: Bytes::new(),
+        }));
+    }
+
+    /// Has the timer run, unless it does. A watcher has nothing to say again.
+    pub(super) fn arm(&mut self, out: &mut Out) {
+        if !self.is_armed && self.me.is_some() {
+            self.is_armed = true;
+            out.push(EngineOutput::Arm {
+                timer: TIMER,
+                after: Span(PATIENCE.0 << self.timeouts.min(DOUBLINGS_MAX)),
+            });
+        }
+    }
+
+    /// Notes progress: the timer stops, and the next wait is the shortest.
+    pub(super) fn reset_timer(&mut self, out: &mut Out) {
+        self.timeouts = 0;
+        if std::mem::take(&mut self.is_armed) {
+            out.push(EngineOutput::Cancel(TIMER));
+        }
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        let payloads = self.submitted.values().chain(self.shown.values());
+        payloads.map(|bytes| size_of::<Item>() + bytes.len()).sum()
+    }
+
+    fn hear<V>(&mut self, from: usize, bytes: &[u8], out: &mut Out) -> Option<Event<V>>
+    where
+        V: Serialize + DeserializeOwned,
+    {
+        match codec::decode(bytes, PAYLOAD_BYTES_MAX + 64) {
+            Ok(Message::Vote(vote)) => Some(Event::Vote(from, vote)),
+            Ok(Message::Want(id)) => {
+                let show = Message::<()>::Show(id, self.payload(id)?.clone());
+                self.send(self.to(from), &show, out);
+                None
+            }
+            Ok(Message::Show(id, payload)) if payload.len() <= PAYLOAD_BYTES_MAX => {
+                let is_news = self.payload(id).is_none() && !self.is_dead(id.place);
+                let is_taken = |judge: &ItemJudge| judge(&id.with(payload.clone()));
+                if !is_news || !self.judge.as_ref().is_some_and(is_taken) {
+                    return self.ignore();
+                }
+                self.look_for_conflict(id, &payload, out);
+                keep(&mut self.shown, id, payload);
+                Some(Event::Learned)
+            }
+            Ok(Message::Show(..)) | Err(_) => {
+                self.blame(from, EngineFaultKind::BadMessage, out);
+                None
+            }
+        }
+    }
+
+    fn look_for_conflict(&mut self, id: ItemId, payload: &Bytes, out: &mut Out) {
+        let is_lowest = self.contested().is_none_or(|place| id.place < place);
+        let Some(first) = self.rival_of(id).filter(|_| is_lowest) else {
+            return;
+        };
+        let conflict = Conflict {
+            place: id.place,
+            emitted: first.digest,
+            emitted_payload: self.payload(first).cloned().unwrap_or_default(),
+            other: id.digest,
+            other_payload: payload.clone(),
+        };
+        out.push(EngineOutput::Save(JournalRecord {
+            place: u64::MAX,
+            bytes: codec::encode(&conflict).into(),
+        }));
+        self.conflict = Some(conflict);
+        self.report_conflict(out);
+    }
+
+    fn report_conflict(&self, out: &mut Out) {
+        let Some(conflict) = &self.conflict else {
+            return;
+        };
+        out.push(EngineOutput::Fault(EngineFault {
+            who: None,
+            what: EngineFaultKind::DeadView,
+            evidence: codec::encode(conflict).into(),
+        }));
+        let Some(me) = self.me else { return };
+        let count = self.participants.len();
+        for distance in (1..count).filter(|d| *d <= NEIGHBOURS || d.is_power_of_two()) {
+            self.show_conflict((me + distance) % count, out);
+        }
+    }
+
+    /// Another item that is known at the place of `id`.
+    fn rival_of(&self, id: ItemId) -> Option<ItemId> {
+        let held = at(&self.submitted, id.place).chain(at(&self.shown, id.place));
+        let rivals = self.rivals().map(|(rival, _)| rival);
+        let mut known = [self.emitted].into_iter().chain(held).chain(rivals);
+        known.find(|other| other.place == id.place && *other != id)
+    }
+
+    /// The items of the conflict, but for one whose payload only the host holds.
+    fn rivals(&self) -> impl Iterator<Item = (ItemId, &Bytes)> {
+        let both = self.conflict.iter().flat_map(|c| {
+            [
+                (ItemId::new(c.place, c.emitted), &c.emitted_payload),
+                (ItemId::new(c.place, c.other), &c.other_payload),
+            ]
+        });
+        both.filter(|(_, payload)| !payload.is_empty())
+    }
+
+    fn to(&self, voter: usize) -> To<MemberId> {
+        To::One(self.participants[voter].id)
+    }
+
+    fn send<V: Serialize>(&self, to: To<MemberId>, message: &Message<V>, out: &mut Out) {
+        if self.me.is_some() && self.participants.len() > 1 {
+            let bytes = codec::encode(message).into();
+            out.push(EngineOutput::Send { to, bytes });
+        }
+    }
+
+    fn ignore<T>(&mut self) -> Option<T> {
+        self.ignored += 1;
+        None
+    }
+}
+
+fn at(items: &BTreeMap<ItemId, Bytes>, place: u64) -> impl Iterator<Item = ItemId> {
+    let from = items.range(ItemId::new(place, Digest::ZERO)..);
+    from.map(|(id, _)| *id)
+        .take_while(move |id| id.place == place)
+}
+
+/// Makes room first, so that what just came is there for the rule to use.
+fn keep(items: &mut BTreeMap<ItemId, Bytes>, id: ItemId, payload: Bytes) {
+    if items.len() == RECENT_PLACES_MAX {
+        items.pop_first();
+    }
+    items.insert(id, payload);
+}
+
+/// An item without its payload: what a vote names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct ItemId {
+    pub(super) place: u64,
+    pub(super) digest: Digest,
+}
+
+impl ItemId {
+    pub(super) fn new(place: u64, digest: Digest) -> Self {
+        Self { place, digest }
+    }
+
+    fn with(self, payload: Bytes) -> Item {
+        let Self { place, digest } = self;
+        Item {
+            place,
+            digest,
+            payload,
+        }
+    }
+}
+
+/// What an engine's rule is told.
+pub(super) enum Event<V> {
+    /// The host submitted its first item at a place.
+    Submitted(ItemId),
+    /// An item or a conflict may be known that was not before.
+    Learned,
+    /// Another voter said this.
+    Vote(usize, V),
+    /// The timer ran out.
+    Timeout,
+}
+
+/// What participants send to each other.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Message<V> {
+    /// For the engine's rule.
+    Vote(V),
+    /// Asks for an item.
+    Want(ItemId),
+    /// An item with its payload.
+    Show(ItemId, Bytes),
+}
