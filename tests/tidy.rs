@@ -111,6 +111,10 @@ const SIGNERS: &[(&str, &str)] = &[
         "groups of clients that do wrong",
     ),
     ("src/membership/shared/proposal.rs", "edits of a list"),
+    (
+        "src/consensus/quorum_broadcast/mod.rs",
+        "READY of that engine, by the identity key",
+    ),
     ("src/net/tls.rs", "certificates of transport connections"),
     (
         "src/membership/envelope.rs",
