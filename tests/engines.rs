@@ -57,6 +57,12 @@ fn honeybadger_proves_and_survives() {
     proves_and_survives("--group-engine honeybadger");
 }
 
+#[test]
+#[cfg(feature = "hbbft")]
+fn a_committee_without_a_leader_proves_and_survives() {
+    proves_and_survives("--committee-engine honeybadger");
+}
+
 /// All that a ledger must do which `dev` and `init` found with `flags`.
 fn proves_and_survives(flags: &str) {
     first_write_is_proved(flags);

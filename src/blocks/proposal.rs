@@ -167,15 +167,7 @@ impl Proposal {
         ahead_max: u32,
     ) -> Result<Vec<Check>, ProposalError> {
         self.check(view, height, ahead_max)?;
-        let mut checks = match &self.body {
-            Body::Transactions(_) => Vec::new(),
-            Body::Freeze(body) if body.next == view.id().next() => Vec::new(),
-            Body::Assemble(body) if body.next == view.id().next() => Vec::new(),
-            Body::Reconfiguration(body) => body.checks(view)?,
-            Body::Checkpoint(body) if body.height < height => body.checks(view)?,
-            Body::Genesis(_) | Body::Checkpoint(_) => return Err(ProposalError::Control),
-            Body::Freeze(_) | Body::Assemble(_) => return Err(ProposalError::Control),
-        };
+        let mut checks = Self::control_checks(&self.body, view, height)?;
         // Whoever votes in a view holds the certificate of the block that opened it.
         let carried = self.carried.as_ref();
         if let Some(certificate) = carried.filter(|held| held.ballot.view == view.id()) {
@@ -187,6 +179,23 @@ impl Proposal {
             }
         }
         Ok(checks)
+    }
+
+    /// The signatures that a control body brings, where it has a place at `height` of `view`.
+    pub(crate) fn control_checks(
+        body: &Body,
+        view: &View,
+        height: Height,
+    ) -> Result<Vec<Check>, ProposalError> {
+        Ok(match body {
+            Body::Transactions(_) => Vec::new(),
+            Body::Freeze(body) if body.next == view.id().next() => Vec::new(),
+            Body::Assemble(body) if body.next == view.id().next() => Vec::new(),
+            Body::Reconfiguration(body) => body.checks(view)?,
+            Body::Checkpoint(body) if body.height < height => body.checks(view)?,
+            Body::Genesis(_) | Body::Checkpoint(_) => return Err(ProposalError::Control),
+            Body::Freeze(_) | Body::Assemble(_) => return Err(ProposalError::Control),
+        })
     }
 
     fn check_carried(&self, view: &View, ahead_max: u32) -> Result<(), ProposalError> {

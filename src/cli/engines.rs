@@ -17,6 +17,7 @@ use crate::blocks::{NAME_BYTES_MAX, Parameters};
 use crate::consensus::{
     self, ChoiceError, EngineChoice, EnginePlugin, EngineRegistryError, Finality, MakeError,
 };
+use crate::consortium::leaderless::SEATS_MAX;
 use crate::membership::Consistency;
 
 const NEXT: &str = "consortium engines";
@@ -45,7 +46,11 @@ impl EngineArgs {
         members: usize,
     ) -> Result<(), Failure> {
         if let Some(text) = &self.committee_engine {
-            Role::Committee.choose(text, members)?;
+            let choice = Role::Committee.choose(text, members)?;
+            if members > SEATS_MAX && choice.plugin.name == "honeybadger" {
+                let what = format!("a committee without a leader has at most {SEATS_MAX} seats");
+                return Err(Failure::usage(what, "leave --committee-engine out"));
+            }
             parameters.committee_engine.clone_from(text);
         }
         if let Some(text) = &self.group_engine {

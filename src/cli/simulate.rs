@@ -80,6 +80,9 @@ pub(crate) struct SimulateArgs {
     /// The engine by which all members agree on blocks, with its parameters if any.
     #[arg(long, value_name = "CHOICE", conflicts_with = "twins")]
     group_engine: Option<String>,
+    /// The engine that orders in the committee, with its parameters if any.
+    #[arg(long, value_name = "ENGINE")]
+    committee_engine: Option<String>,
     /// Runs every scenario of one doubled seat among four instead of a seed.
     #[arg(long, conflicts_with_all = ["seed", "seeds", "faults", "villain"])]
     twins: bool,
@@ -118,6 +121,7 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
         joiners: args.joiners,
         villain,
         group_engine: args.group_engine.clone(),
+        committee_engine: args.committee_engine.clone(),
         plant: plant(args)?,
     };
     if options.members == 0 || options.members > 100 {
@@ -128,6 +132,9 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
     }
     if let Some(text) = &options.group_engine {
         Role::Group.choose(text, options.members)?;
+    }
+    if let Some(text) = &options.committee_engine {
+        Role::Committee.choose(text, options.members)?;
     }
     if options.sample && !(5..10).contains(&options.members) {
         return Err(Failure::usage(

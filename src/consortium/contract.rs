@@ -119,6 +119,8 @@ pub enum Timer {
     Snapshot,
     /// What waits for the group engine is offered and asked about again.
     Gate,
+    /// A timer of the engine that orders a committee without a leader.
+    Committee(u64),
 }
 
 /// One block for the application.

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::journal::Owner;
+use super::replica::{Consortium, Out};
 use crate::committee::MemberId;
 use crate::consensus::{Engine, EngineInput, EngineOutput};
 use crate::machine::Time;
@@ -108,6 +109,36 @@ impl Hosted {
         let held = self.bytes.entry(*from).or_default();
         *held = held.saturating_add(bytes.len().max(MESSAGE_BYTES_MIN));
         *held <= WAITING_BYTES_MAX
+    }
+}
+
+impl Consortium {
+    /// The driver has a thread for heavy engines, and asks for their jobs after its inputs.
+    pub(crate) fn use_engine_thread(&mut self) {
+        self.hosted().for_each(Hosted::use_thread);
+    }
+
+    /// What is to be run on that thread, and given to [`Consortium::finish_job`].
+    pub(crate) fn take_job(&mut self, now: Time) -> Option<Job> {
+        self.hosted().find_map(|hosted| hosted.take_job(now))
+    }
+
+    /// An input like any other: a job has run.
+    pub(crate) fn finish_job(&mut self, now: Time, job: Job, out: &mut Out) {
+        let before = self.ordering.normal_state();
+        if job.owner == Owner::Committee {
+            let outputs = self.leaderless().engine.finish(job);
+            self.obey_committee(now, outputs, out);
+        } else {
+            let outputs = self.gate_mut().engine.finish(job);
+            self.obey_engine(now, outputs, out);
+        }
+        self.settle(now, before, out);
+    }
+
+    fn hosted(&mut self) -> impl Iterator<Item = &mut Hosted> {
+        let group = self.gate.iter_mut().map(|gate| &mut gate.engine);
+        group.chain(self.leaderless.iter_mut().map(|one| &mut one.engine))
     }
 }
 

@@ -116,6 +116,8 @@ pub enum Message {
     /// Goes with blocks that were asked for: a checkpoint is much shorter than those up to this
     /// height.
     Shorter(Height),
+    /// Between seats of this view: a message of the engine that orders without a leader.
+    Committee(ViewId, Bytes),
 }
 
 /// What a seat has of a beacon.
@@ -151,7 +153,7 @@ impl Message {
             // Behind everything that consensus says, asks too: whoever waits for them can.
             Message::Bootstrap(_) => Lane::Bulk,
             Message::Order(_) | Message::Persist(_) | Message::Held(_) => Lane::Votes,
-            Message::Fetch(_) | Message::Request(_) => Lane::Votes,
+            Message::Fetch(_) | Message::Request(_) | Message::Committee(..) => Lane::Votes,
             Message::Certificate(_) | Message::Overlay(_) | Message::Engine(_) => Lane::Votes,
             Message::Key(_) | Message::Beacon(..) | Message::Vacant(_) => Lane::Votes,
             Message::Snapshot(_) | Message::Pruned(_) | Message::Shorter(_) => Lane::Votes,
@@ -201,6 +203,8 @@ pub enum Heard {
     Pruned(Height),
     /// See [`Message::Shorter`].
     Shorter(Height),
+    /// See [`Message::Committee`].
+    Committee(ViewId, Bytes),
 }
 
 impl Heard {
@@ -212,7 +216,7 @@ impl Heard {
             Heard::Extent(extent) => Some(extent.certificate.ballot.view),
             Heard::Certificate(certificate) => Some(certificate.ballot.view),
             Heard::Batch(_) | Heard::Held(_) | Heard::Fetch(_) | Heard::Request(_) => None,
-            Heard::Vacant(view) => Some(*view),
+            Heard::Vacant(view) | Heard::Committee(view, _) => Some(*view),
             Heard::Snapshot(vote) => Some(vote.view),
             Heard::Overlay(_) | Heard::Engine(_) | Heard::Key(_) | Heard::Beacon(..) => None,
             Heard::Bootstrap(_) | Heard::Pruned(_) | Heard::Shorter(_) => None,
@@ -437,6 +441,11 @@ impl FrameChecker {
                 self.is_ours(view)?;
                 seat.ok_or(HearError::NoSeat)?;
                 Ok(plain(Heard::Vacant(view)))
+            }
+            Message::Committee(view, bytes) => {
+                self.is_ours(view)?;
+                seat.ok_or(HearError::NoSeat)?;
+                Ok(plain(Heard::Committee(view, bytes)))
             }
             Message::Snapshot(vote) => self.seat_snapshot(seat, vote),
             Message::Bootstrap(message) if message.is_bounded() => {

@@ -14,6 +14,7 @@ pub(crate) mod gate;
 pub(crate) mod hosted;
 pub(crate) mod journal;
 mod lap_times;
+pub(crate) mod leaderless;
 pub mod ledger;
 pub(crate) mod log_records;
 pub(crate) mod log_replay;

@@ -83,7 +83,10 @@ impl Consortium {
             certified: self.certified(),
             view: self.view.id().0,
             regency,
-            leader: self.view.member(leader),
+            leader: self
+                .view
+                .member(leader)
+                .filter(|_| self.leaderless.is_none()),
             view_state: self.ordering.view_state().0,
             connected: self.ordering.view_state().1,
             keys: self.ordering.next_keys(),

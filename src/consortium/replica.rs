@@ -19,6 +19,8 @@ use super::contract::{Change, Command, Event, Fault, Record, Timer};
 use super::faults::Faults;
 use super::forks::{Witnessed, block_of};
 use super::gate::Gate;
+use super::journal::Entry;
+use super::leaderless::Leaderless;
 use super::log_replay::held_by;
 use super::message::{FrameChecker, Heard, Message};
 use super::pool::{self, Pool};
@@ -131,6 +133,8 @@ pub struct Consortium {
     pub(crate) plugins: Plugins,
     /// Where the group engine agrees with the others before it emits.
     pub(crate) gate: Option<Gate>,
+    /// Where an engine orders in the committee, and no leader.
+    pub(crate) leaderless: Option<Leaderless>,
     pub(crate) witnessed: Witnessed,
     pub(crate) roster: Roster,
     pub(crate) faults: Faults,
@@ -166,11 +170,14 @@ impl Consortium {
     /// Errors: [`PlugError`] when a plug-in is unknown.
     pub fn new(options: Options, restored: Restored, now: Time) -> Result<Self, PlugError> {
         let gate = Gate::restore(&options, &restored)?;
+        let leaderless = Leaderless::restore(&options, &restored)?;
         let view = restored.view;
         let newest = restored.certificate.as_ref().or(restored.opened.as_ref());
         let mut plugins = Plugins::make(&options)?;
         if gate.is_none() {
-            plugins.make_engine(&options, newest, restored.journal)?;
+            let mut journal = restored.journal;
+            journal.retain(|record| Entry::from_bytes(record).is_none());
+            plugins.make_engine(&options, newest, journal)?;
         }
         let mut witnessed = Witnessed::default();
         if let Some(certificate) = &restored.certificate {
@@ -210,13 +217,14 @@ impl Consortium {
             pool.restore(batch, now);
         }
         Ok(Self {
-            ordering: Ordering::new(view.clone(), ordering, resumed),
+            ordering: Ordering::new(view.clone(), ordering, resumed).led(leaderless.is_none()),
             chain: Chain::new(ledger, restored.recent),
             seals: Seals::default(),
             pacing: Pacing::default(),
             catchup: CatchUp::in_view(options.me, &view),
             plugins,
             gate,
+            leaderless,
             witnessed,
             roster: Roster::new(list),
             pool,
@@ -312,6 +320,7 @@ impl Consortium {
             Heard::Engine(bytes) => {
                 self.tell_engine(now, EngineInput::Message { from, bytes }, out)
             }
+            Heard::Committee(_, bytes) => self.hear_committee(now, from, bytes, out),
             Heard::Key(key) => self.on_key(now, &key, out),
             Heard::Beacon(freeze, part) => self.on_beacon(&from, &freeze, part),
             Heard::Vacant(view) => self.on_vacant(from, view),
@@ -490,6 +499,7 @@ impl Consortium {
             Timer::Propose => {} // Behind every input the leader looks whether it may propose.
             Timer::Fetch => self.catch_up(now, catchup::Input::Timer, out),
             Timer::Tell => self.spread_newest(now, out),
+            Timer::Committee(timer) => self.drive_committee(now, EngineInput::Timer(timer), out),
             Timer::Gate => self.on_gate_tick(now, out),
             Timer::Engine(timer) => self.tell_engine(now, EngineInput::Timer(timer), out),
             Timer::Overlay(timer) => self.overlay(now, OverlayInput::Timer(timer), out),
@@ -505,6 +515,7 @@ impl Consortium {
         self.pass_gate(now, out);
         self.apply(now, out);
         self.lead(now, out);
+        self.order_without_leader(now, out);
         if !self.decisions.is_empty() {
             self.apply(now, out); // A seat that is a quorum by itself has just decided.
         }

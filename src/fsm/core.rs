@@ -26,6 +26,8 @@ pub(super) struct Core {
     pub(super) view: View,
     pub(super) voter: Option<Voter>,
     pub(super) options: Options,
+    /// Whether these machines order. Where an engine does, they keep roles, the voter and the view.
+    pub(super) is_led: bool,
     /// The installed regency.
     pub(super) regency: Regency,
     /// Whether its SYNC was seen; regency 0 needs none.
@@ -83,6 +85,7 @@ impl Core {
             // A log that was once found rolled back signs nothing any more.
             voter: resumed.voter.filter(|voter| voter.lapse().is_none()),
             options,
+            is_led: true,
             regency,
             is_synchronised: regency == Regency(0),
             sync: None,
@@ -163,7 +166,7 @@ impl Core {
 
     /// Whether we lead and may propose.
     pub(super) fn is_leading(&self) -> bool {
-        self.is_synchronised && self.seat() == Some(self.leader())
+        self.is_led && self.is_synchronised && self.seat() == Some(self.leader())
     }
 
     /// The height of the newest block certificate.

@@ -78,6 +78,8 @@ pub enum Command {
     Assembled(Assembly),
     /// A member's fresh key for the next view; its proofs hold.
     Key(NextKey),
+    /// The committee has no leader, and decided every height up to this one by its engine.
+    Decided(Height),
     /// A block was applied.
     Applied(Height),
     /// The reconfiguration block was applied: the view's last height. What was decided above it is
@@ -198,6 +200,13 @@ impl Ordering {
             work: Work::default(),
             normal: Normal::default().state_machine(),
         }
+    }
+
+    /// Whether the committee has a leader. Without one nothing is proposed, written or accepted
+    /// here, and no regency ends.
+    pub(crate) fn led(mut self, is_led: bool) -> Self {
+        self.core.is_led = is_led;
+        self
     }
 
     /// The state of the normal machine, as people read it.
@@ -325,9 +334,9 @@ impl Ordering {
         self.core.recall.note(vote);
     }
 
-    /// Whether links to the leader fell and do not stand again.
+    /// Whether links to the leader fell and do not stand again, or there is none.
     pub fn has_lost_leader(&self) -> bool {
-        self.core.presence.has_lost(self.core.leader())
+        !self.core.is_led || self.core.presence.has_lost(self.core.leader())
     }
 
     /// Decided payloads that are held, by height.
@@ -380,6 +389,9 @@ impl Ordering {
     }
 
     fn change(&mut self, now: Time, event: &regency::Event, out: &mut Outbox<Self>) {
+        if !self.core.is_led {
+            return;
+        }
         let mut scene = Scene {
             core: &mut self.core,
             now,
@@ -398,6 +410,9 @@ impl Ordering {
     }
 
     fn hear(&mut self, now: Time, from: Seat, heard: Heard, out: &mut Outbox<Self>) {
+        if !self.core.is_led && !matches!(*heard, Message::Status(_) | Message::Recall(_)) {
+            return;
+        }
         let is_deaf = !self.normal_state().hears_stops();
         self.remember(from, &heard, out);
         self.core.presence.heard(from, &heard, now);
@@ -561,6 +576,11 @@ impl Ordering {
                     out,
                 }
                 .on_certified(certificate, applied);
+            }
+            Command::Decided(height) => {
+                let core = &mut self.core;
+                (core.decided, core.moves) = (core.decided.max(height), core.moves + 1);
+                Scene { core, now, out }.arm_resend(); // Its PERSIST votes may be lost.
             }
             Command::Assembled(assembly) => {
                 self.generate(&view::Event::Assembled(assembly));

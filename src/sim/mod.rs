@@ -72,6 +72,8 @@ pub struct Options {
     pub villain: Option<VillainKind>,
     /// The group engine, as a genesis document names it; none for that of a new ledger.
     pub group_engine: Option<String>,
+    /// The same for the engine that orders in the committee.
+    pub committee_engine: Option<String>,
     /// Test only: the bug that its machines have; only with the feature `plants`.
     pub plant: Option<Mutant>,
 }
@@ -92,6 +94,7 @@ impl Options {
             joiners,
             villain,
             group_engine,
+            committee_engine,
             plant,
         } = self;
         let mut replay = format!(
@@ -119,6 +122,9 @@ impl Options {
         if let Some(villain) = villain {
             replay += &format!(" --villain {villain}");
         }
+        if let Some(engine) = committee_engine {
+            replay += &format!(" --committee-engine {engine}");
+        }
         if let Some(engine) = group_engine {
             replay += &format!(" --group-engine {engine}");
         }
@@ -144,6 +150,7 @@ impl Default for Options {
             joiners: None,
             villain: None,
             group_engine: None,
+            committee_engine: None,
             plant: None,
         }
     }

@@ -284,9 +284,11 @@ fn parameters(rng: &mut Rng, options: &Options) -> Parameters {
     };
     let window = [1, 2, 8, 16][rng.index(4)];
     let seal_every = [1, 3, 8, 16][rng.index(4)];
+    let committee_engine = options.committee_engine.clone();
     let group_engine = options.group_engine.clone();
     Parameters {
         clients: Clients::Open,
+        committee_engine: committee_engine.unwrap_or(Parameters::default().committee_engine),
         group_engine: group_engine.unwrap_or(Parameters::default().group_engine),
         seal_every,
         window,

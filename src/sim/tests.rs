@@ -4,6 +4,8 @@ mod checkpoints;
 mod engines;
 mod forgotten;
 mod handover;
+#[cfg(feature = "hbbft")]
+mod leaderless;
 mod load;
 
 use super::event_queue::Happening;

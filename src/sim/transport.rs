@@ -260,6 +260,7 @@ fn length(message: &Message) -> usize {
         Message::Persist(_) | Message::Request(_) | Message::Certificate(_) => 0,
         Message::Key(_) | Message::Beacon(..) => VOTE_BYTES,
         Message::Vacant(_) => 0,
+        Message::Committee(_, bytes) => bytes.len(),
         Message::Snapshot(_) => VOTE_BYTES,
         Message::Bootstrap(message) => codec::encode(message).len(),
         Message::Pruned(_) | Message::Shorter(_) => 0,
@@ -298,6 +299,7 @@ fn summary(message: &Message) -> [u64; 2] {
         Message::Bootstrap(_) => [20, length],
         Message::Pruned(first) => [21, first.0],
         Message::Shorter(height) => [22, height.0],
+        Message::Committee(..) => [23, length],
     }
 }
 

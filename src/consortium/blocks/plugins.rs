@@ -63,10 +63,14 @@ impl PlugError {
 
 impl Plugins {
     pub(crate) fn make(options: &crate::consortium::Options) -> Result<Self, PlugError> {
-        let engines = crate::consensus::engines().map_err(PlugError::new)?;
         let parameters = &options.genesis.parameters;
-        let committee = engines.get(&parameters.committee_engine);
-        if !committee.map_err(PlugError::new)?.roles.orders_committee {
+        let committee = EngineChoice::parse(&parameters.committee_engine);
+        if !committee
+            .map_err(PlugError::new)?
+            .plugin
+            .roles
+            .orders_committee
+        {
             let name = &parameters.committee_engine;
             let reason = format!("engine '{name}' does not order inside the committee");
             return Err(PlugError { reason });

@@ -181,6 +181,9 @@ impl Consortium {
         faults.for_each(|fault| out.save(Record::Fault(fault.clone())));
         let journal = self.plugins.journal.iter();
         journal.for_each(|(place, bytes)| out.save(Record::Engine(*place, bytes.clone())));
+        if let Some(leaderless) = &self.leaderless {
+            leaderless.journal.records().for_each(|one| out.save(one));
+        }
         if let Some(gate) = &self.gate {
             gate.save_again(out);
         }

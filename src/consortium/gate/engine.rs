@@ -17,7 +17,6 @@ use crate::consensus::{
 use crate::consortium::blocks::plugins::item_of;
 use crate::consortium::contract::{Change, Event, Timer};
 use crate::consortium::forks::block_of;
-use crate::consortium::hosted::Job;
 use crate::consortium::message::FrameChecker;
 use crate::consortium::replica::{Consortium, Options, Out};
 use crate::crypto::{Domain, Hasher, PublicKey};
@@ -98,26 +97,6 @@ fn judge(checker: FrameChecker) -> ItemJudge {
 }
 
 impl Consortium {
-    /// The driver has a thread for heavy engines, and asks for their jobs after its inputs.
-    pub(crate) fn use_engine_thread(&mut self) {
-        if let Some(gate) = &mut self.gate {
-            gate.engine.use_thread();
-        }
-    }
-
-    /// What is to be run on that thread, and given to [`Consortium::finish_job`].
-    pub(crate) fn take_job(&mut self, now: Time) -> Option<Job> {
-        self.gate.as_mut()?.engine.take_job(now)
-    }
-
-    /// An input like any other: a job has run.
-    pub(crate) fn finish_job(&mut self, now: Time, job: Job, out: &mut Out) {
-        let before = self.ordering.normal_state();
-        let outputs = self.gate_mut().engine.finish(job);
-        self.obey_engine(now, outputs, out);
-        self.settle(now, before, out);
-    }
-
     /// Makes and starts a new engine. Without one the member follows what the others say.
     pub(super) fn renew_engine(&mut self, now: Time, out: &mut Out) {
         let Some(gate) = &mut self.gate else { return };
@@ -151,7 +130,7 @@ impl Consortium {
         self.obey_engine(now, outputs, out);
     }
 
-    fn obey_engine(&mut self, now: Time, outputs: Vec<EngineOutput>, out: &mut Out) {
+    pub(crate) fn obey_engine(&mut self, now: Time, outputs: Vec<EngineOutput>, out: &mut Out) {
         for output in outputs {
             match output {
                 EngineOutput::Save(record) => out.save(self.gate_mut().journal.append(record)),

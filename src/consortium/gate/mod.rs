@@ -52,7 +52,7 @@ pub(crate) fn engine_chain(chain: &Digest, view: ViewId) -> Digest {
 /// The gate of one view.
 pub(crate) struct Gate {
     participants: Vec<Participant>,
-    engine: Hosted,
+    pub(crate) engine: Hosted,
     pub(crate) finality: Finality,
     journal: Journal,
     notes: Journal,
@@ -271,7 +271,7 @@ impl Consortium {
         self.gate.as_ref().expect("the engine agrees")
     }
 
-    fn gate_mut(&mut self) -> &mut Gate {
+    pub(crate) fn gate_mut(&mut self) -> &mut Gate {
         self.gate.as_mut().expect("the engine agrees")
     }
 }

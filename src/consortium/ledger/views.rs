@@ -248,7 +248,7 @@ impl Ledger {
     ///
     /// Such a body is judged by its bytes alone when it is voted, and they may name any committee.
     /// If the header bound it, its certificate would look like one that ends the view.
-    pub(super) fn effective(&self, body: Body) -> Body {
+    pub(crate) fn effective(&self, body: Body) -> Body {
         let (views, register) = (&self.parts.views, &self.register);
         let has_effect = match (&body, &self.due) {
             (Body::Freeze(_), due) => *due == Some(Due::Body(body.clone())),

@@ -154,7 +154,7 @@ impl Consortium {
         for digest in digests {
             self.pool.hold(digest, seat);
         }
-        if !self.ordering.is_leading() {
+        if !self.ordering.is_leading() && self.leaderless.is_none() {
             return;
         }
         // One may lag and not know it.

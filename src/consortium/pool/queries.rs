@@ -4,6 +4,8 @@
 //! Holds: work is what somebody waits for: what this member admitted, and what a quorum holds.
 //! Elsewhere: what comes in and what leaves (`pool`).
 
+use std::collections::BTreeMap;
+
 use super::Pool;
 use crate::blocks::CheckedBatch;
 use crate::consortium::PoolOverview;
@@ -30,6 +32,26 @@ impl Pool {
     /// Every batch that is here, oldest first: to acknowledge them to a new leader.
     pub fn held(&self) -> impl Iterator<Item = Digest> {
         self.batch_store.in_order()
+    }
+
+    /// Up to `count` batches that are here, each with its bytes: the oldest of each origin, then
+    /// the next of each.
+    pub(crate) fn in_turn(&self, count: usize) -> Vec<(Digest, u64)> {
+        let mut turns = BTreeMap::new();
+        let entries = self.held().filter_map(|one| self.batch_store.get(&one));
+        let lined = entries.map(|entry| {
+            let turn: &mut usize = turns.entry(entry.origin).or_default();
+            *turn += 1;
+            (
+                (*turn, entry.arrival),
+                (entry.batch.digest, entry.batch.bytes.len() as u64),
+            )
+        });
+        lined
+            .collect::<BTreeMap<_, _>>()
+            .into_values()
+            .take(count)
+            .collect()
     }
 
     /// Batches of this member that are here, and those of others that are ours too, oldest first:

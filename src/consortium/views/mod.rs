@@ -226,6 +226,9 @@ impl Consortium {
     pub(crate) fn on_effect(&mut self, now: Time, applied: &Applied, out: &mut Out) {
         let height = applied.block.header.height;
         self.handover.waits = 0;
+        if self.leaderless.is_some() {
+            self.tell(now, fsm::Command::Decided(height), out);
+        }
         if self.handover.proposed.is_some_and(|(at, _)| at <= height) {
             self.handover.proposed = None;
         }
@@ -373,7 +376,11 @@ impl Consortium {
             .map(|(_, body)| identities(body));
         let listed = listed.expect("a view follows a last block");
         self.view = *view;
-        self.ordering = Ordering::new(self.view.clone(), self.options.ordering(), resumed);
+        self.ordering = Ordering::new(self.view.clone(), self.options.ordering(), resumed)
+            .led(self.leaderless.is_none());
+        if let Some(leaderless) = &mut self.leaderless {
+            leaderless.enter(&self.view, &listed);
+        }
         self.handover = Handover::new(self.handover.opened.take(), None);
         self.draw = None;
         self.seals = Seals::default();

@@ -148,6 +148,7 @@ impl World {
             | Message::Bootstrap(_)
             | Message::Pruned(_)
             | Message::Shorter(_)
+            | Message::Committee(..)
             | Message::Vacant(_) => return,
         };
         let member = &self.members[index];

@@ -48,6 +48,6 @@ fn purpose(message: &Message) -> Purpose {
         Message::Extent(_) | Message::Certificate(_) | Message::Engine(_) => Purpose::Other,
         Message::Key(_) | Message::Beacon(..) | Message::Vacant(_) => Purpose::Other,
         Message::Snapshot(_) | Message::Bootstrap(_) => Purpose::Other,
-        Message::Pruned(_) | Message::Shorter(_) => Purpose::Other,
+        Message::Pruned(_) | Message::Shorter(_) | Message::Committee(..) => Purpose::Other,
     }
 }
