@@ -1,0 +1,278 @@
+//! One epoch of hbbft: its QueueingHoneyBadger over DynamicHoneyBadger, behind its SenderQueue.
+//!
+//! In: our contribution, then messages. Out: messages, a batch, culprits.
+//! Holds: the same inputs in the same order give the same outputs; the crate sees one message of a
+//! sender on a topic, of bounded size. Elsewhere: saving and resending (`sequence`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use hbbft::dynamic_honey_badger::{self as dynamic, DynamicHoneyBadger};
+use hbbft::honey_badger::{EncryptionSchedule, FaultKind, MessageContent};
+use hbbft::queueing_honey_badger::QueueingHoneyBadger;
+use hbbft::sender_queue::{self, SenderQueue};
+use hbbft::transaction_queue::TransactionQueue;
+use hbbft::{CpStep, NetworkInfo, Target, subset};
+use hbbft_rand::Rng;
+use hbbft_rand::distributions::{Distribution, Standard};
+use hbbft_rand::rngs::StdRng;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::group::{Group, Index};
+use super::outcome::Parts;
+use super::topic::{self, Kind, Topic};
+use super::wire::{self, FRAME_BYTES, Slot};
+use crate::consensus::{EngineFaultKind, PAYLOAD_BYTES_MAX};
+
+/// Rounds above the highest that we spoke in for which messages are taken; others come again.
+const ROUNDS_AHEAD_MAX: u64 = 6;
+/// More than the crate's lengths and its encryption add to a contribution.
+const WRAPPING_BYTES: usize = 256;
+
+type Stack = SenderQueue<QueueingHoneyBadger<Bytes, Node, Once>>;
+
+/// See the module's head.
+pub(super) struct Epoch {
+    stack: Stack,
+    chance: StdRng,
+    terms: Terms,
+    heard: BTreeMap<(Topic, Index), Bytes>,
+    spoken: BTreeSet<Topic>,
+    highest_round: u64,
+    pub(super) contribution: Bytes,
+    /// All that we said, to one or to all, in order.
+    pub(super) said: Vec<(Option<Index>, Bytes)>,
+    /// What was agreed; empty where it cannot be decrypted.
+    pub(super) batch: Option<Parts>,
+    /// Proposers of what cannot be read.
+    pub(super) culprits: Vec<Index>,
+}
+
+struct Terms {
+    /// The crate's era and epoch, which name its coins.
+    name: (u64, u64),
+    encrypts: bool,
+    bytes_max: usize,
+    shard_bytes_max: usize,
+}
+
+impl Epoch {
+    /// Proposes `contribution`. There is no epoch without one, as the crate would make up an empty
+    /// one, and batches of those could go on for ever.
+    pub(super) fn new(
+        group: &Group,
+        keys: NetworkInfo<Node>,
+        slot: Slot,
+        contribution: Bytes,
+    ) -> Self {
+        let (bytes_max, encrypts) = match slot {
+            Slot::KEYS => (PAYLOAD_BYTES_MAX, false),
+            _ => (group.rule.bytes_max(), group.encrypts && !slot.is_retry),
+        };
+        let (schedule, about) = match encrypts {
+            true => (EncryptionSchedule::Always, contribution.clone()),
+            false => (EncryptionSchedule::Never, Bytes::new()),
+        };
+        let mut chance = group.chance("epoch", &wire::bytes_of(&(slot, about)));
+        let name = (slot.place, u64::from(slot.is_retry));
+        let dynamic = DynamicHoneyBadger::builder()
+            .era(name.0)
+            .epoch(name.1)
+            .max_future_epochs(0)
+            .encryption_schedule(schedule)
+            .build(keys);
+        let queueing = QueueingHoneyBadger::builder(dynamic).build(&mut chance);
+        let (queueing, _) = queueing.expect("an empty queue proposes nothing");
+        let (mut stack, _) = Stack::builder(queueing, std::iter::empty())
+            .peer_epochs(group.others().map(|other| (Node(other), name)).collect())
+            .build(Node(group.me));
+        let step = stack.push_transaction(contribution.clone(), &mut chance);
+        let mut epoch = Self {
+            stack,
+            chance,
+            terms: Terms {
+                name,
+                encrypts,
+                bytes_max,
+                shard_bytes_max: (bytes_max + WRAPPING_BYTES) / (group.n() - 2 * group.f()) + 1,
+            },
+            heard: BTreeMap::new(),
+            spoken: BTreeSet::new(),
+            highest_round: 0,
+            contribution,
+            said: Vec::new(),
+            batch: None,
+            culprits: Vec::new(),
+        };
+        epoch.follow(step.expect("a participant may propose once"));
+        epoch
+    }
+
+    /// Whether `message` is taken in. If not, or at a fault, nothing has changed.
+    pub(super) fn hear(
+        &mut self,
+        group: &Group,
+        from: Index,
+        message: &Bytes,
+    ) -> Result<bool, EngineFaultKind> {
+        let topic = Topic::of(message, self.terms.shard_bytes_max)
+            .filter(|topic| usize::from(topic.proposer) < group.n())
+            .filter(|topic| topic.kind != Kind::Value || topic.proposer == from)
+            .filter(|topic| topic.kind != Kind::Decryption || self.terms.encrypts)
+            .ok_or(EngineFaultKind::BadMessage)?;
+        match self.heard.get(&(topic, from)) {
+            Some(before) if before != message => return Err(EngineFaultKind::Equivocation),
+            Some(_) => return Ok(false),
+            None if topic.round > self.highest_round + ROUNDS_AHEAD_MAX => return Ok(false),
+            None => self.heard.insert((topic, from), message.clone()),
+        };
+        // The crate leaves its `Conf` out where it knows the coin first, and others wait for it.
+        let kind = Kind::Conf;
+        if topic.kind != Kind::Coin || self.spoken.contains(&Topic { kind, ..topic }) {
+            self.feed(from, message);
+        }
+        // The crate repeats what f + 1 say only in the round that it is in, and those who are
+        // still in an earlier one wait for that.
+        if matches!(topic.kind, Kind::BVal(_)) && self.heard_on(topic).count() > group.f() {
+            self.say(None, topic, message.clone());
+        }
+        Ok(true)
+    }
+
+    pub(super) fn heard_count(&self, from: Index) -> usize {
+        self.heard.keys().filter(|(_, by)| *by == from).count()
+    }
+
+    pub(super) fn said_to(&self, peer: Index) -> impl Iterator<Item = Bytes> {
+        let said = self.said.iter();
+        said.filter(move |(to, _)| to.is_none_or(|to| to == peer))
+            .map(|(_, message)| message.clone())
+    }
+
+    /// The crate holds about as much again as was heard and said.
+    pub(super) fn held_bytes(&self) -> usize {
+        let said = self.said.iter().map(|(_, message)| message);
+        let all = said.chain(self.heard.values());
+        all.map(|message| 2 * message.len() + FRAME_BYTES).sum()
+    }
+
+    fn heard_on(&self, topic: Topic) -> impl Iterator<Item = (Index, Bytes)> {
+        let all = self.heard.range((topic, 0)..=(topic, Index::MAX));
+        all.map(|((_, from), message)| (*from, message.clone()))
+    }
+
+    fn feed(&mut self, from: Index, message: &[u8]) {
+        let content = match wire::decode::<MessageContent<Index>>(message) {
+            Some(MessageContent::Subset(message)) => MessageContent::Subset(subset::Message {
+                proposer_id: Node(message.proposer_id),
+                content: message.content,
+            }),
+            Some(MessageContent::DecryptionShare { proposer_id, share }) => {
+                let proposer_id = Node(proposer_id);
+                MessageContent::DecryptionShare { proposer_id, share }
+            }
+            None => return self.culprits.push(from),
+        };
+        let (era, epoch) = self.terms.name;
+        let message = dynamic::Message::HoneyBadger(era, content.with_epoch(epoch));
+        let (stack, chance) = (&mut self.stack, &mut self.chance);
+        match stack.handle_message(&Node(from), message.into(), chance) {
+            Ok(step) => self.follow(step),
+            Err(_) => self.culprits.push(from),
+        }
+    }
+
+    fn follow(&mut self, step: CpStep<Stack>) {
+        let mut parts = BTreeMap::new();
+        // Its other faults are passed over: some of them name correct participants.
+        for fault in step.fault_log.0 {
+            let is = |kind| fault.kind == dynamic::FaultKind::HbFault(kind);
+            if is(FaultKind::BatchDeserializationFailed) {
+                parts.insert(fault.node_id.0, Bytes::new());
+                self.culprits.push(fault.node_id.0);
+            } else if is(FaultKind::InvalidCiphertext) || is(FaultKind::DeserializeCiphertext) {
+                // It is in the agreed subset, so at all participants the crate waits for ever.
+                self.batch = Some(Parts::new());
+                self.culprits.push(fault.node_id.0);
+            }
+        }
+        if let Some(batch) = step.output.first() {
+            for (Node(by), contribution) in batch.contributions() {
+                match contribution.as_slice() {
+                    [one] if one.len() <= self.terms.bytes_max => parts.insert(*by, one.clone()),
+                    _ => parts.insert(*by, Bytes::new()),
+                };
+            }
+            self.batch = Some(parts.into_iter().collect());
+        }
+        let mut coins = Vec::new();
+        for sent in step.messages {
+            // The slot in the head of our messages stands for era, epoch and their announcement.
+            let sender_queue::Message::Algo(dynamic::Message::HoneyBadger(_, inner)) = sent.message
+            else {
+                continue;
+            };
+            let message = topic::with_early_term(wire::bytes_of(&inner).slice(size_of::<u64>()..));
+            let topic = Topic::of(&message, usize::MAX).expect("the crate's messages have a topic");
+            match sent.target {
+                Target::All => self.say(None, topic, message),
+                Target::Node(Node(to)) => self.say(Some(to), topic, message),
+            }
+            if topic.kind == Kind::Conf {
+                let kind = Kind::Coin;
+                coins.extend(self.heard_on(Topic { kind, ..topic }));
+            }
+        }
+        for (from, share) in coins {
+            self.feed(from, &share);
+        }
+    }
+
+    fn say(&mut self, to: Option<Index>, topic: Topic, message: Bytes) {
+        if to.is_some() || self.spoken.insert(topic) {
+            self.highest_round = self.highest_round.max(topic.round);
+            self.said.push((to, message));
+        }
+    }
+}
+
+/// A participant, as the crate knows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+pub(super) struct Node(pub(super) Index);
+
+/// Never succeeds. The crate reads a node only inside a contribution, as the signer of a vote or of
+/// a step of its key generation; so nobody changes its list, or has it check signatures in vain.
+impl<'de> Deserialize<'de> for Node {
+    fn deserialize<D: Deserializer<'de>>(_: D) -> Result<Self, D::Error> {
+        Err(serde::de::Error::custom("the chain lists the members"))
+    }
+}
+
+/// The crate's bounds ask for it.
+impl Distribution<Node> for Standard {
+    fn sample<R: Rng + ?Sized>(&self, chance: &mut R) -> Node {
+        Node(chance.r#gen())
+    }
+}
+
+/// A queue that gives all that it has to the first proposal, so that there is no second.
+#[derive(Debug, Default)]
+struct Once(Vec<Bytes>);
+
+impl Extend<Bytes> for Once {
+    fn extend<I: IntoIterator<Item = Bytes>>(&mut self, contributions: I) {
+        self.0.extend(contributions);
+    }
+}
+
+impl TransactionQueue<Bytes> for Once {
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn choose<R: Rng>(&mut self, _: &mut R, _: usize, _: usize) -> Vec<Bytes> {
+        std::mem::take(&mut self.0)
+    }
+
+    fn remove_multiple<'a, I: IntoIterator<Item = &'a Bytes>>(&mut self, _: I) {}
+}

@@ -1,0 +1,104 @@
+//! Who takes part, and on which terms: all that stays the same while an engine lives.
+//!
+//! In: the setup. Out: participants by index, addressed outputs, secret chance.
+//! Holds: all chance follows from the participant's key, so no record holds a seed.
+//! Elsewhere: the keys of the coin (`keys`).
+
+use bytes::Bytes;
+use hbbft_rand::SeedableRng;
+use hbbft_rand::rngs::StdRng;
+
+use super::rule::Rule;
+use super::wire::{self, Body, Slot};
+use crate::committee::MemberId;
+use crate::consensus::{EngineFault, EngineFaultKind, EngineOutput, EngineSetup, Participant};
+use crate::crypto::{Digest, Domain, Hasher, SecretKey, Verifier};
+use crate::machine::To;
+
+/// A participant, by its position in the list.
+pub(super) type Index = u16;
+
+/// See the module's head.
+pub(super) struct Group {
+    pub(super) chain: Digest,
+    pub(super) participants: Vec<Participant>,
+    pub(super) me: Index,
+    pub(super) secret: SecretKey,
+    pub(super) verifier: Verifier,
+    pub(super) rule: Rule,
+    pub(super) encrypts: bool,
+    pub(super) is_coin_public: bool,
+}
+
+impl Group {
+    /// None for one that only watches.
+    pub(super) fn of(setup: EngineSetup, rule: Rule) -> Option<Self> {
+        Some(Self {
+            me: index_of(&setup.participants, setup.me?)?,
+            chain: setup.chain,
+            participants: setup.participants,
+            secret: setup.secret?,
+            verifier: setup.verifier,
+            rule,
+            encrypts: false,
+            is_coin_public: false,
+        })
+    }
+
+    pub(super) fn n(&self) -> usize {
+        self.participants.len()
+    }
+
+    pub(super) fn f(&self) -> usize {
+        (self.n() - 1) / 3
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = Index> + use<> {
+        (0..).take(self.n())
+    }
+
+    pub(super) fn others(&self) -> impl Iterator<Item = Index> + use<> {
+        let me = self.me;
+        self.all().filter(move |index| *index != me)
+    }
+
+    /// The index of another participant.
+    pub(super) fn other(&self, id: MemberId) -> Option<Index> {
+        index_of(&self.participants, id).filter(|index| *index != self.me)
+    }
+
+    pub(super) fn id(&self, index: Index) -> MemberId {
+        self.participants[usize::from(index)].id
+    }
+
+    /// Chance that only this participant knows, the same at every start.
+    pub(super) fn chance(&self, purpose: &str, about: &[u8]) -> StdRng {
+        let mut hasher = Hasher::new(Domain::Threshold);
+        hasher.update(b"honeybadger").update(self.secret.seed());
+        hasher.update(self.chain.as_bytes());
+        hasher.update(purpose.as_bytes()).update(&[0]).update(about);
+        StdRng::from_seed(hasher.finish().0)
+    }
+
+    /// A message to one participant, or with none to all others.
+    pub(super) fn send(&self, to: Option<Index>, slot: Slot, body: &Body) -> EngineOutput {
+        EngineOutput::Send {
+            to: to.map_or(To::Members, |index| To::One(self.id(index))),
+            bytes: wire::encode(&self.chain, slot, body),
+        }
+    }
+
+    /// A fault without evidence: messages are not signed.
+    pub(super) fn fault(&self, who: Index, what: EngineFaultKind) -> EngineOutput {
+        EngineOutput::Fault(EngineFault {
+            who: Some(self.id(who)),
+            what,
+            evidence: Bytes::new(),
+        })
+    }
+}
+
+fn index_of(participants: &[Participant], id: MemberId) -> Option<Index> {
+    let position = participants.binary_search_by_key(&id, |participant| participant.id);
+    position.ok()?.try_into().ok()
+}

@@ -1,0 +1,143 @@
+//! What the engine saves, and finds again at its start.
+//!
+//! In: entries. Out: records, each of one slot. Holds: an entry is noted once in its slot, so
+//! records differ; none holds a secret in the clear. Elsewhere: when to save (`sequence`).
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::group::Index;
+use super::keys::Sealed;
+use super::outcome::{Names, Outcome, name_of};
+use super::wire::{self, BUNDLE_BYTES, FRAME_BYTES, Slot};
+use crate::consensus::{EngineOutput, JournalRecord, MakeError};
+use crate::crypto::Digest;
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Entry {
+    /// Our contribution.
+    Proposed(Bytes),
+    /// A message that the epoch took in.
+    Heard(Index, Bytes),
+    /// A contribution of the outcome.
+    Part(Index, Bytes),
+    /// The outcome, after its parts.
+    Decided(Names),
+    /// Enough others hold the outcome.
+    Closed,
+    /// What a dealer gave us.
+    Dealt(Index, Sealed),
+    /// The common key with our share.
+    Share(Sealed),
+    /// The evidence for which this slot is not worked on, nor any later one.
+    Dead(Bytes),
+}
+
+/// Gathers entries into records.
+pub(super) struct Journal {
+    chain: Digest,
+    slot: Slot,
+    until: u64,
+    entries: Vec<Entry>,
+    bytes: usize,
+}
+
+impl Journal {
+    /// For entries of `slot` that are needed `until` the host holds that place.
+    pub(super) fn new(chain: Digest, slot: Slot, until: u64) -> Self {
+        Self {
+            chain,
+            slot,
+            // Keys serve all places.
+            until: if slot == Slot::KEYS { u64::MAX } else { until },
+            entries: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    /// Adds `entry` to the next record; it may be lost until that is saved.
+    pub(super) fn note(&mut self, entry: Entry, out: &mut Vec<EngineOutput>) {
+        if let Entry::Proposed(bytes) | Entry::Heard(_, bytes) | Entry::Part(_, bytes) = &entry {
+            self.bytes += bytes.len() + FRAME_BYTES;
+        }
+        self.entries.push(entry);
+        if self.bytes >= BUNDLE_BYTES {
+            self.flush(out);
+        }
+    }
+
+    /// Saves what was noted, and `entry`.
+    pub(super) fn save(&mut self, entry: Entry, out: &mut Vec<EngineOutput>) {
+        self.entries.push(entry);
+        self.flush(out);
+    }
+
+    /// Saves what was noted.
+    pub(super) fn flush(&mut self, out: &mut Vec<EngineOutput>) {
+        if !self.entries.is_empty() {
+            out.push(EngineOutput::Save(JournalRecord {
+                place: self.until,
+                bytes: wire::bytes_of(&(self.chain, self.slot, &self.entries)),
+            }));
+            self.entries.clear();
+            self.bytes = 0;
+        }
+    }
+}
+
+/// A journal that was read back.
+#[derive(Default)]
+pub(super) struct Saved {
+    pub(super) slots: BTreeMap<Slot, SavedSlot>,
+    pub(super) outcomes: BTreeMap<Slot, Outcome>,
+    pub(super) dealt: BTreeMap<Index, Sealed>,
+    pub(super) share: Option<Sealed>,
+    pub(super) dead: Option<(Slot, Bytes)>,
+}
+
+/// The work on one slot.
+#[derive(Default)]
+pub(super) struct SavedSlot {
+    pub(super) proposed: Option<Bytes>,
+    pub(super) heard: Vec<(Index, Bytes)>,
+    pub(super) is_closed: bool,
+}
+
+impl Saved {
+    /// Reads the records of `chain`; those of other views are passed over.
+    pub(super) fn read(chain: &Digest, records: &[Bytes]) -> Result<Self, MakeError> {
+        let (mut saved, mut parts) = (Self::default(), BTreeMap::new());
+        for (index, record) in records.iter().enumerate() {
+            let broken = || MakeError::Journal { index };
+            let (of, slot, entries): (Digest, Slot, Vec<Entry>) =
+                wire::decode(record).ok_or_else(broken)?;
+            if of != *chain {
+                continue;
+            }
+            let work = saved.slots.entry(slot).or_default();
+            for entry in entries {
+                match entry {
+                    Entry::Proposed(contribution) => work.proposed = Some(contribution),
+                    Entry::Heard(from, message) => work.heard.push((from, message)),
+                    Entry::Part(_, part) => drop(parts.insert(name_of(&part), part)),
+                    // A host may have dropped some of the records that are no longer needed.
+                    Entry::Decided(names) => {
+                        let outcome = Outcome::assemble(&names, &parts);
+                        saved.outcomes.extend(outcome.map(|held| (slot, held)));
+                    }
+                    Entry::Closed => work.is_closed = true,
+                    Entry::Dealt(dealer, row) => drop(saved.dealt.insert(dealer, row)),
+                    Entry::Share(share) => saved.share = Some(share),
+                    Entry::Dead(evidence) => saved.dead = Some((slot, evidence)),
+                }
+            }
+            if slot.is_retry {
+                let first = Slot::at(slot.place);
+                saved.outcomes.insert(first, Outcome::default());
+            }
+        }
+        Ok(saved)
+    }
+}

@@ -1,0 +1,365 @@
+//! The keys of the coin, made without a trusted dealer and without waiting for everybody.
+//!
+//! Source: sharing by a polynomial in two variables, as in Cachin et al., Asynchronous Verifiable
+//! Secret Sharing and Proactive Cryptosystems (2002). In: [`KeyMessage`]s, the agreed dealings.
+//! Out: the same messages, our dealing, keys. Holds: a row is durable before its receipt leaves.
+//! Elsewhere: the agreement on the dealings (`sequence`).
+//!
+//! Everybody deals: it gives a *row* of its polynomial to each who asks, and gets a signed
+//! *receipt*. Its commitment with 2f + 1 receipts is its *dealing*. The key is the sum of the
+//! agreed dealings, of which one is of a correct dealer. Any two rows meet in a *point*, so whoever
+//! lacks its row of a dealing gets it from the f + 1 correct participants that signed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use hbbft::NetworkInfo;
+use hbbft::crypto::poly::{BivarCommitment, BivarPoly, Commitment, Poly};
+use hbbft::crypto::serde_impl::FieldWrap;
+use hbbft::crypto::{Fr, G1Affine, PublicKey, SecretKey, SecretKeyShare};
+use hbbft::pairing::{CurveAffine, Field};
+use hbbft_rand::rngs::StdRng;
+use hbbft_rand::{Rng, SeedableRng};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+use super::epoch::Node;
+use super::group::{Group, Index};
+use super::journal::{Entry, Journal};
+use super::outcome::{Parts, name_of};
+use super::wire::{self, Body, Slot};
+use crate::blocks::codec;
+use crate::consensus::{EngineFaultKind, EngineOutput};
+use crate::crypto::{SignBytes, Signature};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum KeyMessage {
+    /// Asks for a row, encrypted to this key, and for a receipt.
+    WantRow(Bytes),
+    Row(Sealed),
+    Receipt(Signature),
+    /// Asks for the points in which our rows meet, encrypted to this key.
+    WantPoints(Bytes),
+    Points(Bytes),
+}
+
+/// A commitment, and encrypted a secret that it commits to.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Sealed {
+    commitment: Bytes,
+    secret: Bytes,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Dealing {
+    commitment: Bytes,
+    receipts: BTreeMap<Index, Signature>,
+}
+
+/// What is done once for a peer, since it takes long.
+#[derive(Default)]
+struct Peer {
+    row: Option<Sealed>,
+    points: Option<Bytes>,
+    gave_row: bool,
+}
+
+/// An agreed dealing of which we lack our row.
+struct Lacking {
+    row: Commitment,
+    points: BTreeMap<u64, Fr>,
+}
+
+/// The sum of the agreed dealings, so far.
+struct Sum {
+    key: Commitment,
+    row: Poly,
+    lacking: BTreeMap<Index, Lacking>,
+    answered: BTreeSet<Index>,
+}
+
+/// See the module's head.
+#[derive(Default)]
+pub(super) struct Keys {
+    own: Option<(BivarPoly, Dealing)>,
+    /// What we gave a receipt for, by dealer, and the same decrypted once it was needed.
+    dealt: BTreeMap<Index, Sealed>,
+    rows: BTreeMap<Index, Poly>,
+    peers: BTreeMap<Index, Peer>,
+    sum: Option<Sum>,
+    saved: Option<Sealed>,
+    pub(super) made: Option<NetworkInfo<Node>>,
+}
+
+impl Keys {
+    pub(super) fn new(dealt: BTreeMap<Index, Sealed>, saved: Option<Sealed>) -> Self {
+        Self {
+            dealt,
+            saved,
+            ..Self::default()
+        }
+    }
+
+    /// Keys that anybody can work out, and with them every coin.
+    pub(super) fn public(group: &Group) -> NetworkInfo<Node> {
+        let constant = Poly::random(0, &mut StdRng::from_seed(group.chain.0));
+        network(group, constant.commitment(), constant.evaluate(0))
+    }
+
+    /// Asks for what is missing.
+    pub(super) fn ask(&self, group: &Group, out: &mut Vec<EngineOutput>) {
+        let key = wire::bytes_of(&opener(group).public_key());
+        let want = match self.sum {
+            None => KeyMessage::WantRow(key),
+            Some(_) => KeyMessage::WantPoints(key),
+        };
+        out.push(group.send(None, Slot::KEYS, &Body::Keys(want)));
+    }
+
+    pub(super) fn hear(
+        &mut self,
+        group: &Group,
+        from: Index,
+        message: KeyMessage,
+        out: &mut Vec<EngineOutput>,
+    ) -> Result<(), EngineFaultKind> {
+        let bad = EngineFaultKind::BadMessage;
+        let mut answers = Vec::new();
+        match message {
+            KeyMessage::WantRow(key) => {
+                answers.push(KeyMessage::Row(self.row_for(group, from, &key).ok_or(bad)?));
+                answers.extend(self.receipt_for(group, from));
+            }
+            KeyMessage::Row(sealed) => {
+                let gave_row = &mut self.peers.entry(from).or_default().gave_row;
+                if !std::mem::replace(gave_row, true) && !self.dealt.contains_key(&from) {
+                    self.rows.insert(from, row_of(group, &sealed).ok_or(bad)?);
+                    self.dealt.insert(from, sealed.clone());
+                    journal(group).save(Entry::Dealt(from, sealed), out);
+                    answers.extend(self.receipt_for(group, from));
+                }
+            }
+            KeyMessage::Receipt(signature) => {
+                let (_, dealing) = self.own(group);
+                let receipt = receipt(group, group.me, &dealing.commitment);
+                if !has_signed(group, from, &receipt, &signature) {
+                    return Err(bad);
+                }
+                dealing.receipts.insert(from, signature);
+            }
+            KeyMessage::WantPoints(key) => {
+                let points = self.points_for(group, from, &key).ok_or(bad)?;
+                answers.push(KeyMessage::Points(points));
+            }
+            KeyMessage::Points(points) => {
+                if let Some(sum) = &mut self.sum
+                    && sum.answered.insert(from)
+                {
+                    sum.add(group, from, open(group, &points).ok_or(bad)?);
+                    self.finish(group, out);
+                }
+            }
+        }
+        let send = |answer| group.send(Some(from), Slot::KEYS, &Body::Keys(answer));
+        out.extend(answers.into_iter().map(send));
+        Ok(())
+    }
+
+    /// Our dealing, once it has its receipts.
+    pub(super) fn dealing(&mut self, group: &Group) -> Option<Bytes> {
+        let (_, dealing) = self.own(group);
+        (dealing.receipts.len() > 2 * group.f()).then(|| wire::bytes_of(dealing))
+    }
+
+    /// The dealings of `batch` that count: f + 1, so that one is of a correct dealer.
+    pub(super) fn select(group: &Group, batch: Parts) -> Parts {
+        let counts = |(dealer, bytes): &(Index, Bytes)| {
+            wire::decode(bytes).is_some_and(|dealing: Dealing| {
+                let receipt = receipt(group, *dealer, &dealing.commitment);
+                let mut receipts = dealing.receipts.iter();
+                receipts.len() > 2 * group.f()
+                    && receipts.all(|(by, signature)| has_signed(group, *by, &receipt, signature))
+            })
+        };
+        Vec::from_iter(batch.into_iter().filter(counts).take(group.f() + 1))
+    }
+
+    /// Makes the keys of the agreed `dealings`, or asks for what that takes.
+    pub(super) fn agree(&mut self, group: &Group, dealings: &Parts, out: &mut Vec<EngineOutput>) {
+        if let Some(saved) = self.saved.take()
+            && let Some(key) = wire::decode(&saved.commitment)
+            && let Some(FieldWrap(share)) = open(group, &saved.secret)
+        {
+            self.made = Some(network(group, key, share));
+            return;
+        }
+        let mut sum = Sum {
+            key: Poly::zero().commitment(),
+            row: Poly::zero(),
+            lacking: BTreeMap::new(),
+            answered: BTreeSet::new(),
+        };
+        let read = |(dealer, bytes): &(Index, Bytes)| {
+            let dealing: Dealing = wire::decode(bytes)?;
+            Some((*dealer, commitment_of(group, &dealing.commitment)?))
+        };
+        for (dealer, commitment) in dealings.iter().filter_map(read) {
+            sum.key += commitment.row(0);
+            let (row, points) = (commitment.row(x(group.me)), BTreeMap::new());
+            // A dealer may have given us a row of another polynomial.
+            match self.rows(group).get(&dealer) {
+                Some(held) if held.commitment() == row => sum.row += held,
+                _ => drop(sum.lacking.insert(dealer, Lacking { row, points })),
+            }
+        }
+        self.sum = Some(sum);
+        self.finish(group, out);
+        if self.made.is_none() {
+            self.ask(group, out);
+        }
+    }
+
+    fn finish(&mut self, group: &Group, out: &mut Vec<EngineOutput>) {
+        if let Some(sum) = self.sum.take_if(|sum| sum.lacking.is_empty()) {
+            let share = sum.row.evaluate(0);
+            let sealed = Sealed {
+                commitment: wire::bytes_of(&sum.key),
+                secret: seal(group, &opener(group).public_key(), &FieldWrap(share)),
+            };
+            journal(group).save(Entry::Share(sealed), out);
+            self.made = Some(network(group, sum.key, share));
+        }
+    }
+
+    fn own(&mut self, group: &Group) -> &mut (BivarPoly, Dealing) {
+        self.own.get_or_insert_with(|| {
+            let polynomial = BivarPoly::random(group.f(), &mut group.chance("deal", &[]));
+            let commitment = wire::bytes_of(&polynomial.commitment());
+            let signature = group.secret.sign(&receipt(group, group.me, &commitment));
+            let dealing = Dealing {
+                commitment,
+                receipts: BTreeMap::from([(group.me, signature)]),
+            };
+            (polynomial, dealing)
+        })
+    }
+
+    fn rows(&mut self, group: &Group) -> &BTreeMap<Index, Poly> {
+        let own = self.own(group).0.row(x(group.me));
+        self.rows.insert(group.me, own);
+        for (dealer, sealed) in &self.dealt {
+            if !self.rows.contains_key(dealer) {
+                let row = open(group, &sealed.secret);
+                self.rows.extend(row.map(|row: Poly| (*dealer, row)));
+            }
+        }
+        &self.rows
+    }
+
+    fn row_for(&mut self, group: &Group, peer: Index, key: &[u8]) -> Option<Sealed> {
+        if self.peers.entry(peer).or_default().row.is_none() {
+            let (polynomial, dealing) = self.own(group);
+            let sealed = Sealed {
+                commitment: dealing.commitment.clone(),
+                secret: seal(group, &wire::decode(key)?, &polynomial.row(x(peer))),
+            };
+            self.peers.get_mut(&peer)?.row = Some(sealed);
+        }
+        self.peers.get(&peer)?.row.clone()
+    }
+
+    fn receipt_for(&self, group: &Group, dealer: Index) -> Option<KeyMessage> {
+        let receipt = receipt(group, dealer, &self.dealt.get(&dealer)?.commitment);
+        Some(KeyMessage::Receipt(group.secret.sign(&receipt)))
+    }
+
+    /// A correct peer asks after the agreement, when all rows that it relies on are here.
+    fn points_for(&mut self, group: &Group, peer: Index, key: &[u8]) -> Option<Bytes> {
+        if self.peers.entry(peer).or_default().points.is_none() {
+            let key = wire::decode(key)?;
+            let rows = self.rows(group).iter();
+            let points = rows.map(|(dealer, row)| (*dealer, FieldWrap(row.evaluate(x(peer)))));
+            let sealed = seal(group, &key, &BTreeMap::from_iter(points));
+            self.peers.get_mut(&peer)?.points = Some(sealed);
+        }
+        self.peers.get(&peer)?.points.clone()
+    }
+}
+
+impl Sum {
+    /// A wrong point is no fault of `from`: its dealer may have dealt two polynomials.
+    fn add(&mut self, group: &Group, from: Index, points: BTreeMap<Index, FieldWrap<Fr>>) {
+        for (dealer, FieldWrap(point)) in points {
+            if let Some(lacking) = self.lacking.get_mut(&dealer)
+                && lacking.row.evaluate(x(from)) == G1Affine::one().mul(point)
+            {
+                lacking.points.insert(x(from), point);
+                if lacking.points.len() > group.f() {
+                    self.row += Poly::interpolate(&lacking.points);
+                    self.lacking.remove(&dealer);
+                }
+            }
+        }
+    }
+}
+
+/// Where the polynomials are evaluated for a participant; the secret is at 0.
+fn x(index: Index) -> u64 {
+    u64::from(index) + 1
+}
+
+fn journal(group: &Group) -> Journal {
+    Journal::new(group.chain, Slot::KEYS, u64::MAX)
+}
+
+fn network(group: &Group, key: Commitment, mut share: Fr) -> NetworkInfo<Node> {
+    // The crate wants keys for votes, of which it never reads one: see `Node`.
+    let unused = SecretKey::from_mut(&mut Fr::one());
+    let public = unused.public_key();
+    let voters = group.all().map(|index| (Node(index), public)).collect();
+    let share = SecretKeyShare::from_mut(&mut share);
+    NetworkInfo::new(Node(group.me), share, key.into(), unused, voters)
+}
+
+fn receipt(group: &Group, dealer: Index, commitment: &[u8]) -> SignBytes {
+    let statement = SignBytes::of_engine(super::PLUGIN.name, &group.chain);
+    statement.u32(dealer.into()).digest(&name_of(commitment))
+}
+
+fn has_signed(group: &Group, by: Index, receipt: &SignBytes, signature: &Signature) -> bool {
+    let signer = group.participants.get(usize::from(by));
+    let key = signer.and_then(|signer| signer.key);
+    key.is_some_and(|key| group.verifier.is_valid(&key, receipt, signature))
+}
+
+/// A commitment of degree f. The bound comes first, as reading a point takes long.
+fn commitment_of(group: &Group, bytes: &[u8]) -> Option<BivarCommitment> {
+    let points = (group.f() + 1) * (group.f() + 2) / 2;
+    let most = 2 * size_of::<u64>() + points * hbbft::crypto::PK_SIZE;
+    let is_of_f = bytes.starts_with(&codec::encode(&group.f()));
+    is_of_f.then(|| codec::decode(bytes, most).ok())?
+}
+
+/// Our row, if it is what the dealer committed to.
+fn row_of(group: &Group, sealed: &Sealed) -> Option<Poly> {
+    let promised = commitment_of(group, &sealed.commitment)?.row(x(group.me));
+    let row: Poly = open(group, &sealed.secret)?;
+    (row.degree() == group.f() && row.commitment() == promised).then_some(row)
+}
+
+/// The key that opens what is sealed for us.
+fn opener(group: &Group) -> SecretKey {
+    group.chance("open", &[]).r#gen()
+}
+
+fn seal(group: &Group, to: &PublicKey, secret: &impl Serialize) -> Bytes {
+    let plain = Zeroizing::new(codec::encode(secret));
+    let mut chance = group.chance("seal", &codec::encode(&(to, name_of(&plain))));
+    wire::bytes_of(&to.encrypt_with_rng(&mut chance, &*plain))
+}
+
+fn open<T: Serialize + DeserializeOwned>(group: &Group, sealed: &[u8]) -> Option<T> {
+    let plain = Zeroizing::new(opener(group).decrypt(&wire::decode(sealed)?)?);
+    wire::decode(&plain)
+}

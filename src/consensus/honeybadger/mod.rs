@@ -1,0 +1,170 @@
+//! The `honeybadger` engine: agreement that assumes nothing about time.
+//!
+//! Source: Miller et al., The Honey Badger of BFT Protocols (2016), as the crate hbbft has it.
+//! In: items, messages, one timer. Out: emissions, journal records, messages.
+//! Holds: what it says follows from its journal; no type of the crate shows outside this module.
+//! Elsewhere: `docs/internals/honeybadger.md` tells how the parts fit.
+
+mod epoch;
+mod group;
+mod journal;
+mod keys;
+mod outcome;
+mod peers;
+mod rule;
+mod sequence;
+mod topic;
+mod wire;
+
+use self::group::Group;
+use self::journal::Saved;
+use self::rule::Rule;
+use self::sequence::Sequence;
+use super::{
+    Engine, EngineInput, EngineOutput, EnginePlugin, EngineProfile, EngineRoles, EngineSetup,
+    Finality, ItemJudge, MakeError, PAYLOAD_BYTES_MAX,
+};
+use crate::machine::Time;
+
+/// Participants, at most: what a dealer shows for more fits no contribution.
+const PARTICIPANTS_MAX: usize = 128;
+
+/// The highest bound that [`subsets_of`] takes; a contribution has to fit one message.
+pub const CONTRIBUTION_BYTES_MAX: usize = 512 << 10;
+
+/// The registry's entry.
+pub static PLUGIN: EnginePlugin = EnginePlugin {
+    name: "honeybadger",
+    about: "all members agree, whatever the network delays",
+    roles: EngineRoles {
+        gates_group: true,
+        orders_committee: true,
+    },
+    finality: |_| Finality::Certificate,
+    make: |setup| make(setup, Rule::Highest(None)),
+};
+
+/// [`subsets_of`] contributions of at most [`PAYLOAD_BYTES_MAX`].
+///
+/// Errors: [`MakeError`].
+pub fn subsets(setup: EngineSetup) -> Result<Box<dyn Engine>, MakeError> {
+    subsets_of(setup, PAYLOAD_BYTES_MAX)
+}
+
+/// An engine that emits at every place what n − f or more participants contributed to it.
+///
+/// Each correct host submits a contribution of at most `bytes_max` for a place that is
+/// [open](open_place); the first counts. What is emitted is an encoded `Vec<(MemberId, Bytes)>`,
+/// ascending. A proposer whose contribution is too long or unreadable stands there with no bytes.
+///
+/// Errors: [`MakeError`].
+pub fn subsets_of(setup: EngineSetup, bytes_max: usize) -> Result<Box<dyn Engine>, MakeError> {
+    if bytes_max > CONTRIBUTION_BYTES_MAX {
+        return Err(needs("contributions of at most 512 KiB"));
+    }
+    make(setup, Rule::Subsets { bytes_max })
+}
+
+/// The place that `message` works on, as its sender claims; none where it makes keys.
+pub fn open_place(message: &[u8]) -> Option<u64> {
+    let (head, _) = wire::split(message)?;
+    Some(head.slot.place).filter(|place| *place > 0)
+}
+
+fn make(setup: EngineSetup, rule: Rule) -> Result<Box<dyn Engine>, MakeError> {
+    if !setup.participants.is_sorted_by(|a, b| a.id < b.id) {
+        return Err(MakeError::Participants);
+    }
+    if setup.participants.len() > PARTICIPANTS_MAX {
+        return Err(needs("at most 128 participants"));
+    }
+    let (saved, mark) = (Saved::read(&setup.chain, &setup.journal)?, setup.emitted);
+    Ok(Box::new(HoneyBadger {
+        sequence: Group::of(setup, rule).map(|group| Sequence::new(group, mark, saved)),
+        ignored: 0,
+    }))
+}
+
+fn needs(what: &'static str) -> MakeError {
+    let name = PLUGIN.name;
+    MakeError::Missing { name, what }
+}
+
+/// See the module's head.
+struct HoneyBadger {
+    /// None for one that only watches, which its host carries along.
+    sequence: Option<Sequence>,
+    ignored: u64,
+}
+
+impl Engine for HoneyBadger {
+    fn name(&self) -> &'static str {
+        PLUGIN.name
+    }
+
+    fn finality(&self) -> Finality {
+        Finality::Certificate
+    }
+
+    fn is_heavy(&self) -> bool {
+        true
+    }
+
+    fn handle(&mut self, now: Time, input: EngineInput, out: &mut Vec<EngineOutput>) {
+        let sequence = self.sequence.as_mut();
+        let is_used = sequence.is_some_and(|sequence| sequence.handle(now, input, out));
+        self.ignored += u64::from(!is_used);
+    }
+
+    fn ignored(&self) -> u64 {
+        self.ignored
+    }
+
+    fn judge_by(&mut self, judge: ItemJudge) {
+        if let Some(sequence) = &mut self.sequence
+            && let Rule::Highest(held) = &mut sequence.group.rule
+        {
+            *held = Some(judge);
+        }
+    }
+
+    fn agrees(&self) -> bool {
+        true
+    }
+
+    fn configure(&mut self, parameters: &[(&str, &str)]) -> Result<(), String> {
+        let (mut encrypts, mut is_coin_public) = (false, false);
+        for parameter in parameters {
+            match *parameter {
+                ("encrypt", value @ ("true" | "false")) => encrypts = value == "true",
+                ("coin", value @ ("secret" | "public")) => is_coin_public = value == "public",
+                ("encrypt", _) => return Err("'encrypt' is true or false".into()),
+                ("coin", _) => return Err("'coin' is secret or public".into()),
+                (name, _) => return Err(format!("it has 'encrypt' and 'coin', but no '{name}'")),
+            }
+        }
+        if encrypts && is_coin_public {
+            return Err("'encrypt' needs keys that are secret, so leave 'coin=public' out".into());
+        }
+        if let Some(sequence) = &mut self.sequence {
+            sequence.group.encrypts = encrypts;
+            sequence.group.is_coin_public = is_coin_public;
+        }
+        Ok(())
+    }
+
+    fn profile(&self) -> Option<EngineProfile> {
+        Some(EngineProfile {
+            needs: "fewer than a third of the members faulty; no bound on delays",
+            gives: "all correct members execute the same one",
+            costs: "about 5n³ messages in 6 or more steps; for up to about 16 members",
+        })
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.sequence.as_ref().map_or(0, Sequence::held_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,402 @@
+//! One participant's way through the slots: propose, decide, wait for the others, emit.
+//!
+//! In: the engine's inputs. Out: its outputs. Holds: what an epoch took in is saved before what it
+//! said leaves; an outcome is saved before `Done`; with nothing open, no timer runs.
+//! Elsewhere: the agreement (`epoch`), its end (`outcome`), what is emitted (`rule`).
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::epoch::Epoch;
+use super::group::{Group, Index};
+use super::journal::{Entry, Journal, Saved, SavedSlot};
+use super::keys::Keys;
+use super::outcome::{Outcome, Tally};
+use super::peers::Peers;
+use super::rule::{self, Items};
+use super::wire::{self, Body, Slot, Want};
+use crate::consensus::{
+    Agreed, EngineFault, EngineFaultKind, EngineInput, EngineOutput, Item, Mark,
+};
+use crate::machine::{Span, Time};
+
+/// The one timer: asks for what links may have lost. No decision depends on it.
+const ASK: u64 = 0;
+/// Its first span in a slot, and again after news; else it doubles, up to the second.
+const ASK_AFTER_MIN: Span = Span::from_ms(200);
+const ASK_AFTER_MAX: Span = Span::from_ms(1600);
+/// Outcomes that are kept for those who lag, beside that of the keys; the host carries the rest.
+const OUTCOMES_MAX: usize = 4;
+
+type Out = Vec<EngineOutput>;
+
+/// See the module's head.
+pub(super) struct Sequence {
+    pub(super) group: Group,
+    items: Items,
+    keys: Keys,
+    peers: Peers,
+    open: Open,
+    outcomes: BTreeMap<Slot, Outcome>,
+    /// What the journal holds of slots that are not yet done again.
+    saved: BTreeMap<Slot, SavedSlot>,
+    /// The slot from which on the view is dead, and the evidence.
+    dead: Option<(Slot, Bytes)>,
+    is_started: bool,
+}
+
+/// The slot that is worked on.
+struct Open {
+    slot: Slot,
+    journal: Journal,
+    epoch: Option<Epoch>,
+    /// How many of the epoch's messages have left.
+    sent_count: usize,
+    tally: Tally,
+    /// The outcome was taken from the others, so they may be further still.
+    is_behind: bool,
+    /// The timer's next span, while it runs.
+    ask_after: Option<Span>,
+}
+
+impl Open {
+    fn new(group: &Group, slot: Slot) -> Self {
+        Self {
+            slot,
+            journal: Journal::new(group.chain, slot, slot.place),
+            epoch: None,
+            sent_count: 0,
+            tally: Tally::default(),
+            is_behind: false,
+            ask_after: None,
+        }
+    }
+}
+
+impl Sequence {
+    pub(super) fn new(group: Group, mark: Mark, saved: Saved) -> Self {
+        Self {
+            items: Items::above(mark),
+            keys: Keys::new(saved.dealt, saved.share),
+            peers: Peers::default(),
+            open: Open::new(&group, Slot::KEYS),
+            outcomes: saved.outcomes,
+            saved: saved.slots,
+            dead: saved.dead,
+            is_started: false,
+            group,
+        }
+    }
+
+    /// Whether `input` was of use.
+    pub(super) fn handle(&mut self, now: Time, input: EngineInput, out: &mut Out) -> bool {
+        if !std::mem::replace(&mut self.is_started, true) {
+            self.start(now, out);
+        }
+        let is_used = match input {
+            EngineInput::Start => true,
+            EngineInput::Submit(item) => self.submit(item, out),
+            EngineInput::Message { from, bytes } => {
+                let from = self.group.other(from);
+                from.is_some_and(|from| self.receive(now, from, &bytes, out))
+            }
+            EngineInput::Timer(timer) => timer == ASK && self.ask_again(out),
+        };
+        self.advance(now, out);
+        is_used
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        let epoch = self.open.epoch.as_ref().map_or(0, Epoch::held_bytes);
+        epoch + self.open.tally.held_bytes() + self.peers.held_bytes() + self.items.held_bytes()
+    }
+
+    fn start(&mut self, now: Time, out: &mut Out) {
+        if self.group.is_coin_public {
+            self.keys.made = Some(Keys::public(&self.group));
+            self.enter(Slot::at(self.items.next), out);
+        }
+        self.advance(now, out);
+        self.ask_again(out);
+    }
+
+    fn submit(&mut self, item: Item, out: &mut Out) -> bool {
+        if self.dead.is_some() {
+            return false;
+        }
+        let Some(evidence) = self.items.conflict(&self.group.rule, &item) else {
+            return self.items.submit(&self.group.rule, item);
+        };
+        self.die(evidence, out);
+        self.enter(Slot::at(self.items.next), out);
+        true
+    }
+
+    fn receive(&mut self, now: Time, from: Index, message: &[u8], out: &mut Out) -> bool {
+        self.hear(now, from, message, out).unwrap_or_else(|what| {
+            out.push(self.group.fault(from, what));
+            false
+        })
+    }
+
+    fn hear(
+        &mut self,
+        now: Time,
+        from: Index,
+        message: &[u8],
+        out: &mut Out,
+    ) -> Result<bool, EngineFaultKind> {
+        let bad = EngineFaultKind::BadMessage;
+        let (head, body) = wire::split(message).ok_or(bad)?;
+        let (slot, body) = (head.slot, wire::decode(body).ok_or(bad)?);
+        let is_over = slot < self.open.slot || self.is_dead();
+        let (group, open) = (&self.group, &mut self.open);
+        match body {
+            _ if !group.chain.0.starts_with(&head.chain) => return Ok(false),
+            Body::Keys(_) if group.is_coin_public => return Err(bad),
+            Body::Keys(message) => self.keys.hear(group, from, message, out)?,
+            Body::Ask(want) if !self.peers.admit(from, slot, want, now) => return Ok(false),
+            Body::Ask(want) => self.answer(from, slot, want, out),
+            _ if is_over => return Ok(false),
+            _ if slot > open.slot => self.peers.defer(group, from, slot, message),
+            Body::Says(messages) => {
+                let Some(epoch) = &mut open.epoch else {
+                    self.peers.defer(group, from, slot, message);
+                    return Ok(true);
+                };
+                for message in messages {
+                    if epoch.hear(group, from, &message)? {
+                        open.journal.note(Entry::Heard(from, message), out);
+                        open.ask_after = open.ask_after.and(Some(ASK_AFTER_MIN));
+                    }
+                }
+            }
+            Body::Done(names) => {
+                let is_stranger = |(by, _): &(Index, _)| usize::from(*by) >= group.n();
+                if names.len() > group.n() || names.iter().any(is_stranger) {
+                    return Err(bad);
+                }
+                let is_news = open.tally.count(from, Some(names), group.f());
+                if is_news && !self.outcomes.contains_key(&slot) {
+                    self.ask(from, out);
+                }
+            }
+            Body::Past => _ = open.tally.count(from, None, group.f()),
+            Body::Part(part) => return Ok(open.tally.take(part)),
+        }
+        Ok(true)
+    }
+
+    fn answer(&self, to: Index, slot: Slot, want: Want, out: &mut Out) {
+        let send = |body| self.group.send(Some(to), slot, &body);
+        if let (Want::Messages(count), Some(epoch)) = (want, &self.open.epoch)
+            && slot == self.open.slot
+            && epoch.said_to(to).count() != count
+        {
+            assert_eq!(self.open.sent_count, epoch.said.len(), "all of it is saved");
+            out.extend(wire::bundles(epoch.said_to(to)).map(send));
+        }
+        if let Some(outcome) = self.outcomes.get(&slot) {
+            out.push(send(Body::Done(outcome.names.clone())));
+            let parts = outcome.parts.iter().filter(|_| want == Want::Parts);
+            out.extend(parts.map(|(_, part)| send(Body::Part(part.clone()))));
+        } else if (1..self.items.next).contains(&slot.place) {
+            out.push(send(Body::Past));
+        } else if slot > self.open.slot && self.open.ask_after.is_none() && !self.is_dead() {
+            // We missed a whole slot, and the asker may need us in a later one.
+            self.ask(to, out);
+        }
+    }
+
+    fn ask(&self, peer: Index, out: &mut Out) {
+        let open = &self.open;
+        let want = match &open.epoch {
+            _ if open.tally.is_vouched() && !self.outcomes.contains_key(&open.slot) => Want::Parts,
+            Some(epoch) => Want::Messages(epoch.heard_count(peer)),
+            None => Want::Nothing,
+        };
+        out.push(self.group.send(Some(peer), open.slot, &Body::Ask(want)));
+    }
+
+    /// Asks all others, if anything is open.
+    fn ask_again(&mut self, out: &mut Out) -> bool {
+        let Some(after) = self.open.ask_after else {
+            return false;
+        };
+        if self.keys.made.is_none() {
+            self.keys.ask(&self.group, out);
+        }
+        self.group.others().for_each(|peer| self.ask(peer, out));
+        self.open.ask_after = Some(Span(2 * after.0).min(ASK_AFTER_MAX));
+        out.push(EngineOutput::Arm { timer: ASK, after });
+        true
+    }
+
+    /// Does all that can be done now.
+    fn advance(&mut self, now: Time, out: &mut Out) {
+        while !self.is_dead() {
+            self.speak(out);
+            self.decide(out);
+            if !self.leave(out) && !self.propose(out) {
+                return self.keep_timer(out);
+            }
+            for (from, message) in self.peers.due(self.open.slot) {
+                self.receive(now, from, &message, out);
+            }
+        }
+    }
+
+    /// Lets out what the epoch has said, after what made it say so.
+    fn speak(&mut self, out: &mut Out) {
+        let (group, open) = (&self.group, &mut self.open);
+        let Some(epoch) = &mut open.epoch else {
+            return;
+        };
+        for run in epoch.said[open.sent_count..].chunk_by(|a, b| a.0 == b.0) {
+            open.journal.flush(out);
+            let bodies = wire::bundles(run.iter().map(|(_, message)| message.clone()));
+            out.extend(bodies.map(|body| group.send(run[0].0, open.slot, &body)));
+        }
+        open.sent_count = epoch.said.len();
+        let culprits = epoch.culprits.drain(..);
+        out.extend(culprits.map(|who| group.fault(who, EngineFaultKind::BadMessage)));
+    }
+
+    /// Takes the outcome from our epoch, or else from the others.
+    fn decide(&mut self, out: &mut Out) {
+        let (group, open) = (&self.group, &mut self.open);
+        let slot = open.slot;
+        if self.outcomes.contains_key(&slot) {
+            return;
+        }
+        let own = open.epoch.as_mut().and_then(|epoch| {
+            let batch = epoch.batch.take()?;
+            Some(Outcome::of(match slot {
+                Slot::KEYS => Keys::select(group, batch),
+                _ => group.rule.select(slot.place, batch, &epoch.contribution),
+            }))
+        });
+        let is_behind = own.is_none();
+        let Some(outcome) = own.or_else(|| open.tally.outcome()) else {
+            return;
+        };
+        open.is_behind = is_behind;
+        // It is needed until the emission after its own: then f + 1 correct ones have left.
+        let until = rule::place_of(&group.rule, slot.place, &outcome).saturating_add(1);
+        let mut journal = Journal::new(group.chain, slot, until);
+        for (by, part) in &outcome.parts {
+            journal.note(Entry::Part(*by, part.clone()), out);
+        }
+        journal.save(Entry::Decided(outcome.names.clone()), out);
+        out.push(group.send(None, slot, &Body::Done(outcome.names.clone())));
+        self.outcomes.insert(slot, outcome);
+    }
+
+    /// Acts on the outcome and enters the next slot, once enough others hold it.
+    fn leave(&mut self, out: &mut Out) -> bool {
+        let (slot, is_behind) = (self.open.slot, self.open.is_behind);
+        let was_closed = self.saved.get(&slot).is_some_and(|saved| saved.is_closed);
+        let may_leave = was_closed || self.open.tally.lets_leave(self.group.f());
+        let Some(outcome) = self.outcomes.get(&slot).filter(|_| may_leave) else {
+            return false;
+        };
+        // Unencrypted, a batch holds nothing of use only with more than f faults.
+        let is_void = outcome.parts.is_empty();
+        if is_void && (slot.is_retry || slot == Slot::KEYS) {
+            return false;
+        }
+        let mut agreed = None;
+        if slot == Slot::KEYS {
+            self.keys.agree(&self.group, &outcome.parts, out);
+        } else if let Some((item, conflict)) = self.items.emit(&self.group, outcome) {
+            let from = slot.place;
+            agreed = Some(EngineOutput::Emit(Agreed { from, item }));
+            if let Some(evidence) = conflict.filter(|_| self.dead.is_none()) {
+                self.die(evidence, out);
+            }
+        } else if !is_void {
+            return false;
+        }
+        if !was_closed {
+            Journal::new(self.group.chain, slot, slot.place).save(Entry::Closed, out);
+        }
+        out.extend(agreed);
+        let (place, is_retry) = (self.items.next, is_void);
+        self.enter(Slot { place, is_retry }, out);
+        if is_behind && !self.is_dead() {
+            self.group.others().for_each(|peer| self.ask(peer, out));
+        }
+        true
+    }
+
+    fn enter(&mut self, slot: Slot, out: &mut Out) {
+        out.extend(self.open.ask_after.map(|_| EngineOutput::Cancel(ASK)));
+        self.open = Open::new(&self.group, slot);
+        self.saved.retain(|of, _| *of >= slot);
+        let mut before = self.outcomes.range(Slot::at(1)..slot).map(|(of, _)| *of);
+        if let Some(old) = before.nth_back(OUTCOMES_MAX) {
+            self.outcomes.retain(|of, _| *of == Slot::KEYS || *of > old);
+        }
+        if let Some((_, evidence)) = self.dead.as_ref().filter(|_| self.is_dead()) {
+            out.push(EngineOutput::Fault(EngineFault {
+                who: None,
+                what: EngineFaultKind::DeadView,
+                evidence: evidence.clone(),
+            }));
+        }
+    }
+
+    /// Begins the slot's epoch, as the journal has it if it was begun before.
+    fn propose(&mut self, out: &mut Out) -> bool {
+        let (group, open) = (&self.group, &mut self.open);
+        let slot = open.slot;
+        if open.epoch.is_some() || (slot != Slot::KEYS && self.keys.made.is_none()) {
+            return false;
+        }
+        let saved = self.saved.remove(&slot).unwrap_or_default();
+        let contribution = saved.proposed.or_else(|| {
+            let fresh = match slot {
+                Slot::KEYS => self.keys.dealing(group),
+                _ => self.items.contribution(&group.rule),
+            }?;
+            open.journal.note(Entry::Proposed(fresh.clone()), out);
+            Some(fresh)
+        });
+        let Some(contribution) = contribution else {
+            return false;
+        };
+        let keys = self.keys.made.clone();
+        let keys = keys.unwrap_or_else(|| Keys::public(group));
+        let mut epoch = Epoch::new(group, keys, slot, contribution);
+        for (from, message) in saved.heard {
+            let is_taken = epoch.hear(group, from, &message);
+            assert_eq!(is_taken, Ok(true), "what was taken in is taken in again");
+        }
+        open.epoch = Some(epoch);
+        true
+    }
+
+    fn keep_timer(&mut self, out: &mut Out) {
+        let open = &mut self.open;
+        let is_decided = open.tally.is_vouched() || self.outcomes.contains_key(&open.slot);
+        let is_open = self.keys.made.is_none() || open.epoch.is_some() || is_decided;
+        if is_open && open.ask_after.is_none() {
+            let after = *open.ask_after.insert(ASK_AFTER_MIN);
+            out.push(EngineOutput::Arm { timer: ASK, after });
+        } else if !is_open && open.ask_after.take().is_some() {
+            out.push(EngineOutput::Cancel(ASK));
+        }
+    }
+
+    /// Nothing above the last emission is worked on any more; the others are still answered.
+    fn die(&mut self, evidence: Bytes, out: &mut Out) {
+        let slot = Slot::at(self.items.next);
+        Journal::new(self.group.chain, slot, u64::MAX).save(Entry::Dead(evidence.clone()), out);
+        self.dead = Some((slot, evidence));
+    }
+
+    fn is_dead(&self) -> bool {
+        matches!(self.dead, Some((from, _)) if self.open.slot >= from)
+    }
+}

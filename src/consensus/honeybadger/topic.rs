@@ -1,0 +1,129 @@
+//! What a message of hbbft is about, read before the crate sees it.
+//!
+//! Source: the serde form of hbbft 0.1.1's `honey_badger::MessageContent`.
+//! In: bytes of anybody. Out: a topic, on which a correct participant says one thing.
+//! Holds: no shard is copied and no point of a curve is read here.
+//! Elsewhere: what becomes of a message (`epoch`).
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::group::Index;
+use super::wire;
+
+/// The height of a Merkle tree over the most participants.
+const PATH_MAX: usize = super::PARTICIPANTS_MAX.ilog2() as usize;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Topic {
+    pub(super) proposer: Index,
+    pub(super) kind: Kind,
+    /// Of the binary agreement; 0 outside it.
+    pub(super) round: u64,
+}
+
+/// In the words of the paper and the crate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    Value,
+    Echo,
+    Ready,
+    BVal(bool),
+    Aux,
+    Conf,
+    Term,
+    Coin,
+    Decryption,
+}
+
+impl Topic {
+    /// None for what no correct participant says.
+    pub(super) fn of(message: &[u8], shard_bytes_max: usize) -> Option<Self> {
+        let fits = |proof: &Proof| {
+            (1..=shard_bytes_max).contains(&proof.shard.len()) && proof.path.len() <= PATH_MAX
+        };
+        let (proposer, kind, round) = match wire::decode(message)? {
+            Message::Decryption(proposer, _) => (proposer, Kind::Decryption, 0),
+            Message::Subset(proposer, Step::Broadcast(broadcast)) => match broadcast {
+                Broadcast::Value(proof) => (proposer, fits(&proof).then_some(Kind::Value)?, 0),
+                Broadcast::Echo(proof) => (proposer, fits(&proof).then_some(Kind::Echo)?, 0),
+                Broadcast::Ready(_) => (proposer, Kind::Ready, 0),
+            },
+            Message::Subset(proposer, Step::Agreement(round, vote)) => {
+                let kind = match vote {
+                    Vote::Estimate(Estimate::BVal(value)) => Kind::BVal(value),
+                    Vote::Estimate(Estimate::Aux(_)) => Kind::Aux,
+                    Vote::Conf(values) => (1..=3).contains(&values).then_some(Kind::Conf)?,
+                    Vote::Term(_) => (round == 0).then_some(Kind::Term)?,
+                    Vote::Coin(_) => Kind::Coin,
+                };
+                (proposer, kind, round)
+            }
+        };
+        Some(Self {
+            proposer,
+            kind,
+            round,
+        })
+    }
+}
+
+/// `message`, or if it is a `Term` the same for round 0.
+///
+/// The crate puts a `Term` aside until it reaches its round, which it may never do without the
+/// sender, or skip. A value that is decided may be counted in any round.
+pub(super) fn with_early_term(message: Bytes) -> Bytes {
+    if message.len() < wire::FRAME_BYTES
+        && let Some(Message::Subset(proposer, Step::Agreement(_, term @ Vote::Term(_)))) =
+            wire::decode(&message)
+    {
+        return wire::bytes_of(&Message::Subset(proposer, Step::Agreement(0, term)));
+    }
+    message
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Message<'a> {
+    Subset(Index, #[serde(borrow)] Step<'a>),
+    Decryption(Index, [u64; 6]),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Step<'a> {
+    Broadcast(#[serde(borrow)] Broadcast<'a>),
+    Agreement(u64, Vote),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Broadcast<'a> {
+    Value(#[serde(borrow)] Proof<'a>),
+    Echo(#[serde(borrow)] Proof<'a>),
+    Ready([u64; 4]),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Proof<'a> {
+    #[serde(serialize_with = "in_one_piece")]
+    shard: &'a [u8],
+    index: u64,
+    path: Vec<[u64; 4]>,
+    root: [u64; 4],
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Vote {
+    Estimate(Estimate),
+    Conf(u8),
+    Term(bool),
+    Coin([u64; 12]),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Estimate {
+    BVal(bool),
+    Aux(bool),
+}
+
+fn in_one_piece<S: serde::Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_bytes(bytes)
+}
