@@ -33,7 +33,7 @@ pub(crate) struct SnowballArgs {
     parameters: Option<String>,
     /// Sizes of the group.
     #[arg(long, value_delimiter = ',', default_value = "100,1000")]
-    #[arg(value_parser = value_parser!(u16).range(4..=10_000))]
+    #[arg(value_parser = value_parser!(u16).range(1..=10_000))]
     members: Vec<u16>,
     /// Per cent of the members that lie.
     #[arg(
