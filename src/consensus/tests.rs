@@ -1,5 +1,4 @@
-//! The suite over every engine that can be made; what `certified` promises beyond it,
-//! as transcripts.
+//! The registry, and what `certified` promises beyond the suite, as transcripts.
 
 use super::*;
 use crate::crypto::Domain;
@@ -59,18 +58,6 @@ fn submit(engine: &mut dyn Engine, place: u64, content: &str) -> Vec<EngineOutpu
 fn emits(from: u64, place: u64, content: &str) -> Vec<EngineOutput> {
     let item = item(place, content);
     vec![EngineOutput::Emit(Agreed { from, item })]
-}
-
-#[test]
-fn every_gate_passes_the_suite() {
-    let mut checked = 0;
-    for plugin in engines().expect("names differ").iter() {
-        if plugin.roles.gates_group {
-            (0..40).for_each(|seed| conformance::check(plugin, seed).expect("it conforms"));
-            checked += 1;
-        }
-    }
-    assert!(checked > 0, "there is a gate");
 }
 
 #[test]

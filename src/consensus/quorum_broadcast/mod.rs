@@ -277,3 +277,6 @@ enum Round {
     /// The sender knows that a quorum echoed it.
     Ready(Signature),
 }
+
+#[cfg(test)]
+mod tests;

@@ -164,3 +164,6 @@ impl Turn {
         }));
     }
 }
+
+#[cfg(test)]
+mod tests;

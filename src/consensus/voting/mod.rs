@@ -399,3 +399,6 @@ pub(super) enum Message<V> {
     /// An item with its payload.
     Show(ItemId, Bytes),
 }
+
+#[cfg(test)]
+pub(super) mod tests;

@@ -1,0 +1,105 @@
+//! What must hold of everything that the engine of a correct member does.
+//!
+//! In: submissions, emissions, faults, sizes. Out: the rule that is broken, in words.
+//! Holds: it forgets nothing at a crash, so an emission binds everybody for good.
+//! Elsewhere: that all get to the end and fall silent (`world`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::chain::TRUNK;
+use super::scenario::Scenario;
+use crate::committee::MemberId;
+use crate::consensus::{Agreed, Conflict, EngineFault, EngineFaultKind, Item, Mark};
+use crate::crypto::Digest;
+
+/// What an engine may hold for each participant. A backlog has twice what four may hold.
+const HELD_BYTES_MAX: usize = 256 << 10;
+
+/// See the module's head.
+pub(super) struct Oracle {
+    scenario: Scenario,
+    pub(super) twins: BTreeSet<MemberId>,
+    pub(super) submitted: BTreeSet<Digest>,
+    /// The lowest place at which each member reported a conflict.
+    pub(super) conflicts: BTreeMap<MemberId, u64>,
+    /// The branch of the first emission above the trunk.
+    branch: Option<bool>,
+}
+
+impl Oracle {
+    pub(super) fn new(scenario: Scenario) -> Self {
+        Self {
+            scenario,
+            twins: BTreeSet::new(),
+            submitted: BTreeSet::new(),
+            conflicts: BTreeMap::new(),
+            branch: None,
+        }
+    }
+
+    pub(super) fn emission(
+        &mut self,
+        by: MemberId,
+        last: Mark,
+        agreed: &Agreed,
+    ) -> Result<(), String> {
+        let (from, place) = (agreed.from, agreed.item.place);
+        if from != last.place + 1 || place < from {
+            return Err(format!("emits {from} to {place} behind {}", last.place));
+        }
+        let branch = self.scenario.branch_of(&agreed.item);
+        let Some(branch) = branch.filter(|_| self.submitted.contains(&agreed.item.digest)) else {
+            return Err(format!("emits what nobody submitted at {place}"));
+        };
+        if place > TRUNK && *self.branch.get_or_insert(branch) != branch {
+            return Err(format!(
+                "emits {place} of one branch after an item of the other"
+            ));
+        }
+        if self.conflicts.get(&by).is_some_and(|dead| place > *dead) {
+            return Err(format!("emits {place} above a conflict that it reported"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn fault(&mut self, by: MemberId, fault: &EngineFault) -> Result<(), String> {
+        match (fault.what, fault.who) {
+            (_, Some(who)) if self.scenario.is_hostile || self.twins.contains(&who) => Ok(()),
+            (EngineFaultKind::DeadView, _) => {
+                let place = self
+                    .proved(&fault.evidence)
+                    .ok_or("a dead view without proof")?;
+                let lowest = self.conflicts.entry(by).or_insert(place);
+                *lowest = place.min(*lowest);
+                Ok(())
+            }
+            _ => Err(format!("blames a correct member: {fault:?}")),
+        }
+    }
+
+    pub(super) fn memory(held_bytes: usize, participants: usize) -> Result<(), String> {
+        let most = HELD_BYTES_MAX * participants.max(4);
+        if held_bytes > most {
+            return Err(format!("holds {held_bytes} bytes, {most} are allowed"));
+        }
+        Ok(())
+    }
+
+    /// The place at which `evidence` shows both branches.
+    fn proved(&self, evidence: &[u8]) -> Option<u64> {
+        let Conflict {
+            place,
+            emitted,
+            other: digest,
+            other_payload: payload,
+            ..
+        } = Conflict::from_bytes(evidence).ok()?;
+        let is_second = self.scenario.branch_of(&Item {
+            place,
+            digest,
+            payload,
+        })?;
+        let rival = self.scenario.item(place, !is_second).digest;
+        (self.scenario.fork.is_some() && emitted == rival && emitted != digest).then_some(place)
+    }
+}

@@ -1,0 +1,511 @@
+//! Hosts that drive engines, and the links between them, under virtual time and a seed.
+//!
+//! In: an engine and a scenario. Out: where each host got to, and at what cost.
+//! Holds: a host does what the head of `consensus` promises and no more; signatures are real.
+//! Elsewhere: what an engine may do (`oracle`).
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rand::rngs::ChaCha12Rng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use super::oracle::Oracle;
+use super::scenario::{Crashes, Faulty, Feed, Links, Scenario};
+use super::{MEMBERS_MAX, Subject};
+use crate::committee::{MemberId, Sizes};
+use crate::consensus::{
+    Agreed, Engine, EngineInput, EngineOutput, EngineSetup, Finality, JournalRecord, Mark,
+    Participant,
+};
+use crate::crypto::{Digest, Domain, SecretKey, Verifier};
+use crate::machine::{Span, Time, To};
+
+/// What a message takes, in the mean.
+const DELAY: Span = Span::from_ms(10);
+/// From one place to the next.
+const PACE: Span = Span::from_ms(25);
+/// When links that are lossy or parted become sound.
+const SETTLED: Time = Time(Span::from_ms(4_000).0);
+/// How long a host lags before it takes the word of others.
+const LAG: Span = Span::from_ms(2_000);
+/// How long an engine that agrees has to finish, and how long a fork is watched.
+const DEADLINE: Span = Span::from_ms(600_000);
+const FORK_DEADLINE: Span = Span::from_ms(15_000);
+/// Events, for each cube of the members, after which an engine is taken to run for ever.
+const STEPS_MAX: u64 = 10_000;
+
+/// See the module's head.
+pub(super) struct World<'a> {
+    subject: Subject<'a>,
+    scenario: Scenario,
+    pub(super) agrees: bool,
+    rng: ChaCha12Rng,
+    /// The founders and the two that may join, ascending by id.
+    members: Vec<(Participant, SecretKey)>,
+    /// Ascending by member: none for a silent one, two for twins.
+    pub(super) hosts: Vec<Host>,
+    agenda: Agenda,
+    /// How many correct hosts emitted each item.
+    emitters: BTreeMap<Digest, usize>,
+    pub(super) oracle: Oracle,
+    pub(super) cost: Cost,
+}
+
+impl<'a> World<'a> {
+    pub(super) fn new(subject: Subject<'a>, scenario: Scenario) -> Result<Self, String> {
+        if !(1..=MEMBERS_MAX).contains(&subject.members) {
+            return Err(format!("there are 1 to {MEMBERS_MAX} members"));
+        }
+        let mut rng = ChaCha12Rng::seed_from_u64(subject.seed);
+        let mut members: Vec<_> = (0..subject.members + 2)
+            .map(|_| member(rng.random()))
+            .collect();
+        members.sort_by_key(|(participant, _)| participant.id);
+        let mut world = Self {
+            subject,
+            scenario,
+            agrees: false,
+            rng,
+            members,
+            hosts: Vec::new(),
+            agenda: Agenda::default(),
+            emitters: BTreeMap::new(),
+            oracle: Oracle::new(scenario),
+            cost: Cost::default(),
+        };
+        let probe = world.make(&Host::new(0, false, true), [0; 32])?;
+        world.agrees = probe.agrees();
+        world.cast(probe.finality());
+        (0..world.hosts.len()).try_for_each(|i| world.boot(i))?;
+        world.plan_crashes();
+        Ok(world)
+    }
+
+    /// Runs until nothing is left to do. Without a fork, all must have emitted `place` by then.
+    pub(super) fn run_to(&mut self, place: u64) -> Result<(), String> {
+        let is_forked = self.scenario.fork.is_some();
+        let deadline = self.now() + if is_forked { FORK_DEADLINE } else { DEADLINE };
+        let mut steps = 0..STEPS_MAX * (self.subject.members.max(4) as u64).pow(3);
+        while (self.now() < deadline || !self.agrees)
+            && let Some((i, event)) = self.agenda.pop()
+        {
+            steps.next().ok_or("runs for ever")?;
+            self.step(i, event)?;
+        }
+        let lags =
+            |host: &&Host| host.is_correct && host.engine.is_some() && host.mark.place != place;
+        match self.hosts.iter().find(lags) {
+            _ if is_forked => Ok(()),
+            Some(host) => Err(format!("node {} stays at {}", host.member, host.mark.place)),
+            None if self.agenda.events.is_empty() => Ok(()),
+            None => Err("is not quiet when nothing is open".to_owned()),
+        }
+    }
+
+    /// Gives all hosts the item at `place` now, and counts the cost anew.
+    pub(super) fn submit_everywhere(&mut self, place: u64) {
+        self.cost = Cost::default();
+        for i in 0..self.hosts.len() {
+            self.hosts[i].depth = 0;
+            let item = self.scenario.item(place, false);
+            self.post(i, Span(0), EngineInput::Submit(item), 0);
+        }
+    }
+
+    pub(super) fn now(&self) -> Time {
+        self.agenda.now
+    }
+
+    /// Says who is faulty, and who stands on which side.
+    fn cast(&mut self, finality: Finality) {
+        let (count, scenario) = (self.subject.members, self.scenario);
+        // An engine that samples bears fewer liars, and they can do harm only at a fork.
+        let bears_few = finality != Finality::Certificate && scenario.fork.is_some();
+        let correct = match scenario.faulty {
+            Faulty::None => count,
+            Faulty::Twins if bears_few => count - count / 10,
+            Faulty::Twins | Faulty::Silent => count - Sizes::of(count).f,
+        };
+        let shift = self.rng.random_range(0..count);
+        for member in 0..count {
+            let rank = (member + shift) % count;
+            if rank < correct {
+                let is_second = rank < correct * scenario.second_percent / 100;
+                self.hosts.push(Host::new(member, is_second, true));
+            } else if scenario.faulty == Faulty::Twins {
+                self.oracle.twins.insert(self.members[member].0.id);
+                self.hosts
+                    .extend([false, true].map(|side| Host::new(member, side, false)));
+            }
+        }
+        if scenario.view_end.is_some() {
+            self.hosts
+                .extend([count, count + 1].map(|member| Host::new(member, false, true)));
+        }
+    }
+
+    fn plan_crashes(&mut self) {
+        let (singles, cuts) = match self.scenario.crashes {
+            Crashes::None => (0, 0),
+            Crashes::Any => (10, 0),
+            Crashes::All => (4, 3),
+        };
+        let busy = PACE.0 * self.scenario.places;
+        for _ in 0..singles {
+            let i = self.rng.random_range(0..self.hosts.len());
+            self.agenda
+                .push(Span(self.rng.random_range(0..busy)), i, Event::Doom);
+        }
+        for cut in 0..cuts {
+            let after = Span(self.rng.random_range(0..busy << cut));
+            (0..self.hosts.len()).for_each(|i| self.agenda.push(after, i, Event::PowerCut));
+        }
+    }
+
+    /// Gives host `i` a new engine, of what it holds durably. What was on its way to it is lost.
+    fn boot(&mut self, i: usize) -> Result<(), String> {
+        let host = &mut self.hosts[i];
+        host.journal.retain(|record| record.place > host.mark.place);
+        host.timers.clear();
+        host.life += 1;
+        host.engine = None;
+        let (member, view) = (host.member, host.view);
+        if self.roster(view).contains(&member) {
+            let seed = if self.agrees {
+                self.rng.random()
+            } else {
+                self.members[member].0.id.0.0
+            };
+            self.hosts[i].engine = Some(self.make(&self.hosts[i], seed)?);
+            self.post(i, Span(0), EngineInput::Start, 0);
+            self.feed(i);
+        }
+        Ok(())
+    }
+
+    fn make(&self, host: &Host, seed: [u8; 32]) -> Result<Box<dyn Engine>, String> {
+        let (
+            Subject {
+                plugin, parameters, ..
+            },
+            scenario,
+        ) = (self.subject, self.scenario);
+        let (me, secret) = &self.members[host.member];
+        let roster = &self.members[self.roster(host.view)];
+        let setup = EngineSetup {
+            chain: Digest::of(Domain::Chain, &[host.view]),
+            participants: roster.iter().map(|(participant, _)| *participant).collect(),
+            me: Some(me.id),
+            secret: Some(secret.clone()),
+            verifier: Verifier::ed25519(),
+            seed,
+            emitted: host.mark,
+            journal: host.journal.iter().map(|it| it.bytes.clone()).collect(),
+        };
+        let mut engine = (plugin.make)(setup).map_err(|error| error.to_string())?;
+        if host.member == 0
+            && (engine.name(), engine.finality()) != (plugin.name, (plugin.finality)(roster.len()))
+        {
+            return Err("name or finality differ from the registry's".to_owned());
+        }
+        engine.configure(parameters)?;
+        let is_lax = !host.is_correct;
+        engine.judge_by(Arc::new(move |item| {
+            is_lax || scenario.branch_of(item).is_some()
+        }));
+        Ok(engine)
+    }
+
+    fn roster(&self, view: u8) -> Range<usize> {
+        usize::from(view)..self.subject.members + 2 * usize::from(view)
+    }
+
+    /// Plans what host `i` submits in this life.
+    fn feed(&mut self, i: usize) {
+        let (host, scenario, now) = (&self.hosts[i], self.scenario, self.now());
+        let is_second = host.is_second && (scenario.fork.is_some() || !host.is_correct);
+        let end = scenario
+            .view_end
+            .filter(|_| host.view == 0)
+            .unwrap_or(u64::MAX);
+        let pace = if scenario.feed == Feed::Flood {
+            1
+        } else {
+            PACE.0
+        };
+        let places = scenario
+            .places_of(is_second)
+            .filter(|place| (host.mark.place + 1..=end).contains(place));
+        let due: Vec<_> = places
+            .map(|place| (place, host.began + Span(place * pace)))
+            .collect();
+        for (at, (place, when)) in due.iter().enumerate() {
+            // Of what came before a restart only the newest is promised.
+            let is_missed = due.get(at + 1).is_some_and(|(_, next)| {
+                (self.agrees && *next <= now)
+                    || (scenario.feed == Feed::Gaps && self.rng.random_ratio(1, 4))
+            });
+            let (copies, spread) = match scenario.feed {
+                _ if is_missed => continue,
+                Feed::Shuffled => (2, pace * scenario.places),
+                Feed::InOrder | Feed::Gaps | Feed::Flood => (1, pace),
+            };
+            for _ in 0..copies {
+                let after = Span((*when - now).0 + self.rng.random_range(0..spread));
+                self.post(
+                    i,
+                    after,
+                    EngineInput::Submit(scenario.item(*place, is_second)),
+                    0,
+                );
+                if scenario.is_hostile {
+                    let length = self.rng.random_range(0..40);
+                    let bytes = (0..length).map(|_| self.rng.random::<u8>()).collect();
+                    let from = self.members[self.rng.random_range(0..self.subject.members)]
+                        .0
+                        .id;
+                    self.post(i, after, EngineInput::Message { from, bytes }, 0);
+                }
+            }
+        }
+    }
+
+    fn post(&mut self, i: usize, after: Span, input: EngineInput, depth: u32) {
+        let life = self.hosts[i].life;
+        self.agenda
+            .push(after, i, Event::Input { life, depth, input });
+    }
+
+    fn step(&mut self, i: usize, event: Event) -> Result<(), String> {
+        let (now, host) = (self.now(), &mut self.hosts[i]);
+        match event {
+            Event::Input { life, depth, input } if life == host.life => {
+                host.depth = host.depth.max(depth);
+                self.drive(i, input)?;
+            }
+            Event::Timer(timer) if host.timers.get(&timer) == Some(&now) => {
+                host.timers.remove(&timer);
+                self.drive(i, EngineInput::Timer(timer))?;
+            }
+            Event::Doom => host.is_doomed = true,
+            Event::PowerCut => self.boot(i)?,
+            Event::Word(mark) if Some(mark.place) == self.scenario.view_end => {
+                (host.mark, host.view, host.began) = (mark, 1, now);
+                host.journal.clear();
+                self.boot(i)?;
+            }
+            Event::Word(mark) if self.agrees && mark.place > host.mark.place => {
+                self.reach(i, mark);
+                self.boot(i)?;
+            }
+            Event::Input { .. } | Event::Timer(_) | Event::Word(_) => {} // Overtaken.
+        }
+        Ok(())
+    }
+
+    fn drive(&mut self, i: usize, input: EngineInput) -> Result<(), String> {
+        let (now, host, mut out) = (self.now(), &mut self.hosts[i], Vec::new());
+        let Some(engine) = &mut host.engine else {
+            return Ok(());
+        };
+        if let EngineInput::Submit(item) = &input {
+            self.oracle.submitted.insert(item.digest);
+        }
+        let is_message = matches!(input, EngineInput::Message { .. });
+        engine.handle(now, input, &mut out);
+        // Asking after each message would cost more than most engines do.
+        if !is_message && host.is_correct {
+            Oracle::memory(engine.held_bytes(), self.subject.members)?;
+        }
+        let falls = !out.is_empty() && std::mem::take(&mut host.is_doomed);
+        if falls {
+            // Power fails between two outputs: what stands behind is lost.
+            out.truncate(self.rng.random_range(0..=out.len()));
+        }
+        out.into_iter()
+            .try_for_each(|output| self.carry_out(i, output))?;
+        if falls { self.boot(i) } else { Ok(()) }
+    }
+
+    fn carry_out(&mut self, i: usize, output: EngineOutput) -> Result<(), String> {
+        let (now, host) = (self.now(), &mut self.hosts[i]);
+        let me = self.members[host.member].0.id;
+        match output {
+            EngineOutput::Save(record) if self.agrees && host.journal.contains(&record) => {}
+            EngineOutput::Save(record) => {
+                self.cost.saves += 1;
+                host.journal.push(record);
+            }
+            EngineOutput::Send { to, bytes } => {
+                let id = |host: &Host| self.members[host.member].0.id;
+                let peers = match to {
+                    To::One(peer) => {
+                        let first = self.hosts.partition_point(|host| id(host) < peer);
+                        first..self.hosts.partition_point(|host| id(host) <= peer)
+                    }
+                    To::Committee | To::Members => 0..self.hosts.len(),
+                };
+                peers.for_each(|peer| self.send(i, peer, &bytes));
+            }
+            EngineOutput::Arm { timer, after } => {
+                host.timers.insert(timer, now + after);
+                self.agenda.push(after, i, Event::Timer(timer));
+            }
+            EngineOutput::Cancel(timer) => drop(host.timers.remove(&timer)),
+            EngineOutput::Emit(_) | EngineOutput::Fault(_) if !host.is_correct => {}
+            EngineOutput::Emit(agreed) => {
+                self.oracle.emission(me, host.mark, &agreed)?;
+                self.emitted(i, &agreed);
+            }
+            EngineOutput::Fault(fault) => self.oracle.fault(me, &fault)?,
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, i: usize, peer: usize, bytes: &Bytes) {
+        let (sender, receiver) = (&self.hosts[i], &self.hosts[peer]);
+        let crosses = sender.is_second != receiver.is_second;
+        // A twin keeps to its side, but for a slip that lets somebody hear both.
+        let is_withheld = crosses && !sender.is_correct && self.rng.random_ratio(9, 10);
+        if sender.member == receiver.member || sender.view != receiver.view || is_withheld {
+            return;
+        }
+        self.cost.messages += 1;
+        self.cost.bytes += bytes.len() as u64;
+        let (from, depth) = (self.members[sender.member].0.id, sender.depth + 1);
+        let (is_stormy, roll) = (self.now() < SETTLED, self.rng.random_range(0..100));
+        let (copies, delays) = match self.scenario.links {
+            Links::Even { loss_percent } if roll < loss_percent => return,
+            Links::Even { .. } => (1, DELAY.0..=DELAY.0),
+            Links::Parted if is_stormy && crosses => return,
+            Links::Lossy if is_stormy && roll < 33 => return,
+            Links::Lossy if is_stormy && roll < 43 => (2, 1..=100 * DELAY.0),
+            Links::Sound | Links::Parted | Links::Lossy => (1, 1..=2 * DELAY.0),
+        };
+        for _ in 0..copies {
+            let (after, bytes) = (Span(self.rng.random_range(delays.clone())), bytes.clone());
+            self.post(peer, after, EngineInput::Message { from, bytes }, depth);
+        }
+    }
+
+    fn emitted(&mut self, i: usize, agreed: &Agreed) {
+        let (place, digest) = (agreed.item.place, agreed.item.digest);
+        self.reach(i, Mark { place, digest });
+        let faulty_max = Sizes::of(self.roster(self.hosts[i].view).len()).f;
+        let emitters = self.emitters.entry(digest).or_default();
+        *emitters += 1;
+        if *emitters == faulty_max + 1 {
+            for peer in 0..self.hosts.len() {
+                let after = Span(LAG.0 + self.rng.random_range(0..10 * PACE.0));
+                self.agenda
+                    .push(after, peer, Event::Word(Mark { place, digest }));
+            }
+        }
+    }
+
+    fn reach(&mut self, i: usize, mark: Mark) {
+        let host = &mut self.hosts[i];
+        host.mark = mark;
+        host.journal.retain(|record| record.place > mark.place);
+        self.cost.depth = self.cost.depth.max(host.depth);
+        self.cost.reached = self.agenda.now;
+    }
+}
+
+fn member(seed: [u8; 32]) -> (Participant, SecretKey) {
+    let secret = SecretKey::from_seed(seed);
+    let (id, key) = (MemberId::of(&secret.public()), Some(secret.public()));
+    (Participant { id, key }, secret)
+}
+
+/// One engine, and what its host made durable.
+pub(super) struct Host {
+    member: usize,
+    is_second: bool,
+    pub(super) is_correct: bool,
+    view: u8,
+    /// When its view began.
+    began: Time,
+    /// None outside the view.
+    engine: Option<Box<dyn Engine>>,
+    journal: Vec<JournalRecord>,
+    pub(super) mark: Mark,
+    timers: BTreeMap<u64, Time>,
+    /// How often it was started.
+    life: u32,
+    /// It falls amid its next outputs.
+    is_doomed: bool,
+    /// The longest row of messages that leads here.
+    depth: u32,
+}
+
+impl Host {
+    fn new(member: usize, is_second: bool, is_correct: bool) -> Self {
+        let digest = Digest::of(Domain::Header, b"genesis");
+        Self {
+            member,
+            is_second,
+            is_correct,
+            view: 0,
+            began: Time(0),
+            engine: None,
+            journal: Vec::new(),
+            mark: Mark { place: 0, digest },
+            timers: BTreeMap::new(),
+            life: 0,
+            is_doomed: false,
+            depth: 0,
+        }
+    }
+}
+
+/// What happens to a host.
+enum Event {
+    Input {
+        life: u32,
+        depth: u32,
+        input: EngineInput,
+    },
+    Timer(u64),
+    Doom,
+    PowerCut,
+    /// More members than may be faulty say that they emitted this.
+    Word(Mark),
+}
+
+/// Events by their time, and then in the order in which they were planned.
+#[derive(Default)]
+struct Agenda {
+    now: Time,
+    planned: u64,
+    events: BTreeMap<(Time, u64), (usize, Event)>,
+}
+
+impl Agenda {
+    fn push(&mut self, after: Span, host: usize, event: Event) {
+        self.planned += 1;
+        self.events
+            .insert((self.now + after, self.planned), (host, event));
+    }
+
+    fn pop(&mut self) -> Option<(usize, Event)> {
+        let ((at, _), next) = self.events.pop_first()?;
+        self.now = at;
+        Some(next)
+    }
+}
+
+/// What all hosts did together.
+#[derive(Default)]
+pub(super) struct Cost {
+    pub(super) messages: u64,
+    pub(super) bytes: u64,
+    pub(super) saves: u64,
+    /// The longest row of messages that led to an emission.
+    pub(super) depth: u32,
+    /// When a host last got to a higher place.
+    pub(super) reached: Time,
+}
