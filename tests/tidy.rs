@@ -113,6 +113,10 @@ const SIGNERS: &[(&str, &str)] = &[
         "src/consensus/quorum_broadcast/mod.rs",
         "READY of that engine, by the identity key",
     ),
+    (
+        "src/consensus/honeybadger/keys.rs",
+        "receipts for rows of that engine's keys",
+    ),
     ("src/net/tls.rs", "certificates of transport connections"),
     (
         "src/membership/envelope.rs",

@@ -26,6 +26,8 @@
 mod certified;
 mod choice;
 pub mod conformance;
+#[cfg(feature = "hbbft")]
+pub mod honeybadger;
 mod mod_smart;
 mod quorum_broadcast;
 mod registry;

@@ -29,6 +29,8 @@ pub fn engines() -> Result<EngineRegistry, EngineRegistryError> {
     let mut registry = EngineRegistry::default();
     for plugin in [
         &certified::PLUGIN,
+        #[cfg(feature = "hbbft")]
+        &super::honeybadger::PLUGIN,
         &mod_smart::PLUGIN,
         &quorum_broadcast::PLUGIN,
         &snowball::PLUGIN,
