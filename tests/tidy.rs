@@ -111,6 +111,14 @@ const SIGNERS: &[(&str, &str)] = &[
         "groups of clients that do wrong",
     ),
     ("src/membership/shared/proposal.rs", "edits of a list"),
+    (
+        "src/consensus/quorum_broadcast/mod.rs",
+        "READY of that engine, by the identity key",
+    ),
+    (
+        "src/consensus/honeybadger/keys.rs",
+        "receipts for rows of that engine's keys",
+    ),
     ("src/net/tls.rs", "certificates of transport connections"),
     (
         "src/membership/envelope.rs",

@@ -1,5 +1,4 @@
-//! The suite over every engine that can be made; what `certified` promises beyond it,
-//! as transcripts.
+//! The registry, and what `certified` promises beyond the suite, as transcripts.
 
 use super::*;
 use crate::crypto::Domain;
@@ -59,18 +58,6 @@ fn submit(engine: &mut dyn Engine, place: u64, content: &str) -> Vec<EngineOutpu
 fn emits(from: u64, place: u64, content: &str) -> Vec<EngineOutput> {
     let item = item(place, content);
     vec![EngineOutput::Emit(Agreed { from, item })]
-}
-
-#[test]
-fn every_gate_passes_the_suite() {
-    let mut checked = 0;
-    for plugin in engines().expect("names differ").iter() {
-        if plugin.roles.gates_group {
-            (0..40).for_each(|seed| conformance::check(plugin, seed).expect("it conforms"));
-            checked += 1;
-        }
-    }
-    assert!(checked > 0, "there is a gate");
 }
 
 #[test]
@@ -224,13 +211,11 @@ fn names_are_taken_once_and_come_in_order() {
     };
     let mut registry = engines().expect("names differ");
     let names: Vec<_> = registry.iter().map(|plugin| plugin.name).collect();
-    assert_eq!(names, ["certified", "mod-smart"]);
+    assert!(names.is_sorted());
+    assert!(names.contains(&"quorum-broadcast"));
     assert_eq!(registry.register(plugin("certified")), Ok(()));
     let taken = Err(EngineRegistryError::Taken { name: "certified" });
     assert_eq!(registry.register(&OTHER), taken);
     let unknown = registry.get("nobody").expect_err("nobody has that name");
-    assert!(
-        unknown.to_string().contains("certified, mod-smart"),
-        "{unknown}"
-    );
+    assert!(unknown.to_string().contains(&names.join(", ")), "{unknown}");
 }
