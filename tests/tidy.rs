@@ -117,6 +117,10 @@ const SIGNERS: &[(&str, &str)] = &[
         "src/consensus/honeybadger/keys.rs",
         "receipts for rows of that engine's keys",
     ),
+    (
+        "src/consensus/honeybadger/backing.rs",
+        "items that the host submitted to that engine",
+    ),
     ("src/net/tls.rs", "certificates of transport connections"),
     (
         "src/membership/envelope.rs",

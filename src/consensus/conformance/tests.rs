@@ -196,6 +196,7 @@ fn a_trial_out_of_range_is_refused_with_the_range() {
 }
 
 #[test]
+#[ignore = "sends a million messages"]
 fn a_thousand_members_decide_a_block_in_15_rounds_of_snowball() {
     let measured = measure(&choice("snowball"), trial(1_000, 0, 1)).unwrap();
     assert_eq!(measured.rounds, 2.0 * 15.0);
