@@ -114,8 +114,11 @@ impl Role {
             Err(ChoiceError::Make(MakeError::BuiltIn { name })) if text != name => Err(
                 Failure::usage(format!("engine '{name}': it has no parameters"), NEXT),
             ),
-            // One that cannot be made without a key judges its parameters when a member starts.
-            Ok(_) | Err(ChoiceError::Make(_)) => Ok(choice),
+            Ok(_) => Ok(choice),
+            // One that cannot watch at any size judges its parameters when a member starts.
+            Err(ChoiceError::Make(_)) if matches!(choice.watcher(1), Err(ChoiceError::Make(_))) => {
+                Ok(choice)
+            }
             Err(error) => Err(Failure::usage(error, NEXT)),
         }
     }

@@ -14,7 +14,7 @@ use super::SharedListError;
 use crate::blocks::{MEMBERS_MAX, codec};
 use crate::committee::MemberId;
 use crate::consensus::{Item, PAYLOAD_BYTES_MAX};
-use crate::crypto::{Digest, Domain, SecretKey, SignBytes, Signature, Tag, Verifier};
+use crate::crypto::{Digest, Domain, SecretKey, SignBytes, Signature, Verifier};
 use crate::membership::{List, Listed};
 
 /// One change of a list.
@@ -89,8 +89,8 @@ impl Basis {
         )?)
     }
 
-    /// No overlay signs this: it names a list where they name a chain, in another domain.
+    /// No engine signs this: their names have no spaces.
     fn statement(&self, edits: &[Edit]) -> SignBytes {
-        SignBytes::new(Tag::Overlay, &self.digest).bytes(&codec::encode(&edits))
+        SignBytes::of_engine("shared list", &self.digest).bytes(&codec::encode(&edits))
     }
 }

@@ -27,6 +27,8 @@ pub(crate) fn overview(lost: &[u8], reachable: usize) -> Overview {
         regency_state: "normal",
         height: crate::committee::Height(1),
         certified: crate::committee::Height(1),
+        finality: crate::consensus::Finality::Certificate,
+        participants: 4,
         view: 0,
         regency: Regency(0),
         leader: None,
