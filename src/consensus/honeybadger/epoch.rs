@@ -67,7 +67,10 @@ impl Epoch {
     ) -> Self {
         let (bytes_max, encrypts) = match slot {
             Slot::KEYS => (PAYLOAD_BYTES_MAX, false),
-            _ => (group.rule.bytes_max(), group.encrypts && !slot.is_retry),
+            _ => (
+                group.rule.contribution_bytes_max(),
+                group.encrypts && !slot.is_retry,
+            ),
         };
         let (schedule, about) = match encrypts {
             true => (EncryptionSchedule::Always, contribution.clone()),

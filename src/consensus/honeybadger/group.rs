@@ -12,7 +12,7 @@ use super::rule::Rule;
 use super::wire::{self, Body, Slot};
 use crate::committee::MemberId;
 use crate::consensus::{EngineFault, EngineFaultKind, EngineOutput, EngineSetup, Participant};
-use crate::crypto::{Digest, Domain, Hasher, SecretKey, Verifier};
+use crate::crypto::{Digest, Domain, Hasher, SecretKey, SignBytes, Signature, Verifier};
 use crate::machine::To;
 
 /// A participant, by its position in the list.
@@ -78,6 +78,17 @@ impl Group {
         hasher.update(self.chain.as_bytes());
         hasher.update(purpose.as_bytes()).update(&[0]).update(about);
         StdRng::from_seed(hasher.finish().0)
+    }
+
+    /// The start of what is signed as `kind`.
+    pub(super) fn statement(&self, kind: &str) -> SignBytes {
+        SignBytes::of_engine(super::PLUGIN.name, &self.chain).bytes(kind.as_bytes())
+    }
+
+    pub(super) fn has_signed(&self, by: Index, what: &SignBytes, signature: &Signature) -> bool {
+        let signer = self.participants.get(usize::from(by));
+        let key = signer.and_then(|signer| signer.key);
+        key.is_some_and(|key| self.verifier.is_valid(&key, what, signature))
     }
 
     /// A message to one participant, or with none to all others.

@@ -3,7 +3,7 @@
 //! In: entries. Out: records, each of one slot. Holds: an entry is noted once in its slot, so
 //! records differ; none holds a secret in the clear. Elsewhere: when to save (`sequence`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -25,6 +25,8 @@ pub(super) enum Entry {
     Part(Index, Bytes),
     /// The outcome, after its parts.
     Decided(Names),
+    /// Our host's chain holds the emission just below this place.
+    Base(u64),
     /// Enough others hold the outcome.
     Closed,
     /// What a dealer gave us.
@@ -92,6 +94,7 @@ impl Journal {
 pub(super) struct Saved {
     pub(super) slots: BTreeMap<Slot, SavedSlot>,
     pub(super) outcomes: BTreeMap<Slot, Outcome>,
+    pub(super) bases: BTreeSet<u64>,
     pub(super) dealt: BTreeMap<Index, Sealed>,
     pub(super) share: Option<Sealed>,
     pub(super) dead: Option<(Slot, Bytes)>,
@@ -127,6 +130,7 @@ impl Saved {
                         let outcome = Outcome::assemble(&names, &parts);
                         saved.outcomes.extend(outcome.map(|held| (slot, held)));
                     }
+                    Entry::Base(place) => _ = saved.bases.insert(place),
                     Entry::Closed => work.is_closed = true,
                     Entry::Dealt(dealer, row) => drop(saved.dealt.insert(dealer, row)),
                     Entry::Share(share) => saved.share = Some(share),

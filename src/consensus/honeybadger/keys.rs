@@ -143,7 +143,7 @@ impl Keys {
             KeyMessage::Receipt(signature) => {
                 let (_, dealing) = self.own(group);
                 let receipt = receipt(group, group.me, &dealing.commitment);
-                if !has_signed(group, from, &receipt, &signature) {
+                if !group.has_signed(from, &receipt, &signature) {
                     return Err(bad);
                 }
                 dealing.receipts.insert(from, signature);
@@ -179,7 +179,7 @@ impl Keys {
                 let receipt = receipt(group, *dealer, &dealing.commitment);
                 let mut receipts = dealing.receipts.iter();
                 receipts.len() > 2 * group.f()
-                    && receipts.all(|(by, signature)| has_signed(group, *by, &receipt, signature))
+                    && receipts.all(|(by, signature)| group.has_signed(*by, &receipt, signature))
             })
         };
         Vec::from_iter(batch.into_iter().filter(counts).take(group.f() + 1))
@@ -323,14 +323,8 @@ fn network(group: &Group, key: Commitment, mut share: Fr) -> NetworkInfo<Node> {
 }
 
 fn receipt(group: &Group, dealer: Index, commitment: &[u8]) -> SignBytes {
-    let statement = SignBytes::of_engine(super::PLUGIN.name, &group.chain);
+    let statement = group.statement("receipt");
     statement.u32(dealer.into()).digest(&name_of(commitment))
-}
-
-fn has_signed(group: &Group, by: Index, receipt: &SignBytes, signature: &Signature) -> bool {
-    let signer = group.participants.get(usize::from(by));
-    let key = signer.and_then(|signer| signer.key);
-    key.is_some_and(|key| group.verifier.is_valid(&key, receipt, signature))
 }
 
 /// A commitment of degree f. The bound comes first, as reading a point takes long.

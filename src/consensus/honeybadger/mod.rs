@@ -5,6 +5,7 @@
 //! Holds: what it says follows from its journal; no type of the crate shows outside this module.
 //! Elsewhere: `docs/internals/honeybadger.md` tells how the parts fit.
 
+mod backing;
 mod epoch;
 mod group;
 mod journal;
@@ -41,7 +42,7 @@ pub static PLUGIN: EnginePlugin = EnginePlugin {
         orders_committee: true,
     },
     finality: |_| Finality::Certificate,
-    make: |setup| make(setup, Rule::Highest(None)),
+    make: |setup| make(setup, Rule::Gate(None)),
 };
 
 /// [`subsets_of`] contributions of at most [`PAYLOAD_BYTES_MAX`].
@@ -122,7 +123,7 @@ impl Engine for HoneyBadger {
 
     fn judge_by(&mut self, judge: ItemJudge) {
         if let Some(sequence) = &mut self.sequence
-            && let Rule::Highest(held) = &mut sequence.group.rule
+            && let Rule::Gate(held) = &mut sequence.group.rule
         {
             *held = Some(judge);
         }
@@ -157,7 +158,7 @@ impl Engine for HoneyBadger {
         Some(EngineProfile {
             needs: "fewer than a third of the members faulty; no bound on delays",
             gives: "all correct members execute the same one",
-            costs: "about 5n³ messages in 6 or more steps; for up to about 16 members",
+            costs: "about 5n³ messages in 7 or more steps; for up to about 16 members",
         })
     }
 

@@ -34,7 +34,7 @@ impl Peers {
         let message = Bytes::copy_from_slice(message);
         peer.early_bytes += message.len() + FRAME_BYTES;
         peer.early.push_back((slot, message));
-        while peer.early_bytes > 3 * group.rule.bytes_max() + BUNDLE_BYTES
+        while peer.early_bytes > 3 * group.rule.payload_bytes_max() + BUNDLE_BYTES
             && let Some((_, oldest)) = peer.early.pop_front()
         {
             peer.early_bytes -= oldest.len() + FRAME_BYTES;

@@ -8,13 +8,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::backing::{self, Candidate};
 use super::epoch::Epoch;
 use super::group::{Group, Index};
 use super::journal::{Entry, Journal, Saved, SavedSlot};
 use super::keys::Keys;
 use super::outcome::{Outcome, Tally};
 use super::peers::Peers;
-use super::rule::{self, Items};
+use super::rule::Items;
 use super::wire::{self, Body, Slot, Want};
 use crate::consensus::{
     Agreed, EngineFault, EngineFaultKind, EngineInput, EngineOutput, Item, Mark,
@@ -77,7 +78,7 @@ impl Open {
 impl Sequence {
     pub(super) fn new(group: Group, mark: Mark, saved: Saved) -> Self {
         Self {
-            items: Items::above(mark),
+            items: Items::above(mark, saved.bases),
             keys: Keys::new(saved.dealt, saved.share),
             peers: Peers::default(),
             open: Open::new(&group, Slot::KEYS),
@@ -113,6 +114,12 @@ impl Sequence {
     }
 
     fn start(&mut self, now: Time, out: &mut Out) {
+        // At the first start in a view, all that the host submits extends its mark.
+        let (next, bases) = (self.items.next, &mut self.items.backings.bases);
+        if self.group.rule.is_gate() && bases.is_empty() {
+            bases.insert(next);
+            Journal::new(self.group.chain, Slot::KEYS, u64::MAX).save(Entry::Base(next), out);
+        }
         if self.group.is_coin_public {
             self.keys.made = Some(Keys::public(&self.group));
             self.enter(Slot::at(self.items.next), out);
@@ -122,15 +129,15 @@ impl Sequence {
     }
 
     fn submit(&mut self, item: Item, out: &mut Out) -> bool {
-        if self.dead.is_some() {
+        if self.is_dead() || !self.group.rule.fits(&item) {
             return false;
         }
-        let Some(evidence) = self.items.conflict(&self.group.rule, &item) else {
-            return self.items.submit(&self.group.rule, item);
-        };
-        self.die(evidence, out);
-        self.enter(Slot::at(self.items.next), out);
-        true
+        let submitted = self.items.submit(&self.group, item, out);
+        submitted.unwrap_or_else(|evidence| {
+            self.die(self.items.next, evidence, out);
+            self.enter(Slot::at(self.items.next), out);
+            true
+        })
     }
 
     fn receive(&mut self, now: Time, from: Index, message: &[u8], out: &mut Out) -> bool {
@@ -158,6 +165,10 @@ impl Sequence {
             Body::Keys(message) => self.keys.hear(group, from, message, out)?,
             Body::Ask(want) if !self.peers.admit(from, slot, want, now) => return Ok(false),
             Body::Ask(want) => self.answer(from, slot, want, out),
+            Body::Backs(backing) => {
+                let items = &mut self.items;
+                return items.backings.hear(group, items.next, from, backing);
+            }
             _ if is_over => return Ok(false),
             _ if slot > open.slot => self.peers.defer(group, from, slot, message),
             Body::Says(messages) => {
@@ -197,6 +208,10 @@ impl Sequence {
             assert_eq!(self.open.sent_count, epoch.said.len(), "all of it is saved");
             out.extend(wire::bundles(epoch.said_to(to)).map(send));
         }
+        if want == Want::Backings && slot != Slot::KEYS {
+            let ours = self.items.backings.ours(&self.group);
+            out.extend(ours.cloned().map(Body::Backs).map(send));
+        }
         if let Some(outcome) = self.outcomes.get(&slot) {
             out.push(send(Body::Done(outcome.names.clone())));
             let parts = outcome.parts.iter().filter(|_| want == Want::Parts);
@@ -214,7 +229,7 @@ impl Sequence {
         let want = match &open.epoch {
             _ if open.tally.is_vouched() && !self.outcomes.contains_key(&open.slot) => Want::Parts,
             Some(epoch) => Want::Messages(epoch.heard_count(peer)),
-            None => Want::Nothing,
+            None => Want::Backings,
         };
         out.push(self.group.send(Some(peer), open.slot, &Body::Ask(want)));
     }
@@ -236,6 +251,8 @@ impl Sequence {
     /// Does all that can be done now.
     fn advance(&mut self, now: Time, out: &mut Out) {
         while !self.is_dead() {
+            let items = &mut self.items;
+            items.backings.contest(&self.group, items.next, out);
             self.speak(out);
             self.decide(out);
             if !self.leave(out) && !self.propose(out) {
@@ -274,7 +291,8 @@ impl Sequence {
             let batch = epoch.batch.take()?;
             Some(Outcome::of(match slot {
                 Slot::KEYS => Keys::select(group, batch),
-                _ => group.rule.select(slot.place, batch, &epoch.contribution),
+                _ if !group.rule.is_gate() => batch,
+                _ => Candidate::select(group, slot.place, batch, &epoch.contribution),
             }))
         });
         let is_behind = own.is_none();
@@ -282,14 +300,33 @@ impl Sequence {
             return;
         };
         open.is_behind = is_behind;
+        self.announce(outcome, out);
+    }
+
+    /// Saves `outcome`, and says `Done`.
+    fn announce(&mut self, outcome: Outcome, out: &mut Out) {
+        let slot = self.open.slot;
+        let has_candidate = self.group.rule.is_gate() && slot != Slot::KEYS;
+        let candidate = has_candidate.then(|| Candidate::of(&outcome)).flatten();
+        let place = candidate.as_ref().map_or(slot.place, |it| it.item.place);
         // It is needed until the emission after its own: then f + 1 correct ones have left.
-        let until = rule::place_of(&group.rule, slot.place, &outcome).saturating_add(1);
-        let mut journal = Journal::new(group.chain, slot, until);
+        let above = place.saturating_add(1);
+        let mut journal = Journal::new(self.group.chain, slot, above);
+        if let Some(candidate) = candidate {
+            // Before `Done`: so f + 1 correct ones stay out of later slots, however they get there.
+            if let Some(rival) = candidate.rival() {
+                self.die(above, backing::conflict(&candidate.item, rival), out);
+            }
+            if self.items.backings.ours_at(&self.group, place) == Some(candidate.item.digest) {
+                journal.note(Entry::Base(above), out);
+            }
+        }
         for (by, part) in &outcome.parts {
             journal.note(Entry::Part(*by, part.clone()), out);
         }
         journal.save(Entry::Decided(outcome.names.clone()), out);
-        out.push(group.send(None, slot, &Body::Done(outcome.names.clone())));
+        let done = Body::Done(outcome.names.clone());
+        out.push(self.group.send(None, slot, &done));
         self.outcomes.insert(slot, outcome);
     }
 
@@ -309,12 +346,13 @@ impl Sequence {
         let mut agreed = None;
         if slot == Slot::KEYS {
             self.keys.agree(&self.group, &outcome.parts, out);
-        } else if let Some((item, conflict)) = self.items.emit(&self.group, outcome) {
+        } else if let Some(item) = self.items.emit(&self.group, outcome) {
+            if let Some(rival) = self.items.backings.rival_of(&item) {
+                self.die(self.items.next, backing::conflict(&item, rival), out);
+            }
+            self.items.backings.pass(&self.group, &item);
             let from = slot.place;
             agreed = Some(EngineOutput::Emit(Agreed { from, item }));
-            if let Some(evidence) = conflict.filter(|_| self.dead.is_none()) {
-                self.die(evidence, out);
-            }
         } else if !is_void {
             return false;
         }
@@ -358,7 +396,7 @@ impl Sequence {
         let contribution = saved.proposed.or_else(|| {
             let fresh = match slot {
                 Slot::KEYS => self.keys.dealing(group),
-                _ => self.items.contribution(&group.rule),
+                _ => self.items.contribution(group),
             }?;
             open.journal.note(Entry::Proposed(fresh.clone()), out);
             Some(fresh)
@@ -380,7 +418,8 @@ impl Sequence {
     fn keep_timer(&mut self, out: &mut Out) {
         let open = &mut self.open;
         let is_decided = open.tally.is_vouched() || self.outcomes.contains_key(&open.slot);
-        let is_open = self.keys.made.is_none() || open.epoch.is_some() || is_decided;
+        let has_items = self.items.backings.ours(&self.group).next().is_some();
+        let is_open = self.keys.made.is_none() || has_items || open.epoch.is_some() || is_decided;
         if is_open && open.ask_after.is_none() {
             let after = *open.ask_after.insert(ASK_AFTER_MIN);
             out.push(EngineOutput::Arm { timer: ASK, after });
@@ -389,9 +428,12 @@ impl Sequence {
         }
     }
 
-    /// Nothing above the last emission is worked on any more; the others are still answered.
-    fn die(&mut self, evidence: Bytes, out: &mut Out) {
-        let slot = Slot::at(self.items.next);
+    /// Nothing from `place` on is worked on any more; the others are still answered.
+    fn die(&mut self, place: u64, evidence: Bytes, out: &mut Out) {
+        let slot = Slot::at(place);
+        if matches!(self.dead, Some((from, _)) if from <= slot) {
+            return;
+        }
         Journal::new(self.group.chain, slot, u64::MAX).save(Entry::Dead(evidence.clone()), out);
         self.dead = Some((slot, evidence));
     }

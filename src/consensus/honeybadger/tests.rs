@@ -61,7 +61,7 @@ fn groups_of_any_size_make_keys_and_agree_while_f_are_silent() {
 
 #[test]
 fn one_who_missed_the_keys_gets_a_share_that_decrypts_though_a_dealer_is_gone() {
-    let mut net = Net::new(PLUGIN.make, 4, 2);
+    let mut net = Net::new(subsets, 4, 2);
     net.start(0..3, ENCRYPT);
     net.settle();
     net.hosts[0].engine = None;
@@ -85,7 +85,7 @@ fn one_who_missed_the_keys_gets_a_share_that_decrypts_though_a_dealer_is_gone() 
         assert!(!bytes.windows(20).any(|run| run == [1; 20]), "in the clear");
         net.deliver(from, to, bytes);
     }
-    assert_eq!(net.agreed(1..4), [item(1, 1)]);
+    assert_eq!(subset_of(&net.agreed(1..4)[0])[0].1, item(1, 1).payload);
     net.assert_faultless();
 }
 
@@ -185,13 +185,53 @@ fn a_laggard_gets_the_longest_subset_from_those_who_restarted_above_it() {
 }
 
 #[test]
-fn the_highest_item_that_the_judge_accepts_is_emitted() {
-    let rule = Rule::Highest(Some(std::sync::Arc::new(|it| it.digest.0[0] != FORGED)));
-    let part = |it: Item| (0, wire::bytes_of(&(it.place, it.digest, it.payload)));
-    let items = [(9, FORGED), (7, 1), (7, FORGED), (5, 1), (2, 1), (2, 2)];
-    let mut batch = Vec::from(items.map(|(place, branch)| part(item(place, branch))));
-    batch.extend([(0, Bytes::new()), part(item(u64::MAX, 1))]);
-    assert_eq!(rule.select(3, batch, &Bytes::new()), [part(item(7, 1))]);
+fn an_item_of_another_branch_never_follows_an_emission() {
+    let mut net = Net::new(PLUGIN.make, 4, 9);
+    net.start(0..4, PUBLIC);
+    net.submit(0..3, &item(1, 1));
+    net.submit(3..4, &item(2, 2));
+    assert!((0..2000).all(|_| net.step()));
+    // Member 2 lies: it backs both branches. Member 3 never had the first.
+    net.submit(2..3, &item(2, 2));
+    net.submit(0..1, &item(2, 1));
+    assert!((0..2000).all(|_| net.step()));
+    assert_eq!(net.agreed(0..4), [item(1, 1)]);
+    net.start(1..2, PUBLIC);
+    net.submit(1..2, &item(2, 1));
+    net.settle();
+    assert_eq!(net.agreed(0..4), [item(1, 1), item(2, 1)]);
+}
+
+#[test]
+fn a_candidate_counts_only_with_a_quorums_signatures_and_the_judges_consent() {
+    let judge: ItemJudge = std::sync::Arc::new(|it| it.digest.0[0] != FORGED);
+    let group = |me| Group::of(setup(4, me), Rule::Gate(Some(judge.clone()))).unwrap();
+    let part = |it: Item, signers: &[usize]| {
+        let what = group(0)
+            .statement("backing")
+            .u64(it.place)
+            .digest(&it.digest)
+            .u64(0);
+        let words = signers
+            .iter()
+            .map(|by| (0u64, group(*by).secret.sign(&what)));
+        let words = Vec::from_iter((0u16..).zip(words));
+        (
+            0,
+            wire::bytes_of(&(it.place, it.digest, it.payload, None::<()>, words)),
+        )
+    };
+    let batch = vec![
+        part(item(5, 1), &[0, 1, 2]),
+        part(item(6, 1), &[0, 1, 2]),
+        part(item(7, 1), &[0, 1]),
+        part(item(8, 1), &[0, 1, 1]),
+        part(item(9, FORGED), &[0, 1, 2]),
+        (0, Bytes::new()),
+    ];
+    let select = |next| backing::Candidate::select(&group(0), next, batch.clone(), &batch[0].1);
+    assert_eq!(select(3), batch[1..2]);
+    assert_eq!(select(7), []);
 }
 
 #[test]
@@ -204,11 +244,14 @@ fn of_two_items_at_one_place_all_emit_the_same_and_then_nothing() {
     net.start(0..4, PUBLIC);
     net.submit(0..4, &item(2, 1));
     net.settle();
-    assert_eq!(net.agreed(0..4), [item(1, 1)]);
+    let [emitted] = net.agreed(0..4) else {
+        panic!("one is emitted");
+    };
     for host in &net.hosts {
         assert_eq!(host.faults.len(), 2, "once in each life");
         let conflict = Conflict::from_bytes(&host.faults[1].evidence).unwrap();
-        assert_eq!((conflict.emitted.0[0], conflict.other.0[0]), (1, 2));
+        assert_eq!(conflict.emitted, emitted.digest);
+        assert_ne!(conflict.other, emitted.digest);
     }
 }
 
@@ -243,7 +286,7 @@ fn damaged_messages_of_one_member_blame_nobody_else_and_stop_nothing() {
 
 #[test]
 fn a_flood_fills_neither_memory_nor_the_journal_nor_the_link() {
-    let mut net = Net::new(PLUGIN.make, 4, 8);
+    let mut net = Net::new(subsets, 4, 8);
     net.start(0..1, PUBLIC);
     net.submit(0..1, &item(1, 1));
     net.flying.clear();

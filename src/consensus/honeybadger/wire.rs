@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::CONTRIBUTION_BYTES_MAX;
+use super::backing::Backing;
 use super::keys::KeyMessage;
 use super::outcome::Names;
 use crate::blocks::codec;
@@ -48,6 +49,8 @@ pub(super) struct Head {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Body {
+    /// What the host of a gate submitted.
+    Backs(Backing),
     /// Messages of hbbft.
     Says(Vec<Bytes>),
     /// The sender durably holds the outcome of these contributions.
@@ -65,7 +68,8 @@ pub(super) enum Body {
 /// What is asked for, beside `Done` or `Past`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Want {
-    Nothing,
+    /// The asker has nothing to propose yet.
+    Backings,
     /// All that was said to the asker, unless it was just so many messages.
     Messages(usize),
     Parts,

@@ -8,7 +8,7 @@ struct One(Group, Epoch);
 
 impl One {
     fn new() -> Self {
-        let group = Group::of(setup(4, 0), Rule::Highest(None)).unwrap();
+        let group = Group::of(setup(4, 0), Rule::Gate(None)).unwrap();
         let epoch = Epoch::new(&group, Keys::public(&group), Slot::at(1), Bytes::new());
         Self(group, epoch)
     }
