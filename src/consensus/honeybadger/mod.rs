@@ -21,6 +21,7 @@ use self::group::Group;
 use self::journal::Saved;
 use self::rule::Rule;
 use self::sequence::Sequence;
+use self::wire::{Body, Want};
 use super::{
     Engine, EngineInput, EngineOutput, EnginePlugin, EngineProfile, EngineRoles, EngineSetup,
     Finality, ItemJudge, MakeError, PAYLOAD_BYTES_MAX,
@@ -66,10 +67,12 @@ pub fn subsets_of(setup: EngineSetup, bytes_max: usize) -> Result<Box<dyn Engine
     make(setup, Rule::Subsets { bytes_max })
 }
 
-/// The place that `message` works on, as its sender claims; none where it makes keys.
+/// The place that `message` works on, as its sender claims. None where it makes keys, or where
+/// one who has proposed nothing only asks whether it lags.
 pub fn open_place(message: &[u8]) -> Option<u64> {
-    let (head, _) = wire::split(message)?;
-    Some(head.slot.place).filter(|place| *place > 0)
+    let (head, body) = wire::split(message)?;
+    let is_idle = wire::bytes_of(&Body::Ask(Want::Backings)) == body;
+    Some(head.slot.place).filter(|place| *place > 0 && !is_idle)
 }
 
 fn make(setup: EngineSetup, rule: Rule) -> Result<Box<dyn Engine>, MakeError> {

@@ -174,7 +174,6 @@ fn a_laggard_gets_the_longest_subset_from_those_who_restarted_above_it() {
     long.payload = vec![1; CONTRIBUTION_BYTES_MAX].into();
     net.start(0..3, PUBLIC);
     net.submit(0..3, &long);
-    assert_eq!(open_place(&net.flying[0].2), Some(1));
     net.settle();
     net.hosts[0].engine = None;
     net.start(1..4, PUBLIC);
@@ -319,4 +318,13 @@ fn bad_setups_and_parameters_are_refused_and_a_watcher_is_silent() {
     watcher.journal.push(Bytes::from_static(b"torn"));
     let broken = MakeError::Journal { index: 0 };
     assert_eq!((PLUGIN.make)(watcher).err(), Some(broken));
+}
+
+#[test]
+fn only_one_who_works_on_a_place_opens_it() {
+    let opens = |place, body| open_place(&wire::encode(&CHAIN, Slot::at(place), &body));
+    assert_eq!(opens(5, Body::Says(vec![bval(0, true)])), Some(5));
+    assert_eq!(opens(5, Body::Ask(Want::Messages(0))), Some(5));
+    assert_eq!(opens(5, Body::Ask(Want::Backings)), None);
+    assert_eq!(opens(0, Body::Ask(Want::Messages(0))), None);
 }
