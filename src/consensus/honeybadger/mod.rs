@@ -5,6 +5,7 @@
 //! Holds: what it says follows from its journal; no type of the crate shows outside this module.
 //! Elsewhere: `docs/internals/honeybadger.md` tells how the parts fit.
 
+mod backing;
 mod epoch;
 mod group;
 mod journal;
@@ -20,6 +21,7 @@ use self::group::Group;
 use self::journal::Saved;
 use self::rule::Rule;
 use self::sequence::Sequence;
+use self::wire::{Body, Want};
 use super::{
     Engine, EngineInput, EngineOutput, EnginePlugin, EngineProfile, EngineRoles, EngineSetup,
     Finality, ItemJudge, MakeError, PAYLOAD_BYTES_MAX,
@@ -41,7 +43,7 @@ pub static PLUGIN: EnginePlugin = EnginePlugin {
         orders_committee: true,
     },
     finality: |_| Finality::Certificate,
-    make: |setup| make(setup, Rule::Highest(None)),
+    make: |setup| make(setup, Rule::Gate(None)),
 };
 
 /// [`subsets_of`] contributions of at most [`PAYLOAD_BYTES_MAX`].
@@ -65,10 +67,12 @@ pub fn subsets_of(setup: EngineSetup, bytes_max: usize) -> Result<Box<dyn Engine
     make(setup, Rule::Subsets { bytes_max })
 }
 
-/// The place that `message` works on, as its sender claims; none where it makes keys.
+/// The place that `message` works on, as its sender claims. None where it makes keys, or where
+/// one who has proposed nothing only asks whether it lags.
 pub fn open_place(message: &[u8]) -> Option<u64> {
-    let (head, _) = wire::split(message)?;
-    Some(head.slot.place).filter(|place| *place > 0)
+    let (head, body) = wire::split(message)?;
+    let is_idle = wire::bytes_of(&Body::Ask(Want::Backings)) == body;
+    Some(head.slot.place).filter(|place| *place > 0 && !is_idle)
 }
 
 fn make(setup: EngineSetup, rule: Rule) -> Result<Box<dyn Engine>, MakeError> {
@@ -122,7 +126,7 @@ impl Engine for HoneyBadger {
 
     fn judge_by(&mut self, judge: ItemJudge) {
         if let Some(sequence) = &mut self.sequence
-            && let Rule::Highest(held) = &mut sequence.group.rule
+            && let Rule::Gate(held) = &mut sequence.group.rule
         {
             *held = Some(judge);
         }
@@ -157,7 +161,7 @@ impl Engine for HoneyBadger {
         Some(EngineProfile {
             needs: "fewer than a third of the members faulty; no bound on delays",
             gives: "all correct members execute the same one",
-            costs: "about 5n³ messages in 6 or more steps; for up to about 16 members",
+            costs: "about 5n³ messages in 7 or more steps; for up to about 16 members",
         })
     }
 
