@@ -19,7 +19,6 @@ use super::contract::{Change, Command, Event, Fault, Record, Timer};
 use super::faults::Faults;
 use super::forks::{Witnessed, block_of};
 use super::gate::Gate;
-use super::journal::Entry;
 use super::leaderless::Leaderless;
 use super::log_replay::held_by;
 use super::message::{FrameChecker, Heard, Message};
@@ -175,9 +174,7 @@ impl Consortium {
         let newest = restored.certificate.as_ref().or(restored.opened.as_ref());
         let mut plugins = Plugins::make(&options)?;
         if gate.is_none() {
-            let mut journal = restored.journal;
-            journal.retain(|record| Entry::from_bytes(record).is_none());
-            plugins.make_engine(&options, newest, journal)?;
+            plugins.make_engine(&options, newest, restored.journal)?;
         }
         let mut witnessed = Witnessed::default();
         if let Some(certificate) = &restored.certificate {
@@ -212,7 +209,8 @@ impl Consortium {
             named.extend(digests);
         }
         let open = restored.batches.into_iter();
-        let is_open = |batch: &CheckedBatch| named.contains(&batch.digest);
+        // Without a leader only the engine knows what its journal names.
+        let is_open = |batch: &CheckedBatch| leaderless.is_some() || named.contains(&batch.digest);
         for batch in open.filter(|batch| is_open(batch) || !ledger.has_settled(batch)) {
             pool.restore(batch, now);
         }

@@ -2,7 +2,7 @@
 //!
 //! In: the list of members, the journal, inputs of the engine. Out: frames, records, timers.
 //! Holds: only participants run one and are heard by it; it is made above a certificate that was
-//! saved; an emission that is no certificate above what is agreed halts the member.
+//! saved; an emission that is no certificate of the view halts the member.
 //! Elsewhere: where it computes (`hosted`), what becomes of an emission (`finality`).
 
 use std::sync::Arc;
@@ -152,12 +152,12 @@ impl Consortium {
     fn on_emission(&mut self, now: Time, item: &Item, out: &mut Out) {
         let block = (Height(item.place), item.digest);
         let certificate = self.witness_payload(now, &item.payload, out);
-        let Some(certificate) = certificate.filter(|held| block_of(held) == block) else {
+        if certificate.as_ref().map(block_of) != Some(block) {
             return self.halt_at(now, block.0, None, out);
-        };
+        }
         let gate = self.gate_mut();
         gate.newest.emitted = block;
         gate.ticks.outrun = 0;
-        self.agree(now, &certificate, out);
+        gate.stir();
     }
 }

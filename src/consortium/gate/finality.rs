@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{CANDIDATES_MAX, Gate, Note, Say};
+use super::{CANDIDATES_MAX, Gate, Newest, Note, Say};
 use crate::committee::{Certificate, MemberId};
 use crate::consortium::blocks::certify::AHEAD_MAX;
 use crate::consortium::contract::Event;
@@ -63,7 +63,7 @@ impl Gate {
 
 impl Consortium {
     /// A correct participant emitted this: we say so, once that is durable.
-    pub(super) fn agree(&mut self, now: Time, certificate: &Certificate, out: &mut Out) {
+    fn agree(&mut self, now: Time, certificate: &Certificate, out: &mut Out) {
         let (me, block) = (self.options.me, block_of(certificate));
         // Who lags has nothing to add, and its notes would pile up.
         let is_lagging = self.is_lagging();
@@ -86,6 +86,20 @@ impl Consortium {
 
     /// Looks for the newest block that is agreed, and for the newest that is final.
     pub(super) fn count_words(&mut self, now: Time, out: &mut Out) {
+        // An engine may emit what a liar showed it, so headers must tell on which chain that lies.
+        let Newest {
+            emitted, agreed, ..
+        } = self.gate().newest;
+        let link = self
+            .gate()
+            .tally
+            .extends(emitted.max(agreed), emitted.min(agreed));
+        if emitted != agreed
+            && link.is_some()
+            && let Some(certificate) = self.witnessed.get(emitted).cloned()
+        {
+            self.agree(now, &certificate, out);
+        }
         let gate = self.gate();
         let agreed = self.newest_above(gate.newest.agreed, |held| gate.is_agreed(block_of(held)));
         if let Some(certificate) = agreed {
@@ -124,12 +138,8 @@ impl Consortium {
             return true;
         }
         // Who takes no part believes the committee, as a bootstrap does, unless f + 1 deny it.
-        let words = self
-            .catchup
-            .connected()
-            .iter()
-            .filter_map(|who| gate.tally.agreed.get(who));
-        let denials = words.filter(|said| said.0 <= block.0 && **said != block);
+        let reached = self.catchup.connected().iter();
+        let denials = reached.filter(|who| gate.takes_part(who) && gate.tally.denies(who, block));
         !gate.takes_part(&self.options.me) && denials.count() <= gate.sizes().f
     }
 

@@ -22,6 +22,8 @@ const EARLY_MAX: usize = 1024;
 const EARLY_BYTES_MAX: usize = 4 << 20;
 /// Ticks that an engine is given to emit what is certified already, before a new one is made.
 const OUTRUN_TICKS: u64 = 4;
+/// Ticks after which the same is done, once, to an engine whose emission does not become final.
+const ALONE_TICKS: u64 = 16;
 /// Pauses between repetitions double up to so many ticks.
 const PAUSE_TICKS_MAX: u64 = 8;
 
@@ -109,7 +111,9 @@ impl Consortium {
         gate.ticks.outrun += u64::from(is_outrun);
         gate.ticks.doubtful += u64::from(vouched.is_some());
         let (still, outrun) = (gate.ticks.still, gate.ticks.outrun);
-        if outrun >= OUTRUN_TICKS && !self.is_lagging() {
+        // The others may have been made anew below what ours emitted, and wait for it there.
+        let is_alone = is_open && still == ALONE_TICKS && gate.newest.emitted > gate.newest.settled;
+        if (outrun >= OUTRUN_TICKS || is_alone) && !self.is_lagging() {
             self.renew_engine(now, out);
         }
         // The first tick may come just after a block has passed.

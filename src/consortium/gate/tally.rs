@@ -71,6 +71,18 @@ impl Tally {
         said.truncate(FINALS_MAX);
     }
 
+    /// Whether `who` has not come as far as `block`, or called another one final there.
+    pub(super) fn denies(&self, who: &MemberId, block: BlockId) -> bool {
+        let mut finals = self.finals.get(who).into_iter().flatten();
+        match finals.find(|said| said.0 == block.0) {
+            Some(said) => *said != block,
+            None => self
+                .agreed
+                .get(who)
+                .is_some_and(|said| said.0 <= block.0 && *said != block),
+        }
+    }
+
     /// Who called `block` final.
     pub(super) fn vouchers(&self, block: BlockId) -> BTreeSet<MemberId> {
         let all = self.finals.iter().filter(|(_, said)| said.contains(&block));
