@@ -5,6 +5,7 @@
 //! Elsewhere: forks and liars (`consensus::conformance`, `sim`).
 
 use std::fs;
+use std::num::NonZeroU32;
 use std::path::Path;
 
 use judge::judge;
@@ -30,7 +31,7 @@ const MEMBERS: usize = 4;
 const SIZE: Size = Size {
     clients: 2,
     under_way: 2,
-    per_second: None,
+    per_second: NonZeroU32::new(40),
 };
 /// Acknowledgements that show that the ledger goes on: more than could be under way before.
 const ENOUGH: usize = 3 * SIZE.clients * SIZE.under_way;
@@ -102,6 +103,7 @@ fn first_write_is_proved(flags: &str) {
         assert_eq!(answer.get("chance").is_some(), is_chance, "{answer}");
         assert_eq!(answer["chance"], verified["chance"], "{answer}");
     }
+    assert_eq!(verified["assumes"].is_string(), is_chance, "{verified}");
     let field = if is_chance {
         "\"error_bits\": "
     } else {
@@ -119,7 +121,10 @@ fn kills_lose_nothing(flags: &str) {
         members.kill(number);
         load.wait_for(ENOUGH);
         members.start(number);
-        members.until("it is back", |all| all.is_ready(number).then_some(()));
+        members.until("it is back", |all| {
+            load.wait_for(1);
+            all.is_ready(number).then_some(())
+        });
     }
     (0..MEMBERS).for_each(|number| members.strike(number));
     for number in 0..MEMBERS {
@@ -180,6 +185,15 @@ fn a_bad_choice_is_refused_before_anything_is_made() {
             assert!(!place.path("new").exists());
         }
     }
+}
+
+#[test]
+#[cfg(feature = "hbbft")]
+fn an_engine_is_refused_for_more_founders_than_it_serves() {
+    let founders = " f.json".repeat(129);
+    let init = format!("init --group-engine honeybadger --founder{founders}");
+    let (ended, talk) = Place::new().ends(&words(&init));
+    assert!(ended == Some(2) && talk.contains("128"), "{talk}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! Source: `docs/use/choose-an-engine.md`. In: the genesis document, a proof, members.
 //! Out: a chance, proof files. Holds: the chance of a proof follows from the genesis document and
-//! the view chain, not from anybody's word. Elsewhere: its JSON (`blocks`), the bound (each engine).
+//! the view chain, not from hearsay. Elsewhere: its JSON (`blocks`), the bound (each engine).
 
 use std::path::Path;
 
@@ -16,6 +16,12 @@ use crate::consensus::{ChoiceError, EngineChoice};
 pub(super) fn among(genesis: &Genesis, members: usize) -> Result<Option<Chance>, ChoiceError> {
     let choice = EngineChoice::parse(&genesis.parameters.group_engine)?;
     Ok(choice.finality(members)?.chance(members))
+}
+
+/// What the group engine says that it needs; its bound holds only then.
+pub(super) fn premise(genesis: &Genesis, members: usize) -> Option<&'static str> {
+    let choice = EngineChoice::parse(&genesis.parameters.group_engine).ok()?;
+    Some(choice.watcher(members).ok()?.profile()?.needs)
 }
 
 /// The chance in the present view, as a member tells it; that of the founders where none answers.

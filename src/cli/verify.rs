@@ -38,6 +38,9 @@ pub(crate) struct Report {
     /// The bound in the last view that was looked at, where that is probabilistic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) chance: Option<Chance>,
+    /// What that bound rests on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) assumes: Option<&'static str>,
     /// How many members that view lists; none stands for the founders.
     #[serde(skip)]
     pub(crate) members: Option<usize>,
@@ -384,7 +387,10 @@ impl Report {
     pub(crate) fn name_chance(&mut self, genesis: &Genesis) {
         match chance::among(genesis, self.members.unwrap_or(genesis.founders.len())) {
             Ok(None) => {}
-            Ok(chance) => (self.finality, self.chance) = (Chance::FINALITY.into(), chance),
+            Ok(Some(chance)) => {
+                (self.finality, self.chance) = (Chance::FINALITY.into(), Some(chance));
+                self.assumes = chance::premise(genesis, chance.members);
+            }
             Err(error) => say(format!(
                 "note: finality beyond the certificate is not known: {error}"
             )),
@@ -445,7 +451,11 @@ impl Report {
             let shown = "the committee's certificate; samples leave nothing to check";
             rows.splice(
                 2..2,
-                [("chance", chance.to_string()), ("checked", shown.into())],
+                [
+                    ("chance", chance.to_string()),
+                    ("assumes", self.assumes.unwrap_or("-").into()),
+                    ("checked", shown.into()),
+                ],
             );
         }
         if let Some(digest) = &self.state_digest {

@@ -12,7 +12,7 @@ use crate::consensus::{Engine, Finality};
 pub enum Consistency {
     /// They can, where two were proposed. In a ledger the committee proposes.
     AsProposed,
-    /// They can, with a bounded chance.
+    /// They can, with a chance that is bounded while the engine has what it needs.
     Probable {
         /// The chance is at most one in two to this power.
         error_bits: u32,
@@ -37,7 +37,10 @@ impl fmt::Display for Consistency {
         f.write_str("one list of members at each height, ")?;
         match self {
             Self::AsProposed => f.write_str("unless two are proposed"),
-            Self::Probable { error_bits } => write!(f, "but for a chance of 2^-{error_bits}"),
+            Self::Probable { error_bits } => write!(
+                f,
+                "but for a chance of 2^-{error_bits} if its needs are met"
+            ),
             Self::Agreed => f.write_str("even if two are proposed"),
         }
     }

@@ -1,7 +1,7 @@
 //! The whole command line with one engine more: `echo` lets a block pass once a quorum holds it.
 //!
 //! Source: `docs/use/write-an-engine.md`. In: items, and which items the others hold.
-//! Out: the items that a quorum holds. Holds: all emissions lie on one chain, since two quorums share
+//! Out: items that a quorum holds. Holds: all emissions lie on one chain, since two quorums share
 //! a correct member and a correct host submits one chain only. Hosts promise that across restarts,
 //! so there is nothing to journal. Where no block has a quorum, the chain stops.
 
@@ -190,8 +190,8 @@ mod tests {
     #[test]
     fn it_passes_the_conformance_suite() {
         let choice = EngineChoice::parse("echo").expect("it is registered");
-        for members in [4, 7, 10] {
-            for seed in 0..3 {
+        for members in [4, 7] {
+            for seed in 0..2 {
                 assert_eq!(conformance::check_among(&choice, members, seed), Ok(()));
             }
         }

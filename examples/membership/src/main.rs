@@ -1,8 +1,8 @@
 //! Workers share out jobs by a list of members that they agree on. There is no ledger.
 //!
 //! Source: `docs/use/write-an-engine.md`; rendezvous hashing. In: the choice of an engine.
-//! Out: who does which job, as workers come and go. Holds: workers with one list give each job to one
-//! of them without a word about jobs. Elsewhere: links and disks (`network`).
+//! Out: who does which job, as workers come and go. Holds: workers with one list give each job to
+//! one of them without a word about jobs. Elsewhere: links and disks (`network`).
 
 mod network;
 

@@ -1,6 +1,6 @@
 //! What a program brings to a shared list: links, disks and a clock, here all in memory.
 //!
-//! In: workers. Out: their lists. Holds: outputs are carried out in order; a message takes one tick.
+//! In: workers. Out: their lists. Holds: outputs are carried out in order; a message takes a tick.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! `lab snowball`: how often sampling decides wrongly, beside the bound that the engine states.
 //!
-//! Source: `docs/use/choose-an-engine.md`. In: parameters, sizes, liars, forks. Out: a table or JSON,
+//! Source: `docs/use/choose-an-engine.md`. In: parameters, sizes, liars, forks. Out: a table, JSON,
 //! CSV. Holds: every row follows from the seed. Elsewhere: the experiment (`consensus::snowball`).
 
 use std::path::PathBuf;

@@ -42,7 +42,8 @@ pub struct SharedList {
 impl SharedList {
     /// Begins at the list of `setup`, and goes on through the records that were `saved`.
     ///
-    /// Errors: [`SharedListError::Engine`], [`SharedListError::Journal`], [`SharedListError::Size`].
+    /// Errors: [`SharedListError::Engine`], [`SharedListError::Journal`],
+    /// [`SharedListError::Size`].
     pub fn start(
         now: Time,
         setup: SharedListSetup,

@@ -1,6 +1,6 @@
 //! The engine by which the members of one list agree on the next.
 //!
-//! In: a list, what was saved about its successor, inputs. Out: records, messages, the proposal that
+//! In: a list, what was saved about the next, inputs. Out: records, messages, the proposal that
 //! is agreed. Holds: this member submits one proposal, also across restarts.
 //! Elsewhere: how long a round lives (`super`).
 
