@@ -123,6 +123,7 @@ const SIGNERS: &[(&str, &str)] = &[
         "src/consensus/honeybadger/backing.rs",
         "items that the host submitted to that engine",
     ),
+    ("examples/campaign/pieces.rs", "groups, to time it"),
     ("src/net/tls.rs", "certificates of transport connections"),
     (
         "src/membership/envelope.rs",
