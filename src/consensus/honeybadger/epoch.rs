@@ -4,7 +4,7 @@
 //! Holds: the same inputs in the same order give the same outputs; the crate sees one message of a
 //! sender on a topic, of bounded size. Elsewhere: saving and resending (`sequence`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use hbbft::dynamic_honey_badger::{self as dynamic, DynamicHoneyBadger};
@@ -20,6 +20,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::group::{Group, Index};
 use super::outcome::Parts;
+use super::shards::Shards;
 use super::topic::{self, Kind, Topic};
 use super::wire::{self, FRAME_BYTES, Slot};
 use crate::consensus::{EngineFaultKind, PAYLOAD_BYTES_MAX};
@@ -33,11 +34,13 @@ type Stack = SenderQueue<QueueingHoneyBadger<Bytes, Node, Once>>;
 
 /// See the module's head.
 pub(super) struct Epoch {
+    me: Index,
     stack: Stack,
     chance: StdRng,
     terms: Terms,
     heard: BTreeMap<(Topic, Index), Bytes>,
-    spoken: BTreeSet<Topic>,
+    shards: Shards,
+    spoken: BTreeMap<Topic, Bytes>,
     highest_round: u64,
     pub(super) contribution: Bytes,
     /// All that we said, to one or to all, in order.
@@ -91,6 +94,7 @@ impl Epoch {
             .build(Node(group.me));
         let step = stack.push_transaction(contribution.clone(), &mut chance);
         let mut epoch = Self {
+            me: group.me,
             stack,
             chance,
             terms: Terms {
@@ -100,7 +104,8 @@ impl Epoch {
                 shard_bytes_max: (bytes_max + WRAPPING_BYTES) / (group.n() - 2 * group.f()) + 1,
             },
             heard: BTreeMap::new(),
-            spoken: BTreeSet::new(),
+            shards: Shards::new(group),
+            spoken: BTreeMap::new(),
             highest_round: 0,
             contribution,
             said: Vec::new(),
@@ -131,13 +136,16 @@ impl Epoch {
         };
         // The crate leaves its `Conf` out where it knows the coin first, and others wait for it.
         let kind = Kind::Conf;
-        if topic.kind != Kind::Coin || self.spoken.contains(&Topic { kind, ..topic }) {
+        if topic.kind != Kind::Coin || self.spoken.contains_key(&Topic { kind, ..topic }) {
             self.feed(from, message);
         }
         // The crate repeats what f + 1 say only in the round that it is in, and those who are
         // still in an earlier one wait for that.
-        if matches!(topic.kind, Kind::BVal(_)) && self.heard_on(topic).count() > group.f() {
-            self.say(None, topic, message.clone());
+        if matches!(topic.kind, Kind::BVal(_)) {
+            if self.heard_on(topic).count() > group.f() {
+                self.say(None, topic, message.clone());
+            }
+            self.recount(Topic { kind, ..topic });
         }
         Ok(true)
     }
@@ -156,7 +164,8 @@ impl Epoch {
     pub(super) fn held_bytes(&self) -> usize {
         let said = self.said.iter().map(|(_, message)| message);
         let all = said.chain(self.heard.values());
-        all.map(|message| 2 * message.len() + FRAME_BYTES).sum()
+        let sizes = all.map(|message| 2 * message.len() + FRAME_BYTES);
+        sizes.sum::<usize>() + self.shards.held_bytes()
     }
 
     fn heard_on(&self, topic: Topic) -> impl Iterator<Item = (Index, Bytes)> {
@@ -164,12 +173,27 @@ impl Epoch {
         all.map(|((_, from), message)| (*from, message.clone()))
     }
 
+    /// A `BVal` can make a `Conf` count, but the crate counts only when a `Conf` comes. Ours, if
+    /// it is out, changes nothing else by coming again.
+    fn recount(&mut self, conf: Topic) {
+        if let Some(ours) = self.spoken.get(&conf).cloned() {
+            self.feed(self.me, &ours);
+        }
+    }
+
     fn feed(&mut self, from: Index, message: &[u8]) {
         let content = match wire::decode::<MessageContent<Index>>(message) {
-            Some(MessageContent::Subset(message)) => MessageContent::Subset(subset::Message {
-                proposer_id: Node(message.proposer_id),
-                content: message.content,
-            }),
+            Some(MessageContent::Subset(message)) => {
+                if let subset::MessageContent::Broadcast(step) = &message.content
+                    && !self.shards.admit(message.proposer_id, from, step)
+                {
+                    return;
+                }
+                MessageContent::Subset(subset::Message {
+                    proposer_id: Node(message.proposer_id),
+                    content: message.content,
+                })
+            }
             Some(MessageContent::DecryptionShare { proposer_id, share }) => {
                 let proposer_id = Node(proposer_id);
                 MessageContent::DecryptionShare { proposer_id, share }
@@ -208,7 +232,7 @@ impl Epoch {
             }
             self.batch = Some(parts.into_iter().collect());
         }
-        let mut coins = Vec::new();
+        let mut confs = Vec::new();
         for sent in step.messages {
             // The slot in the head of our messages stands for era, epoch and their announcement.
             let sender_queue::Message::Algo(dynamic::Message::HoneyBadger(_, inner)) = sent.message
@@ -222,17 +246,21 @@ impl Epoch {
                 Target::Node(Node(to)) => self.say(Some(to), topic, message),
             }
             if topic.kind == Kind::Conf {
-                let kind = Kind::Coin;
-                coins.extend(self.heard_on(Topic { kind, ..topic }));
+                confs.push(topic);
             }
         }
-        for (from, share) in coins {
-            self.feed(from, &share);
+        for conf in confs {
+            // In the same step the crate may have read a `BVal` that it had put aside.
+            self.recount(conf);
+            let kind = Kind::Coin;
+            for (from, share) in Vec::from_iter(self.heard_on(Topic { kind, ..conf })) {
+                self.feed(from, &share);
+            }
         }
     }
 
     fn say(&mut self, to: Option<Index>, topic: Topic, message: Bytes) {
-        if to.is_some() || self.spoken.insert(topic) {
+        if to.is_some() || self.spoken.insert(topic, message.clone()).is_none() {
             self.highest_round = self.highest_round.max(topic.round);
             self.said.push((to, message));
         }

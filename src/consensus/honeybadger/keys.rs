@@ -16,7 +16,7 @@ use bytes::Bytes;
 use hbbft::NetworkInfo;
 use hbbft::crypto::poly::{BivarCommitment, BivarPoly, Commitment, Poly};
 use hbbft::crypto::serde_impl::FieldWrap;
-use hbbft::crypto::{Fr, G1Affine, PublicKey, SecretKey, SecretKeyShare};
+use hbbft::crypto::{Fr, G1Affine, IntoFr, PublicKey, SecretKey, SecretKeyShare};
 use hbbft::pairing::{CurveAffine, Field};
 use hbbft_rand::rngs::StdRng;
 use hbbft_rand::{Rng, SeedableRng};
@@ -74,7 +74,7 @@ struct Lacking {
 /// The sum of the agreed dealings, so far.
 struct Sum {
     key: Commitment,
-    row: Poly,
+    share: Fr,
     lacking: BTreeMap<Index, Lacking>,
     answered: BTreeSet<Index>,
 }
@@ -156,7 +156,7 @@ impl Keys {
                 if let Some(sum) = &mut self.sum
                     && sum.answered.insert(from)
                 {
-                    sum.add(group, from, open(group, &points).ok_or(bad)?);
+                    sum.add(group.f(), from, open(group, &points).ok_or(bad)?);
                     self.finish(group, out);
                 }
             }
@@ -196,7 +196,7 @@ impl Keys {
         }
         let mut sum = Sum {
             key: Poly::zero().commitment(),
-            row: Poly::zero(),
+            share: Fr::zero(),
             lacking: BTreeMap::new(),
             answered: BTreeSet::new(),
         };
@@ -209,7 +209,7 @@ impl Keys {
             let (row, points) = (commitment.row(x(group.me)), BTreeMap::new());
             // A dealer may have given us a row of another polynomial.
             match self.rows(group).get(&dealer) {
-                Some(held) if held.commitment() == row => sum.row += held,
+                Some(held) if held.commitment() == row => sum.share.add_assign(&held.evaluate(0)),
                 _ => drop(sum.lacking.insert(dealer, Lacking { row, points })),
             }
         }
@@ -222,7 +222,7 @@ impl Keys {
 
     fn finish(&mut self, group: &Group, out: &mut Vec<EngineOutput>) {
         if let Some(sum) = self.sum.take_if(|sum| sum.lacking.is_empty()) {
-            let share = sum.row.evaluate(0);
+            let share = sum.share;
             let sealed = Sealed {
                 commitment: wire::bytes_of(&sum.key),
                 secret: seal(group, &opener(group).public_key(), &FieldWrap(share)),
@@ -289,19 +289,37 @@ impl Keys {
 
 impl Sum {
     /// A wrong point is no fault of `from`: its dealer may have dealt two polynomials.
-    fn add(&mut self, group: &Group, from: Index, points: BTreeMap<Index, FieldWrap<Fr>>) {
+    fn add(&mut self, f: usize, from: Index, points: BTreeMap<Index, FieldWrap<Fr>>) {
         for (dealer, FieldWrap(point)) in points {
             if let Some(lacking) = self.lacking.get_mut(&dealer)
                 && lacking.row.evaluate(x(from)) == G1Affine::one().mul(point)
             {
                 lacking.points.insert(x(from), point);
-                if lacking.points.len() > group.f() {
-                    self.row += Poly::interpolate(&lacking.points);
+                if lacking.points.len() > f {
+                    self.share.add_assign(&at_zero(&lacking.points));
                     self.lacking.remove(&dealer);
                 }
             }
         }
     }
+}
+
+/// The value at 0 of the polynomial through `points`, by Lagrange. `Poly::interpolate` panics
+/// where the first points fit a lower degree, which a dealer can bring about.
+fn at_zero(points: &BTreeMap<u64, Fr>) -> Fr {
+    let mut sum = Fr::zero();
+    for (at, value) in points {
+        let (mut term, mut divisor) = (*value, Fr::one());
+        for other in points.keys().filter(|other| *other != at) {
+            let mut factor = (*other).into_fr();
+            term.mul_assign(&factor);
+            factor.sub_assign(&(*at).into_fr());
+            divisor.mul_assign(&factor);
+        }
+        term.mul_assign(&divisor.inverse().expect("the keys of a map differ"));
+        sum.add_assign(&term);
+    }
+    sum
 }
 
 /// Where the polynomials are evaluated for a participant; the secret is at 0.
@@ -356,4 +374,27 @@ fn seal(group: &Group, to: &PublicKey, secret: &impl Serialize) -> Bytes {
 fn open<T: Serialize + DeserializeOwned>(group: &Group, sealed: &[u8]) -> Option<T> {
     let plain = Zeroizing::new(opener(group).decrypt(&wire::decode(sealed)?)?);
     wire::decode(&plain)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_share_is_worked_out_of_a_row_of_any_degree() {
+        for coefficients in [[5u64, 6, 7], [5, 6, 0], [5, 0, 0], [0, 0, 0]] {
+            let dealt = Poly::from(coefficients.map(IntoFr::into_fr).to_vec());
+            let (row, points) = (dealt.commitment(), BTreeMap::new());
+            let mut sum = Sum {
+                key: Poly::zero().commitment(),
+                share: Fr::zero(),
+                lacking: BTreeMap::from([(0, Lacking { row, points })]),
+                answered: BTreeSet::new(),
+            };
+            for from in [6, 1, 3] {
+                sum.add(2, from, [(0, FieldWrap(dealt.evaluate(x(from))))].into());
+            }
+            assert_eq!((sum.lacking.len(), sum.share), (0, dealt.evaluate(0)));
+        }
+    }
 }

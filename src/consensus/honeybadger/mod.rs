@@ -14,6 +14,7 @@ mod outcome;
 mod peers;
 mod rule;
 mod sequence;
+mod shards;
 mod topic;
 mod wire;
 

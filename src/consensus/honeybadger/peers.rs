@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use super::group::{Group, Index};
+use super::keys::KeyMessage;
 use super::wire::{BUNDLE_BYTES, FRAME_BYTES, Slot, Want};
 use crate::machine::{Span, Time};
 
@@ -24,6 +25,7 @@ struct Peer {
     early: VecDeque<(Slot, Bytes)>,
     early_bytes: usize,
     answered: Option<((Slot, bool), Time)>,
+    answered_on_keys: Option<(bool, Time)>,
 }
 
 impl Peers {
@@ -61,15 +63,28 @@ impl Peers {
     /// Whether to answer: after a pause, or at once where the asker has got further.
     pub(super) fn admit(&mut self, from: Index, slot: Slot, want: Want, now: Time) -> bool {
         let answered = &mut self.0.entry(from).or_default().answered;
-        let stage = (slot, want == Want::Parts);
-        let is_due = answered.is_none_or(|(last, at)| stage > last || now >= at + ANSWER_PAUSE);
-        if is_due {
-            *answered = Some((stage, now));
+        take_turn(answered, (slot, want == Want::Parts), now)
+    }
+
+    /// The same for questions about keys; what is no question always passes.
+    pub(super) fn admit_on_keys(&mut self, from: Index, message: &KeyMessage, now: Time) -> bool {
+        let answered = &mut self.0.entry(from).or_default().answered_on_keys;
+        match message {
+            KeyMessage::WantRow(_) => take_turn(answered, false, now),
+            KeyMessage::WantPoints(_) => take_turn(answered, true, now),
+            KeyMessage::Row(_) | KeyMessage::Receipt(_) | KeyMessage::Points(_) => true,
         }
-        is_due
     }
 
     pub(super) fn held_bytes(&self) -> usize {
         self.0.values().map(|peer| peer.early_bytes).sum()
     }
+}
+
+fn take_turn<S: Copy + Ord>(answered: &mut Option<(S, Time)>, stage: S, now: Time) -> bool {
+    let is_due = answered.is_none_or(|(last, at)| stage > last || now >= at + ANSWER_PAUSE);
+    if is_due {
+        *answered = Some((stage, now));
+    }
+    is_due
 }

@@ -162,6 +162,7 @@ impl Sequence {
         match body {
             _ if !group.chain.0.starts_with(&head.chain) => return Ok(false),
             Body::Keys(_) if group.is_coin_public => return Err(bad),
+            Body::Keys(step) if !self.peers.admit_on_keys(from, &step, now) => return Ok(false),
             Body::Keys(message) => self.keys.hear(group, from, message, out)?,
             Body::Ask(want) if !self.peers.admit(from, slot, want, now) => return Ok(false),
             Body::Ask(want) => self.answer(from, slot, want, out),
@@ -208,7 +209,8 @@ impl Sequence {
             assert_eq!(self.open.sent_count, epoch.said.len(), "all of it is saved");
             out.extend(wire::bundles(epoch.said_to(to)).map(send));
         }
-        if want == Want::Backings && slot != Slot::KEYS {
+        // Ever higher slots are never paused. Of two in different slots, one catches up first.
+        if want == Want::Backings && slot == self.open.slot && slot != Slot::KEYS {
             let ours = self.items.backings.ours(&self.group);
             out.extend(ours.cloned().map(Body::Backs).map(send));
         }

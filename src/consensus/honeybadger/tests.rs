@@ -328,3 +328,28 @@ fn only_one_who_works_on_a_place_opens_it() {
     assert_eq!(opens(5, Body::Ask(Want::Backings)), None);
     assert_eq!(opens(0, Body::Ask(Want::Messages(0))), None);
 }
+
+#[test]
+fn questions_about_ever_higher_slots_draw_our_backings_once() {
+    let mut net = Net::new(PLUGIN.make, 4, 10);
+    net.start(0..1, PUBLIC);
+    net.submit(0..1, &item(1, 1));
+    net.flying.clear();
+    let ask = Body::Ask(Want::Backings);
+    (1..50).for_each(|place| net.deliver(3, 0, wire::encode(&CHAIN, Slot::at(place), &ask)));
+    assert_eq!(net.flying.len(), 1);
+}
+
+#[test]
+fn a_flood_of_questions_about_keys_draws_the_row_and_the_points_once() {
+    use keys::KeyMessage::{WantPoints, WantRow};
+    let mut net = Net::new(PLUGIN.make, 4, 11);
+    net.start(0..1, &[]);
+    net.flying.clear();
+    let key = wire::bytes_of(&net.dice.r#gen::<hbbft::crypto::SecretKey>().public_key());
+    for want in [WantRow, WantPoints].repeat(20) {
+        let body = Body::Keys(want(key.clone()));
+        net.deliver(3, 0, wire::encode(&CHAIN, Slot::KEYS, &body));
+    }
+    assert_eq!(net.flying.len(), 2);
+}

@@ -104,10 +104,10 @@ pub(super) enum Broadcast<'a> {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Proof<'a> {
     #[serde(serialize_with = "in_one_piece")]
-    shard: &'a [u8],
-    index: u64,
-    path: Vec<[u64; 4]>,
-    root: [u64; 4],
+    pub(super) shard: &'a [u8],
+    pub(super) index: u64,
+    pub(super) path: Vec<[u64; 4]>,
+    pub(super) root: [u64; 4],
 }
 
 #[derive(Serialize, Deserialize)]

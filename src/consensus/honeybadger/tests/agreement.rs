@@ -3,6 +3,7 @@
 use super::*;
 use crate::consensus::honeybadger::epoch::{Epoch, Node};
 use crate::consensus::honeybadger::keys::Keys;
+use crate::consensus::honeybadger::topic::{Broadcast, Proof};
 
 struct One(Group, Epoch);
 
@@ -92,4 +93,70 @@ fn a_contribution_with_a_vote_is_unreadable() {
     let bytes = wire::bytes_of(&(7u8, Vec::<u8>::new(), vec![vote]));
     assert!(wire::decode::<InternalContrib<u8, u16>>(&bytes).is_some());
     assert!(wire::decode::<InternalContrib<u8, Node>>(&bytes).is_none());
+}
+
+#[test]
+fn a_conf_counts_once_a_late_estimate_bears_it_out() {
+    for is_put_aside in [false, true] {
+        let mut one = One::new();
+        one.round(0, false);
+        if !is_put_aside {
+            one.round(1, true);
+        }
+        one.round(2, true);
+        one.hear(&[1, 2], &vote(2, Vote::Conf(3)));
+        assert!(one.said(Kind::Coin, 2).is_none());
+        one.hear(&[1, 3], &bval(2, false));
+        if is_put_aside {
+            one.round(1, true);
+        }
+        assert!(one.said(Kind::Coin, 2).is_some(), "{is_put_aside}");
+        assert!(one.1.culprits.is_empty());
+    }
+}
+
+/// The crate's hash, which it does not export: of two shards, the second's is the first's path.
+fn hash(bytes: &[u8]) -> [u64; 4] {
+    let keys = Keys::public(&Group::of(setup(2, 1), Rule::Gate(None)).unwrap());
+    let mut pair = hbbft::broadcast::Broadcast::new(keys.into(), Node(1)).unwrap();
+    let step = pair.broadcast([&bytes[size_of::<u32>()..], bytes].concat());
+    let first = wire::bytes_of(&step.unwrap().messages[0].message);
+    let Some(Broadcast::Value(proof)) = wire::decode(&first) else {
+        panic!("the value comes first");
+    };
+    proof.path[0]
+}
+
+#[test]
+fn only_a_root_over_a_codeword_gets_our_vote() {
+    let zeros: &[u8] = &[0; 8];
+    let join = |left, right| hash(&wire::bytes_of(&[left, right]));
+    let message = |step: Broadcast| wire::bytes_of(&Message::Subset(1, Step::Broadcast(step)));
+    for last in [zeros, &[1; 8], &[0; 9]] {
+        let shards = [zeros, zeros, zeros, last];
+        let leaves = shards.map(hash);
+        let halves = [join(leaves[0], leaves[1]), join(leaves[2], leaves[3])];
+        let root = join(halves[0], halves[1]);
+        let proof = |at: usize| Proof {
+            shard: shards[at],
+            index: at as u64,
+            path: vec![leaves[at ^ 1], halves[1 - at / 2]],
+            root,
+        };
+        for echoes in [[2, 3], [3, 2]] {
+            let mut one = One::new();
+            // A shard without a proof must not fix the codeword.
+            let forged = Proof {
+                shard: &[7; 8],
+                ..proof(1)
+            };
+            one.hear(&[1], &message(Broadcast::Echo(forged)));
+            one.hear(&[1], &message(Broadcast::Value(proof(0))));
+            for from in echoes {
+                one.hear(&[from], &message(Broadcast::Echo(proof(from.into()))));
+            }
+            one.hear(&[1, 2], &message(Broadcast::Ready(root)));
+            assert_eq!(one.said(Kind::BVal(true), 0).is_some(), last == zeros);
+        }
+    }
 }

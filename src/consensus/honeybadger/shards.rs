@@ -1,0 +1,70 @@
+//! Keeps from the crate the shards with which one participant would decode what others cannot.
+//!
+//! In: messages of a broadcast. Out: whether the crate may see them.
+//! Holds: the shards that pass under one root lie on one codeword; a correct proposer's all pass.
+//! Elsewhere: their number and size (`epoch`).
+//!
+//! The crate works out only the shards that it lacks before it checks the root. So a root over a
+//! codeword with one shard replaced would convince just those who were given that shard.
+
+use std::collections::BTreeMap;
+
+use hbbft::broadcast::Message;
+use reed_solomon_erasure::ReedSolomon;
+
+use super::group::{Group, Index};
+
+type Shard = Option<Box<[u8]>>;
+
+/// See the module's head.
+pub(super) struct Shards {
+    me: Index,
+    /// None where f is 0: then any shards are a codeword.
+    code: Option<ReedSolomon>,
+    /// By proposer and root: too few shards to fix a codeword, or all of it.
+    words: BTreeMap<(Index, [u8; 32]), Vec<Shard>>,
+}
+
+impl Shards {
+    pub(super) fn new(group: &Group) -> Self {
+        Self {
+            me: group.me,
+            code: ReedSolomon::new(group.n() - 2 * group.f(), 2 * group.f()).ok(),
+            words: BTreeMap::new(),
+        }
+    }
+
+    /// Whether `message` passes.
+    pub(super) fn admit(&mut self, proposer: Index, from: Index, message: &Message) -> bool {
+        let (proof, at) = match message {
+            Message::Value(proof) => (proof, usize::from(self.me)),
+            Message::Echo(proof) => (proof, usize::from(from)),
+            Message::Ready(_) => return true,
+        };
+        let Some(code) = self.code.as_ref().filter(|_| proposer != self.me) else {
+            return true;
+        };
+        let (n, shard) = (code.total_shard_count(), proof.value().as_slice());
+        let word = self.words.entry((proposer, *proof.root_hash()));
+        let word = word.or_insert_with(|| vec![None; n]);
+        if let Some(known) = &word[at] {
+            return **known == *shard;
+        }
+        let is_as_long = word.iter().flatten().all(|held| held.len() == shard.len());
+        if !is_as_long || proof.index() != at || !proof.validate(n) {
+            return false;
+        }
+        word[at] = Some(shard.into());
+        if word.iter().flatten().count() == code.data_shard_count() {
+            let filled = code.reconstruct_shards(word);
+            filled.expect("they are enough, equally long and not empty");
+        }
+        true
+    }
+
+    pub(super) fn held_bytes(&self) -> usize {
+        let all = self.words.values().flatten();
+        all.map(|shard| size_of::<Shard>() + shard.as_deref().map_or(0, <[u8]>::len))
+            .sum()
+    }
+}
