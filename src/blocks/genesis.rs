@@ -26,6 +26,11 @@ use crate::crypto::{Digest, Domain, PublicKey, SignBytes, Tag, Verifier, sha256}
 const AHEAD_MAX: u32 = 90;
 /// The latest founding time: headers must be able to count on from it.
 const FOUNDED_US_MAX: u64 = 253_402_300_800_000_000;
+/// Members of a ledger whose committee has no leader, at most: their list fits one contribution,
+/// and the contributions of all fit one encoded value.
+const LEADERLESS_MEMBERS_MAX: usize = 64;
+/// Members among whom `honeybadger` agrees, at most.
+pub(crate) const HONEYBADGER_MEMBERS_MAX: usize = 128;
 /// The longest name of a member or chain, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
 /// The longest address of a member, in bytes.
@@ -150,6 +155,19 @@ impl Parameters {
             remembered_max: 4_000_000,
             ..Self::default()
         }
+    }
+
+    /// Members that its engines bear, where they bear fewer than the register. A rule of the
+    /// ledger: a view of more could never order the block that ends it.
+    pub(crate) fn members_max(&self) -> Option<usize> {
+        let bounds = [
+            (&self.committee_engine, LEADERLESS_MEMBERS_MAX),
+            (&self.group_engine, HONEYBADGER_MEMBERS_MAX),
+        ];
+        let is_bound = |engine: &str| engine.split(':').next() == Some("honeybadger");
+        bounds
+            .into_iter()
+            .find_map(|(engine, most)| is_bound(engine).then_some(most))
     }
 
     /// The sizes that bytes are checked against.

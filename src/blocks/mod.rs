@@ -11,7 +11,7 @@ mod checkpoint;
 mod checkpoint_rules;
 pub mod codec;
 pub mod evidence;
-mod genesis;
+pub(crate) mod genesis;
 mod header;
 mod outcome;
 mod predecessor;

@@ -17,7 +17,6 @@ use crate::blocks::{NAME_BYTES_MAX, Parameters};
 use crate::consensus::{
     self, ChoiceError, EngineChoice, EnginePlugin, EngineRegistryError, Finality, MakeError,
 };
-use crate::consortium::leaderless::SEATS_MAX;
 use crate::membership::Consistency;
 
 const NEXT: &str = "consortium engines";
@@ -46,16 +45,18 @@ impl EngineArgs {
         members: usize,
     ) -> Result<(), Failure> {
         if let Some(text) = &self.committee_engine {
-            let choice = Role::Committee.choose(text, members)?;
-            if members > SEATS_MAX && choice.plugin.name == "honeybadger" {
-                let what = format!("a committee without a leader has at most {SEATS_MAX} seats");
-                return Err(Failure::usage(what, "leave --committee-engine out"));
-            }
+            Role::Committee.choose(text, members)?;
             parameters.committee_engine.clone_from(text);
         }
         if let Some(text) = &self.group_engine {
             Role::Group.choose(text, members)?;
             parameters.group_engine.clone_from(text);
+        }
+        if let Some(most) = parameters.members_max().filter(|most| members > *most) {
+            return Err(Failure::usage(
+                format!("a ledger with these engines has at most {most} members"),
+                NEXT,
+            ));
         }
         Ok(())
     }

@@ -30,7 +30,7 @@ use super::{
 use crate::machine::Time;
 
 /// Participants, at most: what a dealer shows for more fits no contribution.
-const PARTICIPANTS_MAX: usize = 128;
+const PARTICIPANTS_MAX: usize = crate::blocks::genesis::HONEYBADGER_MEMBERS_MAX;
 
 /// The highest bound that [`subsets_of`] takes; a contribution has to fit one message.
 pub const CONTRIBUTION_BYTES_MAX: usize = 512 << 10;

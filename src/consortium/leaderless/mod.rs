@@ -31,9 +31,6 @@ use crate::consensus::{
 use crate::crypto::{Digest, Domain, Hasher, PublicKey};
 use crate::machine::{Time, To};
 
-/// Seats, at most: their contributions together are one encoded value.
-pub(crate) const SEATS_MAX: usize = 64;
-
 /// An engine that agrees on sets of contributions.
 #[derive(Clone, Copy)]
 struct Subsets {
@@ -81,6 +78,12 @@ impl Leaderless {
         let Some(&subsets) = ENGINES.iter().find(|one| one.name == name) else {
             return Ok(None);
         };
+        let most = options.genesis.parameters.members_max();
+        if let Some(most) = most.filter(|most| options.genesis.founders.len() > *most) {
+            return Err(PlugError::new(format!(
+                "a ledger without a leader has at most {most} members"
+            )));
+        }
         let (view, journal) = (&restored.view, &restored.journal);
         let founders = options.genesis.founders.iter().map(|one| one.identity);
         let restored = Self {
@@ -111,11 +114,6 @@ impl Leaderless {
         view: &View,
         above: Height,
     ) -> Result<Box<dyn Engine>, PlugError> {
-        if view.seats().len() > SEATS_MAX {
-            return Err(PlugError::new(format!(
-                "a committee without a leader has at most {SEATS_MAX} seats"
-            )));
-        }
         let mut name = Hasher::new(Domain::Chain);
         name.update(b"committee engine")
             .update(view.chain().as_bytes());

@@ -110,7 +110,8 @@ impl Ledger {
                 verifier: &self.verifier,
             };
             let register = Arc::make_mut(&mut self.register);
-            let outcome = register.execute(&place, &fresh.name.0, &fresh.operation);
+            let most = self.parameters.members_max().unwrap_or(usize::MAX);
+            let outcome = register.execute_within(most, &place, &fresh.name.0, &fresh.operation);
             self.parts.snapshots.is_asked |= Register::asks_snapshot(&fresh.operation, &outcome);
             outcome
         };

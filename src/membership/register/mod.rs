@@ -226,6 +226,28 @@ impl Register {
         }
     }
 
+    /// As [`Register::execute`], but refuses what would make more than `members_max` members.
+    pub(crate) fn execute_within(
+        &mut self,
+        members_max: usize,
+        place: &Place<'_>,
+        signer: &PublicKey,
+        operation: &[u8],
+    ) -> Outcome {
+        // One vote may settle several ballots, so only the result tells.
+        let is_near = self.members.len() + self.ballots.len() >= members_max;
+        let before = is_near.then(|| self.clone());
+        let outcome = self.execute(place, signer, operation);
+        let Some(before) = before.filter(|_| self.members.len() > members_max) else {
+            return outcome;
+        };
+        *self = before;
+        Outcome {
+            code: Refusal::Full.code(),
+            bytes: Bytes::new(),
+        }
+    }
+
     /// Whether an operation of the ledger, which was carried out, asks for a snapshot.
     pub fn asks_snapshot(operation: &[u8], outcome: &Outcome) -> bool {
         outcome.code == 0 && Operation::from_bytes(operation) == Ok(Operation::Snapshot)

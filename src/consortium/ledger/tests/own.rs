@@ -208,3 +208,26 @@ fn a_newcomer_catches_up_with_a_marked_block_of_this_chain() {
         .collect();
     assert_eq!(codes, [Refusal::BadMark.code(), 0]);
 }
+
+#[test]
+fn no_more_members_are_invited_than_the_engines_bear() {
+    for (committee, group, members) in [
+        ("honeybadger:encrypt=true", "certified", 64),
+        ("mod-smart", "honeybadger", 128),
+        ("mod-smart", "certified", 129),
+    ] {
+        let mut genesis = founded(Clients::Open);
+        genesis.parameters.committee_engine = committee.into();
+        genesis.parameters.group_engine = group.into();
+        let mut ledger = of(&genesis);
+        // One more than fit beside the four founders, or 125.
+        let votes = (0..(members - 3).min(125)).flat_map(|guest: u8| {
+            let invite = [Operation::Move(Motion::Invite(secret(100 + guest).public())).to_bytes()];
+            (0..3).map(move |n| signed(secret(n).public(), guest.into(), &invite))
+        });
+        let applied = apply(&mut ledger, votes.collect());
+        assert_eq!(ledger.register().members().count(), usize::from(members));
+        let last = told(applied.answers.last().expect("votes")).outcome.code;
+        assert_eq!(last == Refusal::Full.code(), members < 129);
+    }
+}
