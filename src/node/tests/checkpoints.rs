@@ -9,14 +9,17 @@ use std::path::Path;
 use futures_util::StreamExt;
 
 use super::cluster::{
-    PATIENCE, client, executed, prepare_as, put_bytes, start, start_in, verified_in,
+    PATIENCE, admitted, client, executed, prepare_as, put_bytes, start, start_in, verified_in,
 };
 use crate::api::{self, Host, Refusal};
 use crate::blocks::proof::Proof;
-use crate::blocks::{CheckpointRules, Header, Link, Parameters, ViewRules, codec};
+use crate::blocks::{
+    CheckpointRules, Header, Link, Parameters, SignedGroup, Transaction, ViewRules, codec,
+};
 use crate::committee::{Height, Taken};
 use crate::consortium::Change;
 use crate::crypto::{Digest, Verifier};
+use crate::membership::register;
 use crate::node::config::CONFIG_FILE;
 use crate::node::init::{member_dir, observer_dir};
 use crate::node::recovery::TABLES;
@@ -532,6 +535,11 @@ async fn receipts_below_a_checkpoint_go_and_those_above_are_proved_as_before() {
     verified_in(dir.clone());
 }
 
+/// The lowest block that a running member keeps.
+fn first_block(handle: &Handle) -> Option<Height> {
+    handle.parts.index.first_block().expect("readable")
+}
+
 /// The lowest height of a row of `table` in the tables of a member that has ended.
 fn lowest_row(dir: &Path, table: &str) -> u64 {
     let options = TableOptions {
@@ -549,34 +557,47 @@ async fn the_certificate_that_opened_the_view_outlives_its_block_and_is_no_damag
     let folder = tempfile::tempdir().expect("a temporary folder");
     let parameters = Parameters {
         views: ViewRules {
-            rotation_blocks: 100,
+            rotation_blocks: 0,
             assemble_blocks: 6,
             ..ViewRules::default()
         },
-        checkpoints: CheckpointRules {
-            every_blocks: 30,
-            ..parameters().checkpoints
-        },
-        ..Parameters::default()
+        ..parameters()
     };
     prepare_as(folder.path(), (1, 0), parameters);
     let dir = member_dir(folder.path(), 0);
     let mut node = start(folder.path(), 0, None).expect("it starts");
-    let mut outlives = false;
-    // A busy machine may prune so late that the next view has begun.
-    for sequence in 1..=386 {
-        let value = vec![sequence as u8; VALUE];
-        put_bytes(&node, sequence, &value, Promise::Durable).await;
-        if sequence > 150 && sequence % 6 == 0 {
-            node.shutdown().expect("a clean end");
-            outlives |= lowest_row(&dir, "certificates") < lowest_row(&dir, "blocks");
-            verified_in(dir.clone());
-            node = start(folder.path(), 0, None).expect("it starts");
-        }
-        if outlives {
+    // One change of view and no other, so that pruning passes its block however late it comes.
+    let handle = node.handle();
+    let renew = Transaction {
+        sequence: 0,
+        expiry: Height(100),
+        operation: register::Operation::Renew.to_bytes().into(),
+    };
+    let (chain, identity) = (handle.genesis().chain(), &handle.parts.who.identity);
+    let renew = SignedGroup::sign(&chain, identity, &[renew]);
+    admitted(&handle, renew, Promise::Durable).await;
+    let mut sequences = 1..900;
+    // No restart meanwhile: each one cuts short the snapshot that is being taken.
+    loop {
+        let sequence = sequences.next().expect("the opening block is pruned");
+        put_bytes(&node, sequence, &[1], Promise::Durable).await;
+        let opening = handle.tip().header.reconfiguration.height;
+        if opening > Height(0) && first_block(&handle) > Some(opening) {
             break;
         }
     }
-    node.shutdown().expect("a clean end");
-    assert!(outlives, "the block that opened the view is pruned");
+    drop(handle);
+    // The next log file makes the member save the certificate again.
+    loop {
+        for sequence in sequences.by_ref().take(12) {
+            put_bytes(&node, sequence, &[1; VALUE], Promise::Durable).await;
+        }
+        node.shutdown().expect("a clean end");
+        verified_in(dir.clone());
+        if lowest_row(&dir, "certificates") < lowest_row(&dir, "blocks") {
+            break;
+        }
+        assert!(!sequences.is_empty(), "the certificate is saved again");
+        node = start(folder.path(), 0, None).expect("it starts");
+    }
 }
