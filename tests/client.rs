@@ -8,6 +8,7 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use consortium::api::Wait;
 use consortium::application::kv::{KEY_BYTES_MAX, Operation};
 use consortium::blocks::Genesis;
@@ -82,6 +83,17 @@ async fn what_a_client_wrote_it_reads_back_with_a_proof() {
 
     let absent = client.get(b"order/2").await.expect("that is proved too");
     assert_eq!(absent.value, None);
+    // More than one request carries, by their number and by their length.
+    let absent = (0..600).map(|number| Bytes::from(format!("{number:0number$}")));
+    let keys: Vec<Bytes> = absent.chain(["order/1".into()]).collect();
+    let held = client.get_many(&keys).await.expect("all are proved");
+    let values: Vec<_> = held.iter().map(|held| held.value.as_deref()).collect();
+    assert_eq!(values, [&[None; 600][..], &[Some(&b"paid"[..])]].concat());
+    fs::write(place.path("many.proof"), held[600].proof.to_json()).expect("written");
+    let verify = ["verify", "--genesis", "ledger/genesis.json", "--proof"];
+    place.done(&[&verify[..], &["many.proof"]].concat());
+    let long = client.get_many(&["a".into(), Bytes::new()]).await;
+    assert!(matches!(long, Err(ClientError::Refused { .. })), "{long:?}");
     let long = client.get(&[b'a'; KEY_BYTES_MAX + 1]).await;
     assert!(matches!(long, Err(ClientError::Refused { .. })), "{long:?}");
     let blind = ledger.client(Rules::unchecked(ledger.genesis.chain(), 4));

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use consortium::api::Wait;
 use consortium::application::kv::Operation;
 use consortium::blocks::Genesis;
-use consortium::client::{Api, Client, Doors, Options, Rules, Shown};
+use consortium::client::{Api, Client, Doors, Options, Rules};
 use consortium::crypto::SecretKey;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use rand::TryRng;
@@ -26,8 +26,8 @@ use super::Failed;
 
 /// Clients that submit at once.
 const CLIENTS: usize = 8;
-/// Certified reads at once.
-const READS: usize = 32;
+/// Keys whose proofs a client holds at once.
+const READS: usize = 1024;
 /// Until an answer is given up.
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -43,7 +43,6 @@ pub(crate) fn program() -> Result<PathBuf, Failed> {
 /// A ledger that runs, and clients of it.
 pub(crate) struct Ledger {
     folder: PathBuf,
-    rules: Rules,
     pub(crate) doors: Vec<Api>,
     dirs: Vec<PathBuf>,
     clients: Vec<Client>,
@@ -100,7 +99,6 @@ impl Ledger {
         let clients = clients.collect();
         Ok(Self {
             folder: dir.to_owned(),
-            rules,
             doors,
             dirs,
             clients,
@@ -158,27 +156,18 @@ impl Ledger {
         self.verify()
     }
 
-    /// Reads every key with its proof, from the members in turn.
+    /// Reads every key with its proof, an eighth by each client.
     async fn read_all(&self, wanted: &BTreeMap<String, String>) -> Result<usize, Failed> {
-        let reads = stream::iter(wanted.iter().enumerate()).map(Ok::<_, Failed>);
-        reads
-            .try_for_each_concurrent(READS, |(number, (key, want))| async move {
-                let door = &self.doors[number % self.doors.len()];
-                let answer = door.value(key.as_bytes(), true, LIMIT).await;
-                let answer = answer.map_err(|error| format!("{key}: {error}"))?;
-                let proof = answer.proof.ok_or_else(|| format!("{key}: no proof"))?;
-                match self.rules.check_proof(&proof)? {
-                    Shown::State {
-                        key: proved, value, ..
-                    } if proved == key.as_bytes() && value.as_deref() == Some(want.as_bytes()) => {
-                        Ok(())
-                    }
-                    other @ (Shown::State { .. } | Shown::Transaction(_)) => {
-                        Err(format!("{key}: the proof shows {other:?}").into())
-                    }
-                }
-            })
-            .await?;
+        let entry = |(key, value): (&String, &String)| (key.clone().into(), value.clone().into());
+        let entries: Vec<(Bytes, Bytes)> = wanted.iter().map(entry).collect();
+        let shares = entries.chunks(entries.len().div_ceil(CLIENTS).max(1));
+        let reads = shares.zip(&self.clients).map(|(share, client)| {
+            let (share, client) = (share.to_vec(), client.clone());
+            tokio::spawn(async move { read_back(&client, &share).await })
+        });
+        for read in reads.collect::<Vec<_>>() {
+            read.await??;
+        }
         Ok(wanted.len())
     }
 
@@ -232,4 +221,17 @@ impl Ledger {
         }
         Ok(())
     }
+}
+
+/// Has `client` prove that the ledger holds `entries`.
+async fn read_back(client: &Client, entries: &[(Bytes, Bytes)]) -> Result<(), Failed> {
+    for entries in entries.chunks(READS) {
+        let keys: Vec<Bytes> = entries.iter().map(|(key, _)| key.clone()).collect();
+        for ((key, want), found) in entries.iter().zip(client.get_many(&keys).await?) {
+            if found.value.as_ref() != Some(want) {
+                return Err(format!("{key:?}: the proof shows {:?}", found.value).into());
+            }
+        }
+    }
+    Ok(())
 }

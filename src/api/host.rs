@@ -16,7 +16,9 @@ use super::data::{
     Transaction, Value, Views, Wait,
 };
 use super::problem::Refusal;
+use super::proofs::StateProofs;
 use super::proved::ProvedAnswers;
+use crate::blocks::proof::Proof;
 use crate::blocks::{Chance, SignedGroup};
 use crate::committee::{Height, ViewId};
 use crate::crypto::PublicKey;
@@ -94,6 +96,20 @@ pub trait Host: Send + Sync + 'static {
     /// The value of `key`; where `is_certified` at a certified height and with a proof, also of
     /// absence. An absent key is an answer, not a refusal.
     fn value(&self, key: Bytes, is_certified: bool) -> Answer<'_, Value>;
+
+    /// Proofs of `keys`, of which there is at least one, in one certified state: of as many as
+    /// fit one answer, from the first on.
+    fn proofs(&self, keys: Vec<Bytes>) -> Answer<'_, StateProofs> {
+        Box::pin(async move {
+            let first = keys.into_iter().next().unwrap_or_default();
+            match self.value(first, true).await?.proof {
+                Some(Proof::State(proof)) => Ok(StateProofs::new(proof, [])),
+                Some(Proof::Transaction(_)) | None => Err(Refusal::NotFound {
+                    what: "a certified state".into(),
+                }),
+            }
+        })
+    }
 
     /// Every executed transaction from ledger sequence `from` on, past and to come.
     ///

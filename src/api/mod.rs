@@ -12,6 +12,7 @@ pub(crate) mod exact_numbers;
 mod extract;
 mod host;
 mod problem;
+mod proofs;
 mod proved;
 mod read_timeout;
 mod reads;
@@ -40,6 +41,7 @@ pub use data::{
 };
 pub use host::{Answer, Events, Host};
 pub use problem::{Problem, Refusal};
+pub use proofs::{PROOFS_KEYS_MAX, StateProofs};
 pub use proved::ProvedAnswers;
 pub use routes::Limits;
 pub use server::{serve, serve_from_start, serve_from_start_with, serve_with};

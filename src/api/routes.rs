@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, watch};
 
 use super::extract::GROUP_FRAME_BYTES;
 use super::host::Host;
-use super::{checkpoints, events, reads, submit};
+use super::{checkpoints, events, proofs, reads, submit};
 use crate::blocks::WithChance;
 
 /// What the door takes at most, of everything that a client can grow.
@@ -114,7 +114,7 @@ pub(super) struct Route {
 }
 
 /// Every route.
-pub(super) const ROUTES: [Route; 16] = [
+pub(super) const ROUTES: [Route; 17] = [
     route("/v1/transactions", || post(submit::submit)),
     route("/v1/status", || get(reads::status)),
     route("/v1/blocks/{height}", || get(reads::block)),
@@ -123,6 +123,7 @@ pub(super) const ROUTES: [Route; 16] = [
     }),
     route("/v1/kv", || get(reads::value_of_query)),
     route("/v1/kv/{key}", || get(reads::value_of_path)),
+    route("/v1/proofs", || get(proofs::proofs)),
     route("/v1/events", || get(events::events)),
     route("/v1/membership", || get(reads::membership)),
     route("/v1/views", || get(reads::views)),

@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// Writes `bytes`.
 pub fn serialize<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
     if serializer.is_human_readable() {
-        serializer.serialize_str(&hex::encode(bytes))
+        serializer.serialize_str(&const_hex::encode(bytes))
     } else {
         bytes.serialize(serializer)
     }
@@ -20,9 +20,26 @@ pub fn serialize<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
     if deserializer.is_human_readable() {
         let text = String::deserialize(deserializer)?;
-        let bytes = hex::decode(&text).map_err(serde::de::Error::custom)?;
+        // Into room for all of the text, which refuses the `0x` that the library would pass over.
+        let mut bytes = vec![0; text.len() / 2];
+        const_hex::decode_to_slice(&text, &mut bytes).map_err(serde::de::Error::custom)?;
         Ok(Bytes::from(bytes))
     } else {
         Bytes::deserialize(deserializer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_is_pairs_of_hex_digits_and_nothing_else() {
+        let read = |text: &str| deserialize(serde_json::Value::from(text)).ok();
+        assert_eq!(read("00aB").as_deref(), Some(&[0, 0xab][..]));
+        assert_eq!(read("").as_deref(), Some(&[][..]));
+        for text in ["0x", "0x00", "0X00", "0", "abc", "0g", " 00 "] {
+            assert_eq!(read(text), None, "{text}");
+        }
     }
 }

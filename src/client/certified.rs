@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::hedge::{Hedge, is_no};
 use super::rules::{Shown, check_proof, unproved};
-use super::{Api, AskError, Client, ClientError, Members};
+use super::{Api, AskError, Client, ClientError, Members, Shared};
 use crate::api::{Problem, Value};
 use crate::blocks::Genesis;
 use crate::blocks::proof::Proof;
@@ -34,12 +34,45 @@ pub struct CertifiedValue {
     pub proof: Proof,
 }
 
+/// What a member proved of one certified state.
+pub(super) trait Proved {
+    /// The height of that state.
+    fn height(&self) -> Height;
+
+    /// Whether it lacks something that a later state may have, so that all members are asked.
+    fn has_absence(&self) -> bool;
+}
+
+impl Proved for CertifiedValue {
+    fn height(&self) -> Height {
+        self.height
+    }
+
+    fn has_absence(&self) -> bool {
+        self.value.is_none()
+    }
+}
+
+impl Proved for Vec<CertifiedValue> {
+    fn height(&self) -> Height {
+        self.first().map_or(Height(0), Proved::height)
+    }
+
+    fn has_absence(&self) -> bool {
+        self.iter().any(Proved::has_absence)
+    }
+}
+
 impl CertifiedValue {
-    /// What the proof in a member's `answer` shows of `key`.
-    fn of(answer: Value, key: &[u8], genesis: &Genesis) -> Result<Self, AskError> {
+    /// What `proof` shows of `key`, as `check` judges it.
+    fn of(
+        proof: Option<Proof>,
+        key: &[u8],
+        check: impl Fn(&Proof) -> Result<Shown, ClientError>,
+    ) -> Result<Self, AskError> {
         let bad = |reason: &str| AskError::Malformed(reason.to_owned());
-        let proof = answer.proof.ok_or_else(|| bad("it holds no proof"))?;
-        match check_proof(&proof, genesis).map_err(|error| bad(&error.to_string()))? {
+        let proof = proof.ok_or_else(|| bad("it holds no proof"))?;
+        match check(&proof).map_err(|error| bad(&error.to_string()))? {
             Shown::State {
                 key: proved,
                 value,
@@ -59,24 +92,19 @@ impl CertifiedValue {
     }
 }
 
-/// Asks members for `key` with `question` until one proves what the ledger holds, at `known` or
-/// above where there is such a proof. Where all who answer refuse, gives what they say.
-async fn read<F>(
+/// Has members `prove` what the ledger holds until one does, at `known` or above where there is
+/// such a proof. Where all who answer refuse, gives what they say.
+pub(super) async fn read<T: Proved, F>(
     (hedge, limit, known): (&Hedge, Duration, Height),
-    (key, genesis): (&[u8], &Genesis),
-    question: impl Fn(usize, Duration) -> F,
-) -> Result<CertifiedValue, Vec<AskError>>
+    prove: impl Fn(usize, Duration) -> F,
+) -> Result<T, Vec<AskError>>
 where
-    F: Future<Output = Result<Value, AskError>>,
+    F: Future<Output = Result<T, AskError>>,
 {
     let start = Instant::now();
-    let prove = |member, limit| {
-        let answer = question(member, limit);
-        async move { CertifiedValue::of(answer.await?, key, genesis) }
-    };
-    let first = hedge.first(limit, prove).await.map(|(_, found)| found);
+    let first = hedge.first(limit, &prove).await.map(|(_, found)| found);
     match &first {
-        Ok(found) if found.value.is_some() && found.height >= known => {
+        Ok(found) if !found.has_absence() && found.height() >= known => {
             return first.map_err(|heard| vec![heard]);
         }
         Err(heard) if !is_no(heard) => return first.map_err(|heard| vec![heard]),
@@ -108,7 +136,7 @@ where
         Err(heard) if refused.is_empty() => refused.push(heard),
         Err(_) => {} // Who refused was asked again.
     }
-    let newest = proved.into_iter().max_by_key(|found| found.height);
+    let newest = proved.into_iter().max_by_key(Proved::height);
     newest.ok_or(refused)
 }
 
@@ -128,14 +156,18 @@ impl Members {
     /// As [`Members::certified`], and `question` asks a member for the key with its proof.
     pub(crate) async fn certified_by<F>(
         &self,
-        wanted: (&[u8], &Genesis),
+        (key, genesis): (&[u8], &Genesis),
         question: impl Fn(Api, Duration) -> F,
     ) -> Result<CertifiedValue, AskError>
     where
         F: Future<Output = Result<Value, AskError>>,
     {
-        let asked = |member: usize, limit| question(self.doors[member].clone(), limit);
-        let found = read((&self.hedge, self.limit, Height(0)), wanted, asked).await;
+        let prove = |member: usize, limit| {
+            let answer = question(self.doors[member].clone(), limit);
+            let check = |proof: &Proof| check_proof(proof, genesis);
+            async move { CertifiedValue::of(answer.await?.proof, key, check) }
+        };
+        let found = read((&self.hedge, self.limit, Height(0)), prove).await;
         found.map_err(|heard| heard.into_iter().next().unwrap_or(AskError::Silent))
     }
 }
@@ -151,15 +183,66 @@ impl Client {
     /// document, or a member's proof does not hold; [`ClientError::Refused`] where f + 1 members
     /// say so; else [`ClientError::TimedOut`] or [`ClientError::Unreachable`].
     pub async fn get(&self, key: &[u8]) -> Result<CertifiedValue, ClientError> {
+        let Shared {
+            transport, rules, ..
+        } = &*self.shared;
+        self.read(|member, limit| async move {
+            let answer = transport.value(member, key, true, limit).await?;
+            CertifiedValue::of(answer.proof, key, |proof| rules.check_proof(proof))
+        })
+        .await
+    }
+
+    /// [`Client::get`] of each of `keys`, in their order, and far cheaper: about a hundred share a
+    /// request and a certificate. Later ones may be of a later state than earlier ones.
+    ///
+    /// Errors: as [`Client::get`], for the first key that fails.
+    pub async fn get_many(&self, keys: &[Bytes]) -> Result<Vec<CertifiedValue>, ClientError> {
+        let Shared {
+            transport, rules, ..
+        } = &*self.shared;
+        let (mut found, mut is_offered) = (Vec::with_capacity(keys.len()), true);
+        while let keys @ [first, ..] = &keys[found.len()..] {
+            if is_offered {
+                let several = self.read(|member, limit| async move {
+                    let proofs = transport.proofs(member, keys, limit).await?;
+                    let value = |(proof, key): (_, &Bytes)| {
+                        let check = |proof: &Proof| rules.check_proof(proof);
+                        CertifiedValue::of(Some(Proof::State(proof)), key, check)
+                    };
+                    let values = proofs.each(keys).zip(keys).map(value);
+                    let values = values.collect::<Result<Vec<_>, _>>()?;
+                    let none = || AskError::Malformed("it holds no proof".into());
+                    (!values.is_empty()).then_some(values).ok_or_else(none)
+                });
+                match several.await {
+                    Ok(several) => found.extend(several),
+                    // Members of an earlier release know one key at a time.
+                    Err(_) => is_offered = false,
+                }
+            } else {
+                found.push(self.get(first).await?);
+            }
+        }
+        Ok(found)
+    }
+
+    /// What a member can `prove`, asked as [`Client::get`] describes.
+    pub(super) async fn read<T: Proved, F>(
+        &self,
+        prove: impl Fn(usize, Duration) -> F,
+    ) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, AskError>>,
+    {
         let (shared, start) = (&self.shared, Instant::now());
         let none = || unproved("a read is checked against the genesis document: take Rules::of");
-        let genesis = shared.rules.genesis().ok_or_else(none)?;
-        let question = |member, limit| shared.transport.value(member, key, true, limit);
+        shared.rules.genesis().ok_or_else(none)?;
         let how = (&shared.hedge, shared.options.limit, shared.present());
-        let heard = match read(how, (key, genesis), question).await {
+        let heard = match read(how, prove).await {
             Ok(found) => {
                 // Later reads do not go back behind this one.
-                shared.height.fetch_max(found.height.0, Ordering::Relaxed);
+                shared.height.fetch_max(found.height().0, Ordering::Relaxed);
                 return Ok(found);
             }
             Err(heard) => heard,

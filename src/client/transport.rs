@@ -21,15 +21,17 @@ use super::events::EventStream;
 use super::roots::Roots;
 use crate::api::{
     Answers, Block, Checkpoints, Clocks, Faults, Membership, Problem, ProvedAnswers, Refused,
-    Settled, Snapshot, Standing, Status, Transaction,
+    Settled, Snapshot, Standing, StateProofs, Status, Transaction,
 };
-use crate::api::{Value, Views, Wait};
+use crate::api::{PROOFS_KEYS_MAX, Value, Views, Wait};
 use crate::blocks::Chance;
 use crate::committee::{Height, ViewId};
 use crate::crypto::PublicKey;
 
 /// Bytes of one answer, at most: a page of the largest block as JSON.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// Bytes of a path with its query, at most: nginx and Apache take request lines of 8 KiB.
+const PATH_BYTES_MAX: usize = 7_000;
 
 /// Why one member gave no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -101,6 +103,18 @@ pub trait Transport: Send + Sync + 'static {
         _limit: Duration,
     ) -> Asked<'a, Value> {
         let reason = "this transport does not ask for values";
+        Box::pin(std::future::ready(Err(AskError::Malformed(reason.into()))))
+    }
+
+    /// Proofs of the first of `keys` in one state of one member. A transport that cannot ask says
+    /// so, and then each key is read by itself.
+    fn proofs<'a>(
+        &'a self,
+        _member: usize,
+        _keys: &'a [Bytes],
+        _limit: Duration,
+    ) -> Asked<'a, StateProofs> {
+        let reason = "this transport does not ask for several keys";
         Box::pin(std::future::ready(Err(AskError::Malformed(reason.into()))))
     }
 
@@ -265,6 +279,19 @@ impl Api {
             return Ok(value);
         }
         read(status, &body)
+    }
+
+    /// `GET /v1/proofs` with as many of `keys` as an address carries through a proxy.
+    pub async fn proofs(&self, keys: &[Bytes], limit: Duration) -> Result<StateProofs, AskError> {
+        let mut path = String::from("/v1/proofs?keys=");
+        for (index, key) in keys.iter().take(PROOFS_KEYS_MAX).enumerate() {
+            if index > 0 && path.len() + 2 * key.len() > PATH_BYTES_MAX {
+                break;
+            }
+            path.extend((index > 0).then_some(','));
+            path.push_str(&const_hex::encode(key));
+        }
+        self.get(&path, limit).await
     }
 
     /// `GET /metrics`.
@@ -449,6 +476,15 @@ impl Transport for Doors {
         limit: Duration,
     ) -> Asked<'a, Value> {
         Box::pin(self.0[member].value(key, is_certified, limit))
+    }
+
+    fn proofs<'a>(
+        &'a self,
+        member: usize,
+        keys: &'a [Bytes],
+        limit: Duration,
+    ) -> Asked<'a, StateProofs> {
+        Box::pin(self.0[member].proofs(keys, limit))
     }
 
     fn status(&self, member: usize) -> Asked<'_, Status> {

@@ -235,6 +235,9 @@ fn a_member_answers_as_its_document_says() {
     door.get("/v1/kv/{key}", &["x"], "?encoding=hex");
     door.get("/v1/kv", &[], "?key=absent");
     door.get("/v1/kv", &[], "");
+    let proofs = door.get("/v1/proofs", &[], "?keys=6b,612f62");
+    assert_eq!(proofs["maps"].as_array().map(Vec::len), Some(2));
+    door.get("/v1/proofs", &[], "?keys=6b,,x");
     refused(&place, &mut door);
     assert_eq!(door.contract.unmet(), [], "described, and never answered");
 }

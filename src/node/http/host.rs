@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::answers::{answers, is_old, proved, transaction};
 use super::readiness::{behind, ready, status};
 use super::signed_operations::sign;
-use super::values::{certified_value, present_value};
+use super::values::{certified_value, present_value, state_proofs};
 use super::{metrics, peer_warnings, responses, retention};
 use crate::api::{self, Answer, Answers, ProvedAnswers, Refusal, Wait};
 use crate::blocks::{Chance, SignedGroup};
@@ -122,6 +122,10 @@ impl api::Host for Handle {
             true => Box::pin(certified_value(self, key)),
             false => self.look(move |parts| present_value(parts, &key)),
         }
+    }
+
+    fn proofs(&self, keys: Vec<Bytes>) -> Answer<'_, api::StateProofs> {
+        Box::pin(state_proofs(self, keys))
     }
 
     fn events(&self, from: u64) -> Answer<'_, api::Events> {

@@ -5,6 +5,7 @@
 //! none, as on a ledger to which nobody wrote yet, one comes about.
 //! Elsewhere: proofs (`proofs`), their form (`http::responses`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -31,6 +32,9 @@ const EXPIRY_BLOCKS: u64 = 64;
 /// Where the sequences of these transactions begin; others of a member are drawn.
 const NOTHING: u64 = u64::from_le_bytes(*b"nothing ");
 
+/// Bytes of paths in one answer, after which no further key is proved.
+const PATHS_BYTES: usize = 1 << 20;
+
 /// The value in the newest state that is executed here.
 pub(crate) fn present_value(parts: &Parts, key: &[u8]) -> Result<api::Value, Refusal> {
     let reader = parts.latest.get();
@@ -42,12 +46,32 @@ pub(crate) fn present_value(parts: &Parts, key: &[u8]) -> Result<api::Value, Ref
     ))
 }
 
-/// The value in the newest state that can be proved. Where none can, a block is asked for.
+/// The value in the newest state that can be proved.
 pub(crate) async fn certified_value(handle: &Handle, key: Bytes) -> Result<api::Value, Refusal> {
-    let prove = |key: Bytes| handle.look(move |parts| proved_value(parts, &key));
+    certified(handle, move |parts| proved_value(parts, &key)).await
+}
+
+/// Proofs of the first of `keys` in the newest state that can be proved.
+pub(crate) async fn state_proofs(
+    handle: &Handle,
+    keys: Vec<Bytes>,
+) -> Result<api::StateProofs, Refusal> {
+    certified(handle, move |parts| proved_keys(parts, &keys)).await
+}
+
+/// What `read` finds in the newest state that can be proved. Where none can, a block is asked for.
+pub(super) async fn certified<T: Send + 'static>(
+    handle: &Handle,
+    read: impl Fn(&Parts) -> Result<T, Refusal> + Send + Sync + 'static,
+) -> Result<T, Refusal> {
+    let read = Arc::new(read);
+    let prove = || {
+        let read = Arc::clone(&read);
+        handle.look(move |parts| read(parts))
+    };
     let shared_status = &handle.parts.shared_status;
     let before = shared_status.newest_certified();
-    let found = prove(key.clone()).await;
+    let found = prove().await;
     if !matches!(found, Err(Refusal::NotFound { .. })) {
         return found;
     }
@@ -55,7 +79,7 @@ pub(crate) async fn certified_value(handle: &Handle, key: Bytes) -> Result<api::
     let height = |at: &Option<Certified>| at.as_ref().map(|held| held.header.height);
     // The root was let go while we looked: the next one is there by now.
     if height(&before) != height(&after) {
-        return prove(key).await;
+        return prove().await;
     }
     // Each certified header has a root, unless the application keeps none.
     if after.is_some_and(|held| held.header.state.is_none()) {
@@ -67,7 +91,7 @@ pub(crate) async fn certified_value(handle: &Handle, key: Bytes) -> Result<api::
     )
     .await
     {
-        Ok(Ok(_)) => prove(key).await,
+        Ok(Ok(_)) => prove().await,
         Ok(Err(_)) | Err(_) => found,
     }
 }
@@ -88,20 +112,46 @@ fn nothing(handle: &Handle) -> SignedGroup {
     SignedGroup::sign(&who.genesis.chain(), &who.identity, &[transaction])
 }
 
-fn proved_value(parts: &Parts, key: &[u8]) -> Result<api::Value, Refusal> {
+/// The newest certified block that has a state root, and that root.
+pub(super) fn provable(parts: &Parts) -> Result<(Certified, Digest), Refusal> {
     let newest = parts.shared_status.provable();
-    let absent = || Refusal::NotFound {
+    let rooted = newest.and_then(|newest| newest.header.state.map(|root| (newest, root)));
+    rooted.ok_or_else(|| Refusal::NotFound {
         what: "a certified state".into(),
-    };
-    let newest = newest.ok_or_else(absent)?;
-    let root = newest.header.state.ok_or_else(absent)?;
-    let proved = parts.latest.get().prove(key, &root);
-    let path = proved.map_err(|error| match error {
+    })
+}
+
+pub(super) fn unanswered(error: QueryError) -> Refusal {
+    match error {
         QueryError::Malformed { reason } => Refusal::Malformed { reason },
         QueryError::Root { .. } | QueryError::Uncertified => Refusal::NotFound {
             what: error.to_string(),
         },
+    }
+}
+
+fn proved_keys(parts: &Parts, keys: &[Bytes]) -> Result<api::StateProofs, Refusal> {
+    let ((newest, root), reader) = (provable(parts)?, parts.latest.get());
+    let (first, later) = keys.split_first().ok_or_else(|| Refusal::Malformed {
+        reason: "no key".into(),
     })?;
+    let path = reader.prove(first, &root).map_err(unanswered)?;
+    let (mut bytes, mut paths) = (path.len(), Vec::new());
+    for key in later {
+        if bytes > PATHS_BYTES {
+            break;
+        }
+        let path = reader.prove(key, &root).map_err(unanswered)?;
+        bytes += path.len();
+        paths.push(path.into());
+    }
+    let first = proofs::state(&parts.index, &newest, first, path).map_err(not_found)?;
+    Ok(api::StateProofs::new(first, paths))
+}
+
+fn proved_value(parts: &Parts, key: &[u8]) -> Result<api::Value, Refusal> {
+    let (newest, root) = provable(parts)?;
+    let path = parts.latest.get().prove(key, &root).map_err(unanswered)?;
     let value = parts.application.verify(&root, key, &path);
     let value = value.map_err(|error| Refusal::Failed {
         reason: error.to_string(),
