@@ -13,7 +13,10 @@
 pub mod kv;
 pub mod map;
 mod read;
+pub mod records;
 mod registry;
+mod store;
+mod tree;
 
 #[cfg(test)]
 mod tests;
@@ -28,7 +31,8 @@ pub use self::kv::{Handled, Handler, State};
 pub use self::read::ReadError;
 pub(crate) use self::registry::code_name;
 pub use self::registry::{Plugin, Registration, Registry, RegistryError};
-pub use crate::blocks::Outcome;
+pub use self::store::{Store, Stored};
+pub use crate::blocks::{Outcome, Signer, Signers};
 use crate::crypto::Digest;
 
 /// What one block asks of an application.
@@ -81,6 +85,13 @@ pub trait Reader: Send + Sync {
     /// Errors: [`QueryError::Root`] where that root is not retained, [`QueryError::Uncertified`]
     /// where the application keeps no authenticated state.
     fn prove(&self, key: &[u8], root: &Digest) -> Result<Vec<u8>, QueryError>;
+
+    /// A reader of the state under the sealed root `root`, which stays as long as it is held; none
+    /// where that root is not retained, or the application gives no such reader.
+    fn sealed(&self, root: &Digest) -> Option<Arc<dyn Reader>> {
+        let _ = root;
+        None
+    }
 }
 
 /// A deterministic state machine over bytes.
@@ -92,6 +103,18 @@ pub trait Application: Send + Sync {
 
     /// Executes one block. The height must be above [`Application::height`].
     fn execute(&mut self, block: &Block<'_>) -> Executed;
+
+    /// As [`Application::execute`], and told who asks for each operation. Hosts call this one.
+    fn execute_signed(&mut self, block: &Block<'_>, signers: &Signers) -> Executed {
+        let _ = signers;
+        self.execute(block)
+    }
+
+    /// Offers room on the host's disk, before anything is executed, restored or loaded. Where a
+    /// host offers none, everything stays in memory; no outcome may depend on it.
+    fn use_store(&mut self, store: Arc<dyn Store>) {
+        let _ = store;
+    }
 
     /// The last height executed, restored or loaded; 0 is genesis.
     fn height(&self) -> u64;
@@ -134,6 +157,12 @@ pub trait Application: Send + Sync {
         })?;
         self.check(&bytes)?;
         Ok(bytes)
+    }
+
+    /// The keys or prefixes that `operation` is about, by which readers choose events.
+    fn keys(&self, operation: &[u8]) -> Vec<Bytes> {
+        let _ = operation;
+        Vec::new()
     }
 
     /// An operation that a new ledger takes and does, as people write it: shown to those who try

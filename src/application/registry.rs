@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Application, kv};
+use super::{Application, kv, records};
 
 /// An application that a genesis document can name.
 #[derive(Debug)]
@@ -40,6 +40,7 @@ impl Registry {
     pub fn standard() -> Result<Self, RegistryError> {
         let mut registry = Self::default();
         registry.register(&kv::PLUGIN)?;
+        registry.register(&records::PLUGIN)?;
         for Registration(plugin) in inventory::iter::<Registration> {
             registry.register(plugin)?;
         }
@@ -83,11 +84,14 @@ impl Registry {
 
 /// The word for the code of a result; none where it depends on which application gave it.
 pub(crate) fn code_name(code: u16) -> Option<&'static str> {
-    let mut others = inventory::iter::<Registration>.into_iter();
-    let mut is_alone = || others.all(|Registration(plugin)| std::ptr::eq(*plugin, &kv::PLUGIN));
-    let known = kv::Code::try_from(code).ok()?;
+    let mut all = inventory::iter::<Registration>.into_iter();
+    let is_ours = |Registration(plugin): &Registration| {
+        [&kv::PLUGIN, &records::PLUGIN]
+            .into_iter()
+            .any(|ours| std::ptr::eq(*plugin, ours))
+    };
     // 0 is success everywhere.
-    (known == kv::Code::Done || is_alone()).then(|| known.name())
+    records::code_name(code).filter(|_| code == 0 || all.all(is_ours))
 }
 
 /// Why a plugin is not to be had. The registry is unchanged.

@@ -20,7 +20,9 @@ mod proposal;
 pub mod receipts;
 mod reconfiguration;
 mod saved;
+mod signer;
 pub mod text;
+pub mod time;
 mod transaction;
 mod view_chain;
 mod view_rules;
@@ -46,6 +48,7 @@ pub use predecessor::Predecessor;
 pub use proposal::{FORMAT_VERSION, INLINE_BYTES_MAX, PROPOSAL_BYTES_MAX, Proposal, ProposalError};
 pub use reconfiguration::{Call, NextKey, ReconfigurationError};
 pub use saved::{EncodingError, lookalike, saved_text};
+pub use signer::{Signer, Signers};
 pub use transaction::{
     Batch, CheckedBatch, GROUP_TRANSACTIONS_MAX, Group, GroupError, SignedGroup, Transaction,
 };

@@ -16,31 +16,31 @@ use super::{Code, Operation};
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Encoding {
+pub(crate) enum Encoding {
     #[default]
     Utf8,
     Hex,
 }
 
 impl Encoding {
-    fn is_utf8(&self) -> bool {
+    pub(crate) fn is_utf8(&self) -> bool {
         *self == Encoding::Utf8
     }
 
     /// The one that fits all of `parts`.
-    fn of(parts: &[&[u8]]) -> Self {
+    pub(crate) fn of(parts: &[&[u8]]) -> Self {
         let text = parts.iter().all(|part| std::str::from_utf8(part).is_ok());
         if text { Encoding::Utf8 } else { Encoding::Hex }
     }
 
-    fn write(self, bytes: &[u8]) -> String {
+    pub(crate) fn write(self, bytes: &[u8]) -> String {
         match self {
             Encoding::Utf8 => String::from_utf8_lossy(bytes).into_owned(),
             Encoding::Hex => hex::encode(bytes),
         }
     }
 
-    fn read(self, text: &str) -> Result<Vec<u8>, CheckError> {
+    pub(crate) fn read(self, text: &str) -> Result<Vec<u8>, CheckError> {
         match self {
             Encoding::Utf8 => Ok(text.as_bytes().to_vec()),
             Encoding::Hex => hex::decode(text).map_err(refused),
@@ -81,7 +81,7 @@ enum Form {
     },
 }
 
-fn refused(error: impl ToString) -> CheckError {
+pub(crate) fn refused(error: impl ToString) -> CheckError {
     CheckError {
         reason: error.to_string(),
     }

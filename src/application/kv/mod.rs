@@ -9,7 +9,7 @@
 //! after its last operation; its root is computed at sealed heights.
 
 mod handler;
-mod json;
+pub(super) mod json;
 mod operation;
 mod snapshot;
 mod view;
@@ -183,7 +183,7 @@ impl Kv {
         let path = key_path(&key);
         let (was_there, bytes) = self.counts_with(&path, &key, value.as_deref());
         if value.is_some() || was_there {
-            self.edit(Edit { path, key, value }, bytes);
+            self.edit(Edit::new(path, key, value), bytes);
         }
         was_there
     }
@@ -198,7 +198,7 @@ impl Kv {
         // One allocation for both.
         let entry = Bytes::from([key, value].concat());
         let (key, value) = (entry.slice(..key.len()), Some(entry.slice(key.len()..)));
-        self.edit(Edit { path, key, value }, bytes);
+        self.edit(Edit::new(path, key, value), bytes);
         Some(was_there)
     }
 
@@ -240,7 +240,7 @@ impl Kv {
     }
 }
 
-fn outcome(code: Code, bytes: Bytes) -> Outcome {
+pub(super) fn outcome(code: Code, bytes: Bytes) -> Outcome {
     Outcome {
         code: code as u16,
         bytes,
@@ -317,6 +317,13 @@ impl Application for Kv {
 
     fn operation_from_json(&self, operation: &Value) -> Result<Vec<u8>, CheckError> {
         json::parse(operation)
+    }
+
+    fn keys(&self, operation: &[u8]) -> Vec<Bytes> {
+        let key = Operation::from_bytes(operation)
+            .ok()
+            .and_then(|read| read.key());
+        key.map(Bytes::copy_from_slice).into_iter().collect()
     }
 
     fn first_operation(&self) -> Option<Value> {
@@ -411,7 +418,7 @@ impl Filling {
         VALUE.check(value.len())?;
         self.bytes += entry_bytes(&key, &value);
         let (path, value) = (key_path(&key), Some(value));
-        self.edits.push(Edit { path, key, value });
+        self.edits.push(Edit::new(path, key, value));
         let waiting = self.bytes - state_bytes(&self.map);
         if self.edits.len() == FILLING_MAX || waiting > FILLING_BYTES_MAX {
             self.apply()?;

@@ -58,6 +58,17 @@ pub enum Operation<'a> {
 }
 
 impl<'a> Operation<'a> {
+    /// The key that it is about; none for raw bytes.
+    pub fn key(&self) -> Option<&'a [u8]> {
+        match *self {
+            Operation::Put { key, .. }
+            | Operation::Get { key }
+            | Operation::Delete { key }
+            | Operation::CompareAndSet { key, .. } => Some(key),
+            Operation::Raw { .. } => None,
+        }
+    }
+
     /// The encoding that the head describes.
     ///
     /// Errors: [`ReadError::Length`] where a field is out of its bound.

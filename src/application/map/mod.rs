@@ -27,7 +27,7 @@ use bytes::Bytes;
 use self::lent::Lent;
 pub use self::node::value_digest;
 pub(crate) use self::node::{Edit, ValueRef, key_path};
-use self::node::{Node, Trie, empty_hash, merge, side};
+use self::node::{Node, Trie, empty_hash, held_digest, merge, side};
 pub use self::proof::{MapProof, PROOF_BYTES_MAX, ProofError};
 use super::read::Bound;
 use crate::crypto::Digest;
@@ -113,7 +113,7 @@ impl Map {
     fn replace(&mut self, key: Bytes, value: Option<Bytes>) -> Option<Bytes> {
         let path = key_path(&key);
         let before = self.value_at(&path, &key).map(ValueRef::to_bytes);
-        self.apply(vec![Edit { path, key, value }]);
+        self.apply(vec![Edit::new(path, key, value)]);
         before
     }
 
@@ -138,6 +138,11 @@ impl Map {
 
     /// A proof of the value of `key`, or of its absence, under [`Map::root`].
     pub fn prove(&self, key: &[u8]) -> MapProof {
+        self.prove_with(key, None)
+    }
+
+    /// As [`Map::prove`]; `value` is that of `key`, where the map holds only its digest.
+    pub(crate) fn prove_with(&self, key: &[u8], value: Option<Bytes>) -> MapProof {
         let path = key_path(key);
         let Some(root) = &self.root else {
             return MapProof::nothing(path);
@@ -151,8 +156,12 @@ impl Map {
             steps.push((bit, other.hash()));
             trie = taken;
         }
-        let (key, value) = trie.take_first().expect("what has no fork is an entry");
-        MapProof::at_leaf(path, key_path(&key), value, steps)
+        let is_digest = trie.is_digest();
+        let (found, held) = trie.take_first().expect("what has no fork is an entry");
+        if found == key {
+            return MapProof::present(value.unwrap_or(held), steps);
+        }
+        MapProof::other(path, key_path(&found), held_digest(&held, is_digest), steps)
     }
 
     /// The entries in path order, cut into the largest parts of the trie that have at most `most`

@@ -70,6 +70,38 @@ pub(crate) struct Edit {
     pub(crate) path: Digest,
     pub(crate) key: Bytes,
     pub(crate) value: Option<Bytes>,
+    /// Whether `value` is the [`value_digest`] of one that is kept elsewhere.
+    pub(crate) is_digest: bool,
+}
+
+impl Edit {
+    /// Sets `key`, whose path is `path`, to `value`, or removes it.
+    pub(crate) fn new(path: Digest, key: Bytes, value: Option<Bytes>) -> Self {
+        Self {
+            path,
+            key,
+            value,
+            is_digest: false,
+        }
+    }
+
+    /// As [`Edit::new`], and the map keeps only the digest of `value`: the root is the same.
+    pub(crate) fn of_digest(key: Bytes, value: Option<&[u8]>) -> Self {
+        Self {
+            path: key_path(&key),
+            key,
+            value: value.map(|value| Bytes::copy_from_slice(&value_digest(value).0)),
+            is_digest: true,
+        }
+    }
+}
+
+/// The digest of the value for which an entry holds `held`.
+pub(super) fn held_digest(held: &[u8], is_digest: bool) -> Digest {
+    match held.try_into() {
+        Ok(digest) if is_digest => Digest(digest),
+        Ok(_) | Err(_) => value_digest(held),
+    }
 }
 
 /// A shared node.
@@ -100,6 +132,7 @@ pub(super) struct Leaf {
     path: Digest,
     key: Bytes,
     value: Bytes,
+    is_digest: bool,
     hash: OnceLock<Digest>,
 }
 
@@ -132,7 +165,7 @@ impl Node {
             Node::Part(part) => part.hash(),
             Node::Leaf(leaf) => *leaf
                 .hash
-                .get_or_init(|| leaf_hash(&leaf.path, &value_digest(&leaf.value))),
+                .get_or_init(|| leaf_hash(&leaf.path, &held_digest(&leaf.value, leaf.is_digest))),
         }
     }
 
@@ -248,6 +281,7 @@ fn build(entries: &[Entry<'_>]) -> Option<Node> {
             path: edit.path,
             key: edit.key.clone(),
             value: edit.value.clone()?,
+            is_digest: edit.is_digest,
             hash: OnceLock::new(),
         })));
     }
@@ -339,6 +373,15 @@ impl Trie {
                 entries.map(|entry| entry.bytes() as u64 + overhead).sum()
             }
             Node::Branch(_) | Node::Leaf(_) => self.node.count() * overhead + self.node.bytes(),
+        }
+    }
+
+    /// Whether its first entry holds the digest of its value.
+    pub(super) fn is_digest(&self) -> bool {
+        match &self.node {
+            Node::Branch(_) => false,
+            Node::Part(part) => part.entry(self.places.start).is_digest,
+            Node::Leaf(leaf) => leaf.is_digest,
         }
     }
 

@@ -11,7 +11,7 @@ use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::node::{Edit, branch_hash, first_difference, key_path, leaf_hash, side, value_digest};
+use super::node::{Edit, branch_hash, first_difference, held_digest, key_path, leaf_hash, side};
 use crate::crypto::Digest;
 
 /// Entries of a part: with more of them a change copies more, with fewer there are more branches.
@@ -28,6 +28,9 @@ const HEAD: usize = 32 + 2 + 1;
 
 /// For each entry: the first bits of its path u32, where its key begins u16 and ends u16.
 const PLACE: usize = 4 + 2 + 2;
+
+/// Set in the end of a key where the digest of its value follows.
+const IS_DIGEST: usize = 1 << 15;
 
 /// What a part is made from before it is filled.
 static BLANK: [u8; HEAD + ENTRIES_MAX * (PLACE + 32) + BYTES_MAX] =
@@ -46,6 +49,7 @@ pub(super) struct Entry<'a> {
     pub(super) prefix: u32,
     pub(super) key: &'a [u8],
     pub(super) value: &'a [u8],
+    pub(super) is_digest: bool,
     /// The edit that it comes from; one without comes from a part.
     pub(super) edit: Option<&'a Edit>,
     /// The hash of the fork between the entry before it and itself, in the part it comes from.
@@ -73,6 +77,7 @@ impl<'a> Entry<'a> {
             prefix: prefix(&edit.path),
             key: &edit.key,
             value,
+            is_digest: edit.is_digest,
             edit: Some(edit),
             fork: None,
             is_changed: true,
@@ -93,7 +98,7 @@ impl<'a> Entry<'a> {
     }
 
     pub(super) fn hash(&self) -> Digest {
-        leaf_hash(&self.path(), &value_digest(self.value))
+        leaf_hash(&self.path(), &held_digest(self.value, self.is_digest))
     }
 
     /// The first bit in which the paths of two entries differ.
@@ -130,7 +135,7 @@ impl Part {
         let (forks, mut free) = rest.split_at_mut((count - 1) * 32);
         let mut from = 0;
         for (entry, place) in entries.iter().zip(places.as_chunks_mut::<PLACE>().0) {
-            let to = from + entry.key.len();
+            let to = from + entry.key.len() + usize::from(entry.is_digest) * IS_DIGEST;
             place[..4].copy_from_slice(&entry.prefix.to_le_bytes());
             place[4..6].copy_from_slice(&(from as u16).to_le_bytes());
             place[6..].copy_from_slice(&(to as u16).to_le_bytes());
@@ -183,10 +188,12 @@ impl Part {
         let (from, to) = (HEAD + place * PLACE + 4, HEAD + place * PLACE + 6);
         let end = if place + 1 < count { from + PLACE } else { 32 };
         let entries = &self.0[HEAD + count * (PLACE + 32) - 32..];
+        let between = length(to) & !IS_DIGEST;
         Entry {
             prefix: self.prefix(place),
-            key: &entries[length(from)..length(to)],
-            value: &entries[length(to)..length(end)],
+            key: &entries[length(from)..between],
+            value: &entries[between..length(end)],
+            is_digest: length(to) != between,
             edit: None,
             fork: (place > 0).then(|| self.fork(place)),
             is_changed: false,

@@ -58,19 +58,20 @@ impl MapProof {
         }
     }
 
-    /// The walk of `path` that ends at the entry of `leaf`, with `value`.
-    pub(super) fn at_leaf(
+    /// The walk that ends at its key's entry.
+    pub(super) fn present(value: Bytes, steps: Vec<(u8, Digest)>) -> Self {
+        let end = End::Present { value };
+        Self { end, steps }
+    }
+
+    /// The walk of `path` that ends at the entry of `leaf`, whose value has the digest `value`.
+    pub(super) fn other(
         path: Digest,
         leaf: Digest,
-        value: Bytes,
+        value: Digest,
         steps: Vec<(u8, Digest)>,
     ) -> Self {
-        let end = if leaf == path {
-            End::Present { value }
-        } else {
-            let value = value_digest(&value);
-            End::Other { path, leaf, value }
-        };
+        let end = End::Other { path, leaf, value };
         Self { end, steps }
     }
 

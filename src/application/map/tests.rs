@@ -203,11 +203,8 @@ const ALIKE: [u32; 9] = [
 ];
 
 fn edit(key: &[u8], value: Option<&[u8]>) -> Edit {
-    Edit {
-        path: key_path(key),
-        key: Bytes::copy_from_slice(key),
-        value: value.map(Bytes::copy_from_slice),
-    }
+    let value = value.map(Bytes::copy_from_slice);
+    Edit::new(key_path(key), Bytes::copy_from_slice(key), value)
 }
 
 #[test]

@@ -1,0 +1,191 @@
+//! The reads that answer each query: the member makes them, and whoever checks its proof again.
+//!
+//! Source: `docs/reference/records.md`. In: a query, a walk of the tree. Out: one page.
+//! Holds: a page has every item from its beginning up to where it says that the next one begins;
+//! where pages of the tree are missing it ends earlier, after one row at least.
+//! Elsewhere: the questions (`query`), the pages that a walk noted (`proof`).
+
+use bytes::Bytes;
+
+use super::super::read::Cursor;
+use super::super::tree::{Missing, Walk};
+use super::query::{Answer, Difference, Entry, Moment, Next, Query, Range};
+use super::rows::{self, ENTRY, Head, SPACE, SUCCEEDED, Version};
+use super::space::Space;
+
+/// The page that `query` asks for.
+///
+/// Errors: `walk` lacks what the first row needs, or its rows are none of `records`.
+pub(super) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
+    let past = Past::new(walk, query)?;
+    let mut page = Answer::default();
+    page.next = match query {
+        Query::Get(key, at) => {
+            if let Some(head) = head(walk, key)? {
+                page.entries.extend(past.entry(key, &head, *at)?);
+            }
+            None
+        }
+        Query::List(range, at) => each_row(walk, ENTRY, range, |key, body| {
+            let is_there = |entry: &Entry| entry.version.iter().all(|it| it.value.is_some());
+            let entry = past.entry(&key, &read_head(&body)?, *at)?;
+            page.entries.extend(entry.filter(is_there));
+            Ok(page.entries.len())
+        })?,
+        Query::Diff(range, since, until) => each_row(walk, ENTRY, range, |key, body| {
+            let head = read_head(&body)?;
+            let before = past.entry(&key, &head, Some(*since))?;
+            let after = past.entry(&key, &head, *until)?;
+            // Two versions that are kept no longer may have been different ones.
+            let is_unknown = before.as_ref().is_some_and(|it| it.version.is_none());
+            if before != after || is_unknown {
+                page.differences.push(Difference { key, before, after });
+            }
+            Ok(page.differences.len())
+        })?,
+        Query::Spaces(range) => spaces(walk, range, &mut page.spaces)?,
+        Query::History { key, from, limit } => {
+            history(walk, key, (*from, *limit), &mut page.entries)?
+        }
+    };
+    Ok(page)
+}
+
+/// Gives `each` the keys and bodies of the rows of `kind` in `range`, until it says that it has
+/// as many items as the limit; gives where the next page begins.
+fn each_row(
+    walk: &Walk,
+    kind: u8,
+    range: &Range,
+    mut each: impl FnMut(Bytes, Bytes) -> Result<usize, Missing>,
+) -> Result<Option<Next>, Missing> {
+    let prefix = rows::row(kind, &range.prefix);
+    let from = rows::row(kind, &range.from).max(prefix.clone());
+    let (mut last, mut next, mut count) = (None, None, 0);
+    let scanned = walk.scan(&from, |row, body| {
+        if !row.starts_with(&prefix) {
+            return Ok(false);
+        }
+        let key = row.slice(1..);
+        if count >= usize::from(range.limit) {
+            next = Some(key);
+            return Ok(false);
+        }
+        count = each(key.clone(), body)?;
+        last = Some(key);
+        Ok(true)
+    });
+    if scanned.is_err() {
+        next = Some([&last.ok_or(Missing)?[..], &[0]].concat().into());
+    }
+    Ok(next.map(Next::Key))
+}
+
+fn spaces(walk: &Walk, range: &Range, found: &mut Vec<Space>) -> Result<Option<Next>, Missing> {
+    let space = |prefix: &[u8], body: &[u8]| Space::from_body(prefix, body).or(Err(Missing));
+    for length in 1..range.prefix.len() {
+        let shorter = &range.prefix[..length];
+        if let Some(body) = walk.get(&rows::row(SPACE, shorter))? {
+            // Spaces do not overlap, so there is no other.
+            found.push(space(shorter, &body)?);
+            return Ok(None);
+        }
+    }
+    each_row(walk, SPACE, range, |prefix, body| {
+        found.push(space(&prefix, &body)?);
+        Ok(found.len())
+    })
+}
+
+fn history(
+    walk: &Walk,
+    key: &Bytes,
+    (from, limit): (Option<u64>, u16),
+    found: &mut Vec<Entry>,
+) -> Result<Option<Next>, Missing> {
+    let Some(head) = head(walk, key)? else {
+        return Ok(None);
+    };
+    let newest = head.version.number;
+    let mut next = from.map_or(newest, |from| from.min(newest));
+    let lowest = head.oldest.max(next.saturating_sub(u64::from(limit) - 1));
+    let mut take = |version, next: &mut u64| {
+        let (key, version) = (key.clone(), Some(version));
+        found.push(Entry { key, version });
+        *next -= 1;
+        *next >= lowest
+    };
+    if next == newest {
+        take(head.version.clone(), &mut next);
+    }
+    if next >= lowest {
+        let scanned = walk.scan(&rows::earlier(key, next), |row, body| {
+            let version = Version::read(&body, head.forgotten).ok();
+            let version = version.filter(|_| row == rows::earlier(key, next));
+            Ok(take(version.ok_or(Missing)?, &mut next))
+        });
+        if found.is_empty() {
+            return scanned.and(Err(Missing));
+        }
+    }
+    Ok((next >= head.oldest).then_some(Next::Version(next)))
+}
+
+fn head(walk: &Walk, key: &[u8]) -> Result<Option<Head>, Missing> {
+    let body = walk.get(&rows::row(ENTRY, key))?;
+    body.as_ref().map(read_head).transpose()
+}
+
+fn read_head(body: &Bytes) -> Result<Head, Missing> {
+    Head::from_body(body).or(Err(Missing))
+}
+
+/// Finds what keys held at a moment.
+struct Past<'a> {
+    walk: &'a Walk,
+    /// Versions before this time are a predecessor's, and so older than every height here.
+    succeeded_us: u64,
+}
+
+impl<'a> Past<'a> {
+    fn new(walk: &'a Walk, query: &Query) -> Result<Self, Missing> {
+        let row = query.height().map(|_| walk.get(SUCCEEDED)).transpose()?;
+        let time = row
+            .flatten()
+            .map(|body| Cursor(&body).u64().or(Err(Missing)));
+        let succeeded_us = time.transpose()?.unwrap_or(0);
+        Ok(Self { walk, succeeded_us })
+    }
+
+    /// The newest version of `key` at `moment`; none where it had none yet.
+    fn entry(
+        &self,
+        key: &Bytes,
+        head: &Head,
+        moment: Option<Moment>,
+    ) -> Result<Option<Entry>, Missing> {
+        let was_there = |version: &Version| match moment {
+            None => true,
+            Some(Moment::Time(time_us)) => version.time_us <= time_us,
+            Some(Moment::Height(height)) => {
+                version.height <= height || version.time_us < self.succeeded_us
+            }
+        };
+        let mut version = Some(head.version.clone()).filter(was_there);
+        // The first version that was not there is from `low` to `high`.
+        let high = head.version.number;
+        let (mut low, mut high) = (version.as_ref().map_or(head.oldest, |_| high), high);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let body = self.walk.get(&rows::earlier(key, middle))?.ok_or(Missing)?;
+            let found = Version::read(&body, head.forgotten).or(Err(Missing))?;
+            match was_there(&found) {
+                true => (low, version) = (middle + 1, Some(found)),
+                false => high = middle,
+            }
+        }
+        let is_known = version.is_some() || head.oldest > 1;
+        let key = key.clone();
+        Ok(is_known.then_some(Entry { key, version }))
+    }
+}

@@ -1,0 +1,235 @@
+//! The state while a block executes: rows that wait for the tree, versions that come and expire.
+//!
+//! Source: `docs/reference/records.md`. In: new values with their signer.
+//! Out: the next state, changes for the tables. Holds: the map has exactly the newest values of the
+//! tree, and the tree's root under the empty key; each step of expiry has a bound.
+//! Elsewhere: whether a change may happen (`execute`), the rows (`rows`).
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use bytes::Bytes;
+
+use super::super::Change;
+use super::super::kv::{ENTRY_BYTES, STATE_BYTES_MAX};
+use super::super::map::{Edit, Map, key_path};
+use super::super::tree::{Cache, Tree};
+use super::rows::{self, DUE, ENTRY, Head, Version};
+use super::space::{Keep, Space};
+
+/// Bytes of all rows, history included, beyond which a put is `Full`. A rule of the chain.
+pub const ROWS_BYTES_MAX: u64 = 64 << 30;
+
+/// Bytes of rows that wait for the end of their block, at most. Pages end where batches made them
+/// end, so this is a rule of the chain, as are the next two.
+const WAITING_BYTES_MAX: u64 = 4 << 20;
+/// Versions of one key that go in one step.
+const DROPPED_MAX: u64 = 16;
+/// Keys of which something expires in one block, beside one for each operation.
+const EXPIRED_MAX: usize = 64;
+
+/// One state of `records`, whose clones cost nothing.
+#[derive(Clone, Debug)]
+pub(super) struct State {
+    pub(super) map: Map,
+    pub(super) tree: Tree,
+}
+
+impl State {
+    /// The state of `tree`, whose newest values `map` has.
+    pub(super) fn new(map: Map, tree: Tree) -> Self {
+        let mut state = Self { map, tree };
+        state.bind(Vec::new());
+        state
+    }
+
+    /// Does `edits` to the map, and puts the tree's root where no operation can write.
+    fn bind(&mut self, mut edits: Vec<Edit>) {
+        let root = Bytes::copy_from_slice(&self.tree.root().0);
+        edits.push(Edit::new(key_path(&[]), Bytes::new(), Some(root)));
+        self.map.apply(edits);
+    }
+}
+
+/// The state, and what it does not hold yet.
+#[derive(Debug)]
+pub(super) struct Draft {
+    pub(super) state: State,
+    pub(super) cache: Cache,
+    rows: BTreeMap<Bytes, Option<Bytes>>,
+    edits: Vec<Edit>,
+    /// Bytes of `rows`, each counted whenever it was set.
+    waiting: u64,
+    /// What the tables do not hold yet, in the order in which it happened.
+    changes: Vec<Change>,
+    /// [`ROWS_BYTES_MAX`] but in tests.
+    pub(super) rows_bytes_max: u64,
+}
+
+impl Draft {
+    pub(super) fn new(state: State, cache: Cache) -> Self {
+        Self {
+            state,
+            cache,
+            rows: BTreeMap::new(),
+            edits: Vec::new(),
+            waiting: 0,
+            changes: Vec::new(),
+            rows_bytes_max: ROWS_BYTES_MAX,
+        }
+    }
+
+    /// Whether puts are refused. The map counts as that of `kv` does, with digests for values.
+    pub(super) fn is_full(&self) -> bool {
+        let State { map, tree } = &self.state;
+        let entries = map.len() + self.edits.len() as u64;
+        map.bytes() + entries * ENTRY_BYTES > STATE_BYTES_MAX
+            || tree.bytes() + self.waiting > self.rows_bytes_max
+    }
+
+    /// The newest version of `key`, as the last operation left it.
+    pub(super) fn head(&self, key: &[u8]) -> Option<Head> {
+        let body = self.row(&rows::row(ENTRY, key))?;
+        Some(Head::from_body(&body).expect("entries are read as they were written or loaded"))
+    }
+
+    pub(super) fn set_head(&mut self, key: &[u8], head: &Head) {
+        self.set(rows::row(ENTRY, key), Some(head.to_body()));
+    }
+
+    /// Makes `next`, whose number is given here, the newest version of `key` after `head`.
+    pub(super) fn write(
+        &mut self,
+        (key, space): (&[u8], Option<&Space>),
+        head: Option<Head>,
+        next: Version,
+    ) {
+        let edit = Edit::of_digest(Bytes::copy_from_slice(key), next.value.as_deref());
+        self.edits.push(edit);
+        let now_us = next.time_us;
+        let Some(mut head) = head else {
+            let head = Head {
+                oldest: 1,
+                forgotten: 0,
+                is_due: false,
+                version: Version { number: 1, ..next },
+            };
+            return self.set_head(key, &head);
+        };
+        let number = head.version.number + 1;
+        let (replaced, mut body) = (
+            mem::replace(&mut head.version, Version { number, ..next }),
+            Vec::new(),
+        );
+        replaced.write(&mut body);
+        self.set(rows::earlier(key, replaced.number), Some(body.into()));
+        let keep = keep(space);
+        if keep.versions > 0 {
+            let beyond = (number + 1 - head.oldest).saturating_sub(keep.versions.into());
+            (0..beyond.min(DROPPED_MAX)).for_each(|_| self.drop_oldest(key, &mut head));
+        }
+        if keep.seconds > 0 && !mem::replace(&mut head.is_due, true) {
+            self.set(rows::due(after(now_us, keep), key), Some(Bytes::new()));
+        }
+        self.set_head(key, &head);
+    }
+
+    /// Lets go what has been kept long enough, before a block of so many operations.
+    pub(super) fn expire<'a>(
+        &mut self,
+        (now_us, operations): (u64, usize),
+        space_of: impl Fn(&[u8]) -> Option<&'a Space>,
+    ) {
+        let is_due = |row: &[u8]| rows::read_due(row).is_some_and(|(at, _)| at <= now_us);
+        let tree = &self.state.tree;
+        for (row, _) in tree.first(&[DUE], EXPIRED_MAX + operations, is_due) {
+            let (_, key) = rows::read_due(&row).expect("it was read above");
+            self.set(row.clone(), None);
+            if let Some(head) = self.head(key) {
+                self.expire_key((key, space_of(key)), head, now_us);
+            }
+        }
+    }
+
+    fn expire_key(&mut self, (key, space): (&[u8], Option<&Space>), mut head: Head, now_us: u64) {
+        let keep = keep(space);
+        let mut next = self.expiry(key, &head, keep);
+        for _ in 0..DROPPED_MAX {
+            if next.is_none_or(|at| at > now_us) {
+                break;
+            }
+            self.drop_oldest(key, &mut head);
+            next = self.expiry(key, &head, keep);
+        }
+        // Outside of spaces a deleted key goes too, or keys that come and go would fill the state.
+        if next.is_none() && space.is_none() && head.version.value.is_none() {
+            return self.set(rows::row(ENTRY, key), None);
+        }
+        head.is_due = next.is_some();
+        if let Some(at) = next {
+            self.set(rows::due(at, key), Some(Bytes::new()));
+        }
+        self.set_head(key, &head);
+    }
+
+    /// When the oldest version of `key` goes; none where it is the newest, or stays for ever.
+    fn expiry(&self, key: &[u8], head: &Head, keep: Keep) -> Option<u64> {
+        if keep.seconds == 0 || head.oldest == head.version.number {
+            return None;
+        }
+        let next = self.row(&rows::earlier(key, head.oldest + 1));
+        let next = next.and_then(|body| Version::read(&body, 0).ok());
+        Some(after(next.as_ref().unwrap_or(&head.version).time_us, keep))
+    }
+
+    fn drop_oldest(&mut self, key: &[u8], head: &mut Head) {
+        self.set(rows::earlier(key, head.oldest), None);
+        head.oldest += 1;
+    }
+
+    fn row(&self, key: &[u8]) -> Option<Bytes> {
+        let waiting = self.rows.get(key).cloned();
+        waiting.unwrap_or_else(|| self.state.tree.get(key))
+    }
+
+    /// Sets a row, or removes it.
+    pub(super) fn set(&mut self, key: Bytes, body: Option<Bytes>) {
+        self.waiting += (key.len() + body.as_ref().map_or(0, Bytes::len)) as u64;
+        self.rows.insert(key, body);
+        // A few bytes of an operation may move a long value into history, and the next ones too.
+        if self.waiting > WAITING_BYTES_MAX {
+            self.apply();
+        }
+    }
+
+    /// Makes the state hold everything.
+    pub(super) fn apply(&mut self) {
+        if self.rows.is_empty() {
+            return;
+        }
+        let rows: Vec<Change> = mem::take(&mut self.rows).into_iter().collect();
+        let tree = &mut self.state.tree;
+        tree.apply(&rows, &mut self.cache, &mut self.changes);
+        self.changes.extend(rows);
+        self.state.bind(mem::take(&mut self.edits));
+        self.waiting = 0;
+    }
+
+    /// What changed since the last call: the last of each key, in the order of keys.
+    pub(super) fn drain_changes(&mut self) -> Vec<Change> {
+        let mut changes = mem::take(&mut self.changes);
+        changes.reverse();
+        changes.sort_by(|(one, _), (other, _)| one.cmp(other));
+        changes.dedup_by(|(earlier, _), (last, _)| earlier == last);
+        changes
+    }
+}
+
+fn keep(space: Option<&Space>) -> Keep {
+    space.map_or(Keep::OUTSIDE, |space| space.rules.keep)
+}
+
+/// When a version that was replaced at `time_us` has been kept long enough.
+fn after(time_us: u64, keep: Keep) -> u64 {
+    time_us.saturating_add(u64::from(keep.seconds) * 1_000_000)
+}

@@ -1,0 +1,183 @@
+//! What each operation of `records` does.
+//!
+//! Source: `docs/reference/records.md`. In: one operation and who asks for it. Out: its outcome.
+//! Holds: everything is checked before anything changes; outside of spaces the operations of `kv`
+//! have the outcomes that they have there. Elsewhere: who may (`rights`), the state (`draft`).
+
+use bytes::Bytes;
+
+use super::super::kv::{self, outcome};
+use super::super::map::value_digest;
+use super::super::{Block, Outcome, Signer, Signers};
+use super::draft::Draft;
+use super::operation::{Code, Condition, Operation, Transaction};
+use super::rights::{Spaces, refused};
+use super::rows::{self, ENTRY, Head, SPACE, Version};
+use super::space::Space;
+use crate::crypto::{Digest, PublicKey};
+
+/// Deleted keys under a prefix, at most, for it to become a space: each is looked at.
+const DELETED_MAX: usize = 1024;
+
+/// One operation at its place.
+pub(super) struct Step<'a> {
+    pub(super) draft: &'a mut Draft,
+    pub(super) spaces: &'a mut Spaces,
+    pub(super) block: &'a Block<'a>,
+    pub(super) signer: &'a Signer,
+    pub(super) signers: &'a Signers,
+}
+
+impl Step<'_> {
+    pub(super) fn run(mut self, bytes: &[u8]) -> Outcome {
+        let done = match Operation::is_meant(bytes) {
+            true => Operation::from_bytes(bytes).map(|read| self.act(read).map(|()| Bytes::new())),
+            false => kv::Operation::from_bytes(bytes).map(|read| self.act_as_kv(read)),
+        };
+        match done {
+            Ok(Ok(bytes)) => outcome(kv::Code::Done, bytes),
+            Ok(Err(refusal)) => refusal,
+            Err(_) => bare(kv::Code::Malformed),
+        }
+    }
+
+    fn act_as_kv(&mut self, operation: kv::Operation<'_>) -> Result<Bytes, Outcome> {
+        let (key, new) = match operation {
+            kv::Operation::Raw { .. } => return Err(bare(kv::Code::Raw)),
+            kv::Operation::Get { key } => {
+                let head = self.draft.head(key);
+                let value = value(&head).map(Bytes::copy_from_slice);
+                return value.ok_or_else(|| bare(kv::Code::Absent));
+            }
+            kv::Operation::Delete { key } => (key, None),
+            kv::Operation::Put { key, value: new }
+            | kv::Operation::CompareAndSet { key, new, .. } => (key, Some(new)),
+        };
+        let head = self.allowed(key, new)?;
+        let present = value(&head);
+        let told = match operation {
+            kv::Operation::CompareAndSet { old, .. } if present != old => {
+                let digest = present.map(|value| value_digest(value).0.to_vec());
+                return Err(outcome(
+                    kv::Code::Mismatch,
+                    digest.unwrap_or_default().into(),
+                ));
+            }
+            kv::Operation::Delete { .. } if present.is_none() => {
+                return Err(bare(kv::Code::Absent));
+            }
+            kv::Operation::Put { .. } if present.is_some() => &[1][..],
+            kv::Operation::Put { .. } => &[0],
+            kv::Operation::CompareAndSet { .. }
+            | kv::Operation::Delete { .. }
+            | kv::Operation::Get { .. }
+            | kv::Operation::Raw { .. } => &[],
+        };
+        self.write(key, head, new.map(Bytes::copy_from_slice));
+        Ok(Bytes::from_static(told))
+    }
+
+    fn act(&mut self, operation: Operation) -> Result<(), Outcome> {
+        let (signer, signers) = (self.signer, self.signers);
+        match operation {
+            Operation::Transact(transaction) => self.transact(transaction)?,
+            Operation::CreateSpace(prefix, rules) => {
+                let space = self.spaces.created((prefix, rules), signer, signers)?;
+                self.check_empty(&space.prefix)?;
+                self.set_space(space);
+            }
+            Operation::ChangeSpace(prefix, change) => {
+                let space = self.spaces.changed((&prefix, &change), signer, signers)?;
+                self.set_space(space);
+            }
+            Operation::Forget(key) => {
+                self.spaces.check_forget(&key, signer)?;
+                let mut head = self.draft.head(&key).ok_or(bare(kv::Code::Absent))?;
+                head.forgotten = head.version.number;
+                self.draft.set_head(&key, &head);
+            }
+        }
+        Ok(())
+    }
+
+    fn transact(&mut self, transaction: Transaction) -> Result<(), Outcome> {
+        for (key, new) in &transaction.changes {
+            self.allowed(key, new.as_deref())?;
+        }
+        for (index, (key, condition)) in transaction.conditions.iter().enumerate() {
+            let head = self.draft.head(key);
+            let holds = match condition {
+                Condition::Absent => value(&head).is_none(),
+                Condition::Value(wanted) => value(&head) == Some(wanted),
+                Condition::Version(number) => *number == head.map_or(0, |it| it.version.number),
+            };
+            if !holds {
+                return Err(refused(
+                    Code::Unmet,
+                    format!("condition {index} does not hold"),
+                ));
+            }
+        }
+        // Read again, since thousands of long values should not be in memory at once.
+        for (key, new) in transaction.changes {
+            let head = self.draft.head(&key);
+            if new.is_some() || value(&head).is_some() {
+                self.write(&key, head, new);
+            }
+        }
+        Ok(())
+    }
+
+    /// What stands under `key`, if the signer may make `new` of it.
+    fn allowed(&self, key: &[u8], new: Option<&[u8]>) -> Result<Option<Head>, Outcome> {
+        let head = self.draft.head(key);
+        if let Some(space) = self.spaces.of(key) {
+            space.check_writer(self.signer)?;
+            space.check_change(value(&head), new)?;
+        }
+        match new.is_some() && self.draft.is_full() {
+            true => Err(bare(kv::Code::Full)),
+            false => Ok(head),
+        }
+    }
+
+    fn write(&mut self, key: &[u8], head: Option<Head>, value: Option<Bytes>) {
+        let next = Version {
+            number: 0,
+            height: self.block.height,
+            time_us: self.block.timestamp_us,
+            client: *self.signer.key().unwrap_or(&PublicKey(Digest::ZERO)),
+            signer: self.signer.name(),
+            value,
+            is_forgotten: false,
+        };
+        self.draft.write((key, self.spaces.of(key)), head, next);
+    }
+
+    /// Refuses a prefix with entries: a space would lend them its owner's name, whoever wrote them.
+    fn check_empty(&mut self, prefix: &[u8]) -> Result<(), Outcome> {
+        self.draft.apply();
+        let (tree, prefix) = (&self.draft.state.tree, rows::row(ENTRY, prefix));
+        let found = tree.first(&prefix, DELETED_MAX + 1, |_| true);
+        let is_there = |body| Head::from_body(body).is_ok_and(|it| it.version.value.is_some());
+        if found.len() > DELETED_MAX || found.iter().any(|(_, body)| is_there(body)) {
+            let why = "the prefix has entries, or more than 1024 deleted ones";
+            return Err(refused(Code::Occupied, why));
+        }
+        Ok(())
+    }
+
+    fn set_space(&mut self, space: Space) {
+        let row = rows::row(SPACE, &space.prefix);
+        self.draft.set(row, Some(space.to_body()));
+        self.spaces.insert(space);
+    }
+}
+
+fn value(head: &Option<Head>) -> Option<&[u8]> {
+    head.as_ref()?.version.value.as_deref()
+}
+
+fn bare(code: kv::Code) -> Outcome {
+    outcome(code, Bytes::new())
+}

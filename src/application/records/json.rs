@@ -1,0 +1,328 @@
+//! Operations and answers of `records` as JSON.
+//!
+//! Source: `src/api/openapi.json`. In: operations and answers, or JSON. Out: the other.
+//! Holds: an operation that is written out reads back the same; where some of its bytes are not
+//! UTF-8 all are hex, and `"encoding": "hex"` says so.
+//! Elsewhere: the forms of `kv` (`kv::json`), queries (`parameters`).
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::super::kv::json::{Encoding, refused};
+use super::super::{CheckError, Outcome};
+use super::operation::{Condition, Operation, SpaceChange, Transaction, code_name};
+use super::query::{Answer, Entry, Next, Query};
+use super::space::{Keep, Mode, Rules, Space, Who};
+use crate::blocks::time;
+
+/// What [`Form`] is tagged with.
+const NAMES: [&str; 4] = ["transact", "create_space", "change_space", "forget"];
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+enum Form {
+    Transact {
+        #[serde(rename = "if", default, skip_serializing_if = "Vec::is_empty")]
+        conditions: Vec<ConditionForm>,
+        #[serde(rename = "do")]
+        changes: Vec<ChangeForm>,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+    CreateSpace {
+        prefix: String,
+        writers: BTreeSet<Who>,
+        #[serde(default)]
+        mode: Mode,
+        #[serde(default)]
+        keep_versions: u32,
+        #[serde(default)]
+        keep_seconds: u32,
+        #[serde(default)]
+        forgettable: bool,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+    ChangeSpace {
+        prefix: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        owner: Option<Who>,
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        add_writers: BTreeSet<Who>,
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        remove_writers: BTreeSet<Who>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        mode: Option<Mode>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        keep_versions: Option<u32>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        keep_seconds: Option<u32>,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+    Forget {
+        key: String,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+enum ConditionForm {
+    Absent { key: String },
+    Value { key: String, value: String },
+    Version { key: String, version: u64 },
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+enum ChangeForm {
+    Put { key: String, value: String },
+    Del { key: String },
+}
+
+pub(super) fn operation(operation: &Operation) -> Value {
+    let named = |key: &[u8]| (Encoding::of(&[key]).write(key), Encoding::of(&[key]));
+    let form = match operation.clone() {
+        Operation::Transact(transaction) => transact(&transaction),
+        Operation::CreateSpace(prefix, rules) => {
+            let (prefix, encoding) = named(&prefix);
+            Form::CreateSpace {
+                prefix,
+                writers: rules.writers,
+                mode: rules.mode,
+                keep_versions: rules.keep.versions,
+                keep_seconds: rules.keep.seconds,
+                forgettable: rules.is_forgettable,
+                encoding,
+            }
+        }
+        Operation::ChangeSpace(prefix, change) => {
+            let (prefix, encoding) = named(&prefix);
+            Form::ChangeSpace {
+                prefix,
+                owner: change.owner,
+                add_writers: change.add_writers,
+                remove_writers: change.remove_writers,
+                mode: change.mode,
+                keep_versions: change.keep_versions,
+                keep_seconds: change.keep_seconds,
+                encoding,
+            }
+        }
+        Operation::Forget(key) => {
+            let (key, encoding) = named(&key);
+            Form::Forget { key, encoding }
+        }
+    };
+    serde_json::to_value(form).expect("a form of strings and numbers is JSON")
+}
+
+fn transact(transaction: &Transaction) -> Form {
+    let mut parts: Vec<&[u8]> = Vec::new();
+    for (key, condition) in &transaction.conditions {
+        parts.push(key);
+        if let Condition::Value(value) = condition {
+            parts.push(value);
+        }
+    }
+    for (key, value) in &transaction.changes {
+        parts.extend([&key[..], value.as_deref().unwrap_or_default()]);
+    }
+    let encoding = Encoding::of(&parts);
+    let conditions = transaction.conditions.iter().map(|(key, condition)| {
+        let key = encoding.write(key);
+        match *condition {
+            Condition::Absent => ConditionForm::Absent { key },
+            Condition::Version(version) => ConditionForm::Version { key, version },
+            Condition::Value(ref value) => {
+                let value = encoding.write(value);
+                ConditionForm::Value { key, value }
+            }
+        }
+    });
+    let changes = transaction.changes.iter().map(|(key, value)| {
+        let key = encoding.write(key);
+        match value.as_ref().map(|value| encoding.write(value)) {
+            Some(value) => ChangeForm::Put { key, value },
+            None => ChangeForm::Del { key },
+        }
+    });
+    Form::Transact {
+        conditions: conditions.collect(),
+        changes: changes.collect(),
+        encoding,
+    }
+}
+
+/// The bytes of an operation written as JSON; none where it names none of these.
+pub(super) fn parse(value: &Value) -> Option<Result<Vec<u8>, CheckError>> {
+    NAMES.iter().find(|name| value.get(name).is_some())?;
+    let read = Form::deserialize(value).map_err(refused).and_then(read);
+    Some(read.and_then(|operation| operation.to_bytes().map_err(refused)))
+}
+
+fn read(form: Form) -> Result<Operation, CheckError> {
+    let bytes = |encoding: Encoding, text: String| encoding.read(&text).map(Bytes::from);
+    Ok(match form {
+        Form::Transact {
+            conditions,
+            changes,
+            encoding,
+        } => {
+            let (mut all, bytes) = (Transaction::default(), |text| bytes(encoding, text));
+            for condition in conditions {
+                let (key, condition) = match condition {
+                    ConditionForm::Absent { key } => (key, Condition::Absent),
+                    ConditionForm::Value { key, value } => (key, Condition::Value(bytes(value)?)),
+                    ConditionForm::Version { key, version } => (key, Condition::Version(version)),
+                };
+                all = all.only_if(bytes(key)?, condition);
+            }
+            for change in changes {
+                all = match change {
+                    ChangeForm::Put { key, value } => all.put(bytes(key)?, bytes(value)?),
+                    ChangeForm::Del { key } => all.delete(bytes(key)?),
+                };
+            }
+            Operation::Transact(all)
+        }
+        Form::CreateSpace {
+            prefix,
+            writers,
+            mode,
+            keep_versions: versions,
+            keep_seconds: seconds,
+            forgettable: is_forgettable,
+            encoding,
+        } => {
+            let rules = Rules {
+                writers,
+                mode,
+                keep: Keep { versions, seconds },
+                is_forgettable,
+            };
+            Operation::CreateSpace(bytes(encoding, prefix)?, rules)
+        }
+        Form::ChangeSpace {
+            prefix,
+            owner,
+            add_writers,
+            remove_writers,
+            mode,
+            keep_versions,
+            keep_seconds,
+            encoding,
+        } => {
+            let change = SpaceChange {
+                owner,
+                add_writers,
+                remove_writers,
+                mode,
+                keep_versions,
+                keep_seconds,
+            };
+            Operation::ChangeSpace(bytes(encoding, prefix)?, change)
+        }
+        Form::Forget { key, encoding } => Operation::Forget(bytes(encoding, key)?),
+    })
+}
+
+/// An outcome with a code of `records`.
+pub(super) fn refusal(outcome: &Outcome) -> Value {
+    let reason = String::from_utf8_lossy(&outcome.bytes);
+    json!({ "code": outcome.code, "status": code_name(outcome.code), "reason": reason })
+}
+
+impl Answer {
+    /// The page as JSON: the list that `query` asks for, and `next`.
+    pub fn to_json(&self, query: &Query) -> Map<String, Value> {
+        let mut page = Map::new();
+        let (name, items) = match query {
+            Query::Get(..) | Query::List(..) | Query::History { .. } => {
+                ("entries", self.entries.iter().map(Entry::to_json).collect())
+            }
+            Query::Spaces(_) => ("spaces", self.spaces.iter().map(Space::to_json).collect()),
+            Query::Diff(..) => {
+                let differences = self.differences.iter().map(|difference| {
+                    let side = |entry: &Option<Entry>| entry.as_ref().map(Entry::to_json);
+                    let (before, after) = (side(&difference.before), side(&difference.after));
+                    let mut both = Map::new();
+                    text(&mut both, ("key", "key_encoding"), &difference.key);
+                    both.insert("before".into(), before.into());
+                    both.insert("after".into(), after.into());
+                    both
+                });
+                ("differences", differences.collect())
+            }
+        };
+        page.insert(name.into(), items);
+        match &self.next {
+            Some(Next::Key(key)) => text(&mut page, ("next", "next_encoding"), key),
+            Some(Next::Version(number)) => drop(page.insert("next".into(), (*number).into())),
+            None => drop(page.insert("next".into(), Value::Null)),
+        }
+        page
+    }
+}
+
+impl Entry {
+    /// The entry as JSON; `state` is `present`, `deleted`, `forgotten` or `not_kept`.
+    pub fn to_json(&self) -> Value {
+        let mut entry = Map::new();
+        text(&mut entry, ("key", "key_encoding"), &self.key);
+        entry.insert("state".into(), self.state().into());
+        let Some(version) = &self.version else {
+            return entry.into();
+        };
+        match &version.value {
+            Some(value) => text(&mut entry, ("value", "encoding"), value),
+            None => drop(entry.insert("value".into(), Value::Null)),
+        }
+        entry.insert("version".into(), version.number.into());
+        entry.insert("height".into(), version.height.into());
+        entry.insert("time".into(), time::write(version.time_us).into());
+        entry.insert("client".into(), version.client.to_string().into());
+        entry.insert("signer".into(), version.signer.clone().into());
+        entry.into()
+    }
+
+    /// `present`, `deleted`, `forgotten` or `not_kept`.
+    pub fn state(&self) -> &'static str {
+        match &self.version {
+            None => "not_kept",
+            Some(version) if version.is_forgotten => "forgotten",
+            Some(version) if version.value.is_none() => "deleted",
+            Some(_) => "present",
+        }
+    }
+}
+
+impl Space {
+    /// The space as JSON.
+    pub fn to_json(&self) -> Value {
+        let Self { owner, rules, .. } = self;
+        let encoding = Encoding::of(&[&self.prefix]);
+        json!({
+            "prefix": encoding.write(&self.prefix),
+            "encoding": encoding,
+            "owner": owner,
+            "writers": rules.writers,
+            "mode": rules.mode,
+            "keep_versions": rules.keep.versions,
+            "keep_seconds": rules.keep.seconds,
+            "forgettable": rules.is_forgettable,
+        })
+    }
+}
+
+/// Puts `bytes` as text under `name`, and how they stand there under `how`.
+fn text(object: &mut Map<String, Value>, (name, how): (&str, &str), bytes: &[u8]) {
+    let encoding = Encoding::of(&[bytes]);
+    object.insert(name.into(), encoding.write(bytes).into());
+    object.insert(how.into(), json!(encoding));
+}

@@ -1,0 +1,133 @@
+//! Queries as addresses have them: a name, and parameters.
+//!
+//! Source: `src/api/openapi.json`. In: a query, or the name and parameters of one. Out: the other.
+//! Holds: a query that is written out reads back the same; a parameter that it does not take is
+//! refused. Elsewhere: the routes (`api`), the bytes of a query (`query`).
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::str::FromStr;
+
+use bytes::Bytes;
+
+use super::super::QueryError;
+use super::query::{LIMIT, LIMIT_MAX, Query, Range};
+
+impl Query {
+    /// Its name, and its parameters with keys in hex.
+    pub fn to_parameters(&self) -> (&'static str, Vec<(&'static str, String)>) {
+        let some = |name, value: Option<String>| value.map(|value| (name, value));
+        let moment = |name, at: &Option<_>| some(name, at.as_ref().map(ToString::to_string));
+        let key = |key: &Bytes| vec![("key", hex::encode(key))];
+        let range = |range: &Range| {
+            vec![
+                ("prefix", hex::encode(&range.prefix)),
+                ("from", hex::encode(&range.from)),
+                ("limit", range.limit.to_string()),
+            ]
+        };
+        let (name, mut all, more) = match self {
+            Self::Get(it, at) => ("record", key(it), [moment("at", at), None]),
+            Self::List(it, at) => ("list", range(it), [moment("at", at), None]),
+            Self::Spaces(it) => ("spaces", range(it), [None, None]),
+            Self::Diff(it, since, until) => {
+                let moments = [moment("since", &Some(*since)), moment("until", until)];
+                ("diff", range(it), moments)
+            }
+            Self::History {
+                key: it,
+                from,
+                limit,
+            } => {
+                let from = some("from", from.map(|number| number.to_string()));
+                (
+                    "history",
+                    key(it),
+                    [from, Some(("limit", limit.to_string()))],
+                )
+            }
+        };
+        all.extend(more.into_iter().flatten());
+        all.push(("encoding", "hex".into()));
+        (name, all)
+    }
+
+    /// The query of this name and these parameters.
+    ///
+    /// Errors: [`QueryError::Malformed`], which names the parameter.
+    pub fn from_parameters(
+        name: &str,
+        parameters: BTreeMap<String, String>,
+    ) -> Result<Self, QueryError> {
+        Self::read(name, parameters).map_err(|reason| QueryError::Malformed { reason })
+    }
+
+    fn read(name: &str, mut parameters: BTreeMap<String, String>) -> Result<Self, String> {
+        let is_hex = match parameters.remove("encoding").as_deref() {
+            None | Some("utf8") => false,
+            Some("hex") => true,
+            Some(_) => return Err("encoding is utf8 or hex".into()),
+        };
+        let mut given = Given { parameters, is_hex };
+        let query = match name {
+            "record" => Self::Get(given.bytes("key")?, given.parsed("at")?),
+            "list" => Self::List(given.range()?, given.parsed("at")?),
+            "spaces" => Self::Spaces(given.range()?),
+            "diff" => Self::Diff(
+                given.range()?,
+                given.parsed("since")?.ok_or("since is missing")?,
+                given.parsed("until")?,
+            ),
+            "history" => Self::History {
+                key: given.bytes("key")?,
+                from: given.parsed("from")?,
+                limit: given.limit()?,
+            },
+            _ => return Err("there is no such query".into()),
+        };
+        if let Some(left) = given.parameters.keys().next() {
+            return Err(format!("{name} takes no parameter {left:.40}"));
+        }
+        query.to_bytes().map_err(|error| error.to_string())?;
+        Ok(query)
+    }
+}
+
+/// Parameters that are not read yet.
+struct Given {
+    parameters: BTreeMap<String, String>,
+    is_hex: bool,
+}
+
+impl Given {
+    fn parsed<T: FromStr<Err: Display>>(&mut self, name: &str) -> Result<Option<T>, String> {
+        let parsed = self.parameters.remove(name).map(|text| text.parse());
+        parsed.transpose().map_err(|why| format!("{name}: {why}"))
+    }
+
+    fn bytes(&mut self, name: &str) -> Result<Bytes, String> {
+        let text = self.parameters.remove(name).unwrap_or_default();
+        let bytes = match self.is_hex {
+            true => hex::decode(text).map_err(|_| format!("{name} is not hex digits"))?,
+            false => text.into_bytes(),
+        };
+        Ok(bytes.into())
+    }
+
+    fn limit(&mut self) -> Result<u16, String> {
+        let limit = self
+            .parsed("limit")
+            .ok()
+            .map(|limit| limit.unwrap_or(LIMIT));
+        let limit = limit.filter(|limit| (1..=LIMIT_MAX).contains(limit));
+        limit.ok_or_else(|| format!("limit is 1 to {LIMIT_MAX}"))
+    }
+
+    fn range(&mut self) -> Result<Range, String> {
+        Ok(Range {
+            prefix: self.bytes("prefix")?,
+            from: self.bytes("from")?,
+            limit: self.limit()?,
+        })
+    }
+}

@@ -1,0 +1,186 @@
+//! Who may do what: the spaces of a ledger, and every refusal that follows from them.
+//!
+//! Source: `docs/reference/records.md`; the words of a refusal are its outcome, a rule of the chain.
+//! In: a signer and what it wants. Out: the space as it would be, or the refusal.
+//! Holds: spaces do not overlap; each has a writer and an owner; no owner loosens one alone.
+//! Elsewhere: what a space is (`space`), doing what is allowed (`execute`).
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Included, Unbounded};
+
+use bytes::Bytes;
+
+use super::super::{Outcome, Signer, Signers, kv};
+use super::forgettable::digest_in;
+use super::operation::{Code, SpaceChange};
+use super::space::{Mode, Rules, Space, WRITERS_MAX, Who};
+
+/// Spaces of one ledger, at most; a further one is `Full`.
+pub const SPACES_MAX: usize = 16_384;
+
+/// Every space, by prefix.
+#[derive(Debug, Default)]
+pub(super) struct Spaces(BTreeMap<Bytes, Space>);
+
+impl Spaces {
+    /// The space that `key` is in.
+    pub(super) fn of(&self, key: &[u8]) -> Option<&Space> {
+        let mut below = self.0.range::<[u8], _>((Unbounded, Included(key)));
+        let (prefix, space) = below.next_back()?;
+        key.starts_with(prefix).then_some(space)
+    }
+
+    pub(super) fn insert(&mut self, space: Space) {
+        self.0.insert(space.prefix.clone(), space);
+    }
+
+    /// The space that `signer` would make of `prefix`, if that has no entries.
+    pub(super) fn created(
+        &self,
+        (prefix, rules): (Bytes, Rules),
+        signer: &Signer,
+        signers: &Signers,
+    ) -> Result<Space, Outcome> {
+        // Else any key could take the letters of the alphabet from everybody.
+        let owner = match signer {
+            Signer::Member { member, .. } => Who::Member(member.to_string()),
+            Signer::Client { member, name, .. } => {
+                Who::Client(member.to_string(), name.to_string())
+            }
+            Signer::Key(_) | Signer::Vote => {
+                let why = "only a member, or a client that it lists, makes a space";
+                return Err(refused(Code::Denied, why));
+            }
+        };
+        let mut above = self.0.range::<[u8], _>((Included(&prefix[..]), Unbounded));
+        let within = above.next().filter(|(other, _)| other.starts_with(&prefix));
+        if let Some(other) = self.of(&prefix).or(within.map(|(_, other)| other)) {
+            return Err(other.refused(Code::Occupied, "spaces do not overlap"));
+        }
+        if self.0.len() >= SPACES_MAX {
+            return Err(kv::outcome(kv::Code::Full, Bytes::new()));
+        }
+        let space = Space {
+            prefix,
+            owner,
+            rules,
+        };
+        match flaw(&space, &space.rules.writers, signers) {
+            Some(why) => Err(refused(Code::BadRules, why)),
+            None => Ok(space),
+        }
+    }
+
+    /// The space of `prefix` as `signer` would change it.
+    pub(super) fn changed(
+        &self,
+        (prefix, change): (&[u8], &SpaceChange),
+        signer: &Signer,
+        signers: &Signers,
+    ) -> Result<Space, Outcome> {
+        let none = || refused(Code::NoSpace, "no space has this prefix");
+        let before = self.0.get(prefix).ok_or_else(none)?;
+        before.check_owner(signer)?;
+        let mut space = before.clone();
+        let Space { owner, rules, .. } = &mut space;
+        *owner = change.owner.as_ref().unwrap_or(owner).clone();
+        let mut removed = change.remove_writers.iter();
+        if let Some(who) = removed.find(|who| !rules.writers.remove(who)) {
+            return Err(before.refused(Code::BadRules, &format!("{who} is no writer")));
+        }
+        rules.writers.extend(change.add_writers.iter().cloned());
+        rules.mode = change.mode.unwrap_or(rules.mode);
+        rules.keep.versions = change.keep_versions.unwrap_or(rules.keep.versions);
+        rules.keep.seconds = change.keep_seconds.unwrap_or(rules.keep.seconds);
+        let is_looser = rules.mode < before.rules.mode || !rules.keep.covers(before.rules.keep);
+        let named = change.add_writers.iter().chain(&change.owner);
+        if let Some(why) = flaw(&space, named, signers) {
+            return Err(before.refused(Code::BadRules, &why));
+        }
+        if is_looser && *signer != Signer::Vote {
+            return Err(before.refused(Code::NeedsVote, "loosening takes the members' vote"));
+        }
+        Ok(space)
+    }
+
+    /// Refuses to forget `key` unless `signer` owns a forgettable space that it is in.
+    pub(super) fn check_forget(&self, key: &[u8], signer: &Signer) -> Result<(), Outcome> {
+        let space = self.of(key).filter(|space| space.rules.is_forgettable);
+        let none = || refused(Code::NoSpace, "the key is in no forgettable space");
+        space.ok_or_else(none)?.check_owner(signer)
+    }
+}
+
+/// Why nobody should want `space`, in which those who are `named` are new.
+fn flaw<'a>(
+    space: &Space,
+    named: impl IntoIterator<Item = &'a Who>,
+    signers: &Signers,
+) -> Option<String> {
+    let mut members = named.into_iter().filter_map(Who::member);
+    if let Some(name) = members.find(|name| !signers.is_member(name)) {
+        return Some(format!("no member is called {name}"));
+    }
+    let rules = &space.rules;
+    let is_there = |who: &Who| who.member().is_none_or(|name| signers.is_member(name));
+    let flaws = [
+        (!rules.writers.iter().any(is_there), "nobody could write"),
+        (rules.writers.len() > WRITERS_MAX, "more than 32 writers"),
+        (space.owner == Who::Everybody, "everybody cannot own"),
+        (
+            rules.is_forgettable && rules.mode == Mode::Grow,
+            "a salted digest cannot grow",
+        ),
+    ];
+    let found = flaws.into_iter().find(|(is_so, _)| *is_so);
+    found.map(|(_, why)| why.to_owned())
+}
+
+impl Space {
+    /// Refuses `signer` unless it may write here.
+    pub(super) fn check_writer(&self, signer: &Signer) -> Result<(), Outcome> {
+        match self.rules.writers.iter().any(|who| who.writes_as(signer)) {
+            true => Ok(()),
+            false => Err(self.refused(Code::Denied, "the signer is none of its writers")),
+        }
+    }
+
+    /// Refuses to make `new` of an entry that holds `old`, where the rules forbid it.
+    pub(super) fn check_change(
+        &self,
+        old: Option<&[u8]>,
+        new: Option<&[u8]>,
+    ) -> Result<(), Outcome> {
+        if self.rules.is_forgettable && new.is_some_and(|new| digest_in(new).is_none()) {
+            return Err(self.refused(Code::Forgettable, "it takes salted digests, no values"));
+        }
+        match self.rules.mode {
+            mode if mode.allows(old, new) => Ok(()),
+            Mode::Grow => Err(self.refused(Code::Fixed, "its entries only grow")),
+            Mode::Once | Mode::Change => Err(self.refused(Code::Fixed, "its entries never change")),
+        }
+    }
+
+    fn check_owner(&self, signer: &Signer) -> Result<(), Outcome> {
+        match self.owner.owns_as(signer) {
+            true => Ok(()),
+            false => Err(self.refused(Code::Denied, "the signer is not its owner")),
+        }
+    }
+
+    /// `space PREFIX of OWNER: WHY`.
+    fn refused(&self, code: Code, why: &str) -> Outcome {
+        let rest = format!(" of {}: {why}", self.owner);
+        refused(
+            code,
+            [b"space ", &self.prefix[..], rest.as_bytes()].concat(),
+        )
+    }
+}
+
+pub(super) fn refused(code: Code, why: impl Into<Bytes>) -> Outcome {
+    Outcome {
+        code: code as u16,
+        bytes: why.into(),
+    }
+}

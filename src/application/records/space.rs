@@ -1,0 +1,300 @@
+//! Spaces: a prefix with an owner, and rules for the entries below it.
+//!
+//! Source: `docs/reference/records.md`. In: bytes, signers. Out: spaces, whether a signer may.
+//! Holds: one space has one encoding. Elsewhere: who may make and change one (`rights`).
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::super::read::{Bound, Cursor, ReadError};
+use crate::blocks::{Signer, is_name};
+use crate::crypto::PublicKey;
+
+/// Writers of one space, at most.
+pub const WRITERS_MAX: usize = 32;
+
+const WHO: Bound = Bound {
+    field: "name",
+    min: 1,
+    max: 129,
+};
+
+/// Somebody who may write or own.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+#[non_exhaustive]
+pub enum Who {
+    /// `everybody`: any key that may submit.
+    Everybody,
+    /// `alice`: a member. It writes by its identity key or any client that it lists, and owns by
+    /// its identity key alone.
+    Member(String),
+    /// `alice/billing`: whichever key the member lists under that name.
+    Client(String, String),
+    /// 64 hex digits: one key.
+    Key(PublicKey),
+}
+
+/// The text names nobody. Whoever wrote it is at fault.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("'{0}' is nobody: write MEMBER, MEMBER/CLIENT, a key of 64 hex digits, or everybody")]
+pub struct WhoError(String);
+
+impl Who {
+    /// The member that it names.
+    pub fn member(&self) -> Option<&str> {
+        match self {
+            Self::Member(member) | Self::Client(member, _) => Some(member),
+            Self::Everybody | Self::Key(_) => None,
+        }
+    }
+
+    /// Whether `signer` writes as this one.
+    pub(super) fn writes_as(&self, signer: &Signer) -> bool {
+        match (self, signer) {
+            (Self::Everybody, _) => true,
+            (Self::Key(key), _) => signer.key() == Some(key),
+            (Self::Member(member), _) => signer.member() == Some(member),
+            (Self::Client(ours, client), Signer::Client { member, name, .. }) => {
+                **member == *ours && **name == *client
+            }
+            (Self::Client(..), Signer::Key(_) | Signer::Member { .. } | Signer::Vote) => false,
+        }
+    }
+
+    /// Whether `signer` decides about what this one owns. A member does for its clients: it could
+    /// list another key under their name anyway.
+    pub(super) fn owns_as(&self, signer: &Signer) -> bool {
+        match (self, signer) {
+            (_, Signer::Vote) => true,
+            (Self::Member(ours) | Self::Client(ours, _), Signer::Member { member, .. }) => {
+                **member == *ours
+            }
+            (Self::Everybody | Self::Member(_), _) => false,
+            (Self::Client(..) | Self::Key(_), _) => self.writes_as(signer),
+        }
+    }
+
+    pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), ReadError> {
+        WHO.write(self.to_string().as_bytes(), out)
+    }
+
+    pub(super) fn read(cursor: &mut Cursor<'_>) -> Result<Self, ReadError> {
+        let bytes = cursor.bytes(WHO)?;
+        let who = str::from_utf8(bytes)
+            .ok()
+            .and_then(|text| text.parse().ok());
+        let who = who.filter(|who: &Self| who.to_string().as_bytes() == bytes);
+        who.ok_or(unknown("name that begins with", bytes[0]))
+    }
+
+    /// Their number u8, then each, in the order of their text.
+    pub(super) fn write_all(all: &BTreeSet<Self>, out: &mut Vec<u8>) -> Result<(), ReadError> {
+        out.push(writers_count(all.len())?);
+        let mut all: Vec<&Self> = all.iter().collect();
+        all.sort_by_cached_key(ToString::to_string);
+        all.into_iter().try_for_each(|who| who.write(out))
+    }
+
+    pub(super) fn read_all(cursor: &mut Cursor<'_>) -> Result<BTreeSet<Self>, ReadError> {
+        let count = writers_count(cursor.u8()?.into())?;
+        let all = (0..count).map(|_| Self::read(cursor));
+        let all = all.collect::<Result<Vec<_>, _>>()?;
+        match all.is_sorted_by(|one, next| one.to_string() < next.to_string()) {
+            true => Ok(all.into_iter().collect()),
+            false => Err(unknown("order of the writers, whose number is", count)),
+        }
+    }
+}
+
+fn writers_count(count: usize) -> Result<u8, ReadError> {
+    let byte = u8::try_from(count).unwrap_or(u8::MAX);
+    let fits = (count <= WRITERS_MAX).then_some(byte);
+    fits.ok_or(unknown("a number of writers above 32:", byte))
+}
+
+pub(super) fn unknown(field: &'static str, value: u8) -> ReadError {
+    ReadError::Unknown { field, value }
+}
+
+pub(super) fn read_flag(cursor: &mut Cursor<'_>) -> Result<bool, ReadError> {
+    match cursor.u8()? {
+        value @ 2.. => Err(unknown("flag", value)),
+        value => Ok(value == 1),
+    }
+}
+
+impl FromStr for Who {
+    type Err = WhoError;
+    fn from_str(text: &str) -> Result<Self, WhoError> {
+        match (text.parse(), text.split_once('/')) {
+            _ if text == "everybody" => Ok(Self::Everybody),
+            (Ok(key), _) => Ok(Self::Key(key)),
+            (_, None) if is_name(text) => Ok(Self::Member(text.into())),
+            (_, Some((member, client))) if is_name(member) && is_name(client) => {
+                Ok(Self::Client(member.into(), client.into()))
+            }
+            _ => Err(WhoError(text.escape_debug().take(80).collect())),
+        }
+    }
+}
+
+impl fmt::Display for Who {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Everybody => f.write_str("everybody"),
+            Self::Member(member) => f.write_str(member),
+            Self::Client(member, client) => write!(f, "{member}/{client}"),
+            Self::Key(key) => key.fmt(f),
+        }
+    }
+}
+
+impl TryFrom<String> for Who {
+    type Error = WhoError;
+    fn try_from(text: String) -> Result<Self, WhoError> {
+        text.parse()
+    }
+}
+
+impl From<Who> for String {
+    fn from(who: Who) -> Self {
+        who.to_string()
+    }
+}
+
+/// What may become of an entry; each allows less than the one before.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Mode {
+    /// It may change and go.
+    #[default]
+    Change,
+    /// It stays, and each value begins with the one before.
+    Grow,
+    /// It stays as it was first written.
+    Once,
+}
+
+impl Mode {
+    /// Its name in output.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Change => "change",
+            Self::Grow => "grow",
+            Self::Once => "once",
+        }
+    }
+
+    /// Whether an entry that holds `old` may come to hold `new`.
+    pub(super) fn allows(self, old: Option<&[u8]>, new: Option<&[u8]>) -> bool {
+        match (self, old) {
+            (Self::Change, _) | (_, None) => true,
+            (Self::Grow, Some(old)) => new.is_some_and(|new| new.starts_with(old)),
+            (Self::Once, Some(_)) => false,
+        }
+    }
+
+    pub(super) fn read(cursor: &mut Cursor<'_>) -> Result<Self, ReadError> {
+        let value = cursor.u8()?;
+        let all = [Self::Change, Self::Grow, Self::Once];
+        let known = all.get(usize::from(value)).copied();
+        known.ok_or(unknown("mode", value))
+    }
+}
+
+/// How long earlier versions of a key stay; the newest one always does. 0 is no bound.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Keep {
+    /// So many of the newest, the present one counted.
+    pub versions: u32,
+    /// For so long after the next one replaced it.
+    pub seconds: u32,
+}
+
+impl Keep {
+    /// Outside of every space, where a deleted key also goes after that time.
+    pub const OUTSIDE: Self = Self {
+        versions: 10,
+        seconds: 30 * 86_400,
+    };
+
+    /// Whether it keeps whatever `other` does.
+    pub(super) fn covers(self, other: Self) -> bool {
+        // Less one, no bound is the highest.
+        let covers = |ours: u32, theirs: u32| ours.wrapping_sub(1) >= theirs.wrapping_sub(1);
+        covers(self.versions, other.versions) && covers(self.seconds, other.seconds)
+    }
+}
+
+/// What holds for the entries of a space.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rules {
+    /// Who may put and delete; at least one.
+    pub writers: BTreeSet<Who>,
+    /// What may become of an entry.
+    pub mode: Mode,
+    /// How long history stays.
+    pub keep: Keep,
+    /// Whether values are salted digests of bytes that travel beside the ledger; never changes.
+    pub is_forgettable: bool,
+}
+
+impl Rules {
+    pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), ReadError> {
+        Who::write_all(&self.writers, out)?;
+        out.push(self.mode as u8);
+        out.extend_from_slice(&self.keep.versions.to_le_bytes());
+        out.extend_from_slice(&self.keep.seconds.to_le_bytes());
+        out.push(self.is_forgettable.into());
+        Ok(())
+    }
+
+    pub(super) fn read(cursor: &mut Cursor<'_>) -> Result<Self, ReadError> {
+        Ok(Self {
+            writers: Who::read_all(cursor)?,
+            mode: Mode::read(cursor)?,
+            keep: Keep {
+                versions: cursor.u32()?,
+                seconds: cursor.u32()?,
+            },
+            is_forgettable: read_flag(cursor)?,
+        })
+    }
+}
+
+/// All keys that begin with a prefix. Spaces do not overlap.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Space {
+    /// 1 to 1024 bytes.
+    pub prefix: Bytes,
+    /// Who changes the rules and has values forgotten.
+    pub owner: Who,
+    /// What holds for its entries.
+    pub rules: Rules,
+}
+
+impl Space {
+    /// The body of its row: owner, rules.
+    pub(super) fn to_body(&self) -> Bytes {
+        let mut out = Vec::new();
+        let written = self.owner.write(&mut out).and(self.rules.write(&mut out));
+        written.expect("a space that was accepted is within its bounds");
+        out.into()
+    }
+
+    pub(super) fn from_body(prefix: &[u8], body: &[u8]) -> Result<Self, ReadError> {
+        let mut cursor = Cursor(body);
+        let space = Self {
+            prefix: Bytes::copy_from_slice(prefix),
+            owner: Who::read(&mut cursor)?,
+            rules: Rules::read(&mut cursor)?,
+        };
+        cursor.end().map(|()| space)
+    }
+}

@@ -1,0 +1,194 @@
+//! A state of `records` as the tables and snapshots hold it, and the way back.
+//!
+//! Source: `docs/reference/records.md`. In: a state, or its entries. Out: chunks, or the state.
+//! Holds: the tree is stored, the map and the spaces follow from it; one state has one stream.
+//! Elsewhere: the entries of a tree (`tree`), segments and their digests (`checkpoint`).
+//!
+//! A snapshot: version u8, height u64, the entries by ascending key as rows of a page, and a row
+//! whose key is empty.
+
+use std::io;
+
+use bytes::{Buf, Bytes, BytesMut};
+
+use super::super::map::{Edit, KEY, Map};
+use super::super::read::{Cursor, ReadError};
+use super::super::tree::{BODY, Cache, Loader, read_row, write_row};
+use super::super::{Chunks, RestoreError, TableEntries};
+use super::draft::State;
+use super::rights::Spaces;
+use super::rows::{ENTRY, Head, SPACE};
+use super::space::{Space, unknown};
+
+const VERSION: u8 = 1;
+
+/// Keys that wait for their place in the map, at most; they go in at once.
+const FILLING_MAX: usize = if cfg!(test) { 100 } else { 1 << 16 };
+
+pub(super) fn write(
+    state: &State,
+    height: u64,
+    piece_bytes: usize,
+) -> impl Iterator<Item = Bytes> + Send + use<> {
+    let (head, mut end) = ([&[VERSION], &height.to_le_bytes()[..]].concat(), Vec::new());
+    write_row(&[], &[], &mut end);
+    let pieces = state.tree.pieces(piece_bytes);
+    std::iter::once(head.into())
+        .chain(pieces)
+        .chain([end.into()])
+}
+
+/// The height of a snapshot and its state.
+pub(super) fn restore(
+    chunks: Chunks<'_>,
+    cache: &mut Cache,
+) -> Result<(u64, State, Spaces), RestoreError> {
+    let mut stream = Stream {
+        chunks,
+        held: BytesMut::new(),
+    };
+    let height = stream.read(|cursor| match cursor.u8()? {
+        VERSION => cursor.u64(),
+        value => Err(unknown("snapshot version", value)),
+    })?;
+    let mut filling = Filling::new(cache);
+    loop {
+        let (key, body) = stream.read(|cursor| {
+            let (key, body) = read_row(cursor)?;
+            Ok((Bytes::copy_from_slice(key), Bytes::copy_from_slice(body)))
+        })?;
+        if key.is_empty() {
+            Cursor(&body).end()?;
+            break;
+        }
+        filling.add(key, body)?;
+    }
+    stream.end()?;
+    let (state, spaces) = filling.finish();
+    Ok((height, state, spaces))
+}
+
+/// The state of `entries`. Those that ascend, as tables give them, need not fit into memory.
+pub(super) fn load(
+    entries: TableEntries<'_>,
+    cache: &mut Cache,
+) -> Result<(State, Spaces), RestoreError> {
+    let mut filling = Filling::new(cache);
+    while let Some((key, body)) = entries.next().transpose()? {
+        if key <= filling.last {
+            let (seen, rest) = (
+                filling.all_so_far(),
+                entries.collect::<io::Result<Vec<_>>>()?,
+            );
+            let mut all: Vec<_> = seen.into_iter().chain([(key, body)]).chain(rest).collect();
+            all.sort_unstable();
+            let mut filling = Filling::new(cache);
+            all.into_iter()
+                .try_for_each(|(key, body)| filling.add(key, body))?;
+            return Ok(filling.finish());
+        }
+        filling.add(key, body)?;
+    }
+    Ok(filling.finish())
+}
+
+/// A state that is filled from entries by ascending key.
+struct Filling<'a> {
+    loader: Loader<'a>,
+    /// The fences that came: few beside the rows.
+    fences: Vec<Bytes>,
+    map: Map,
+    edits: Vec<Edit>,
+    spaces: Spaces,
+    last: Bytes,
+    count: u64,
+}
+
+impl<'a> Filling<'a> {
+    fn new(cache: &'a mut Cache) -> Self {
+        Self {
+            loader: Loader::new(cache),
+            fences: Vec::new(),
+            map: Map::new(),
+            edits: Vec::new(),
+            spaces: Spaces::default(),
+            last: Bytes::new(),
+            count: 0,
+        }
+    }
+
+    fn add(&mut self, key: Bytes, body: Bytes) -> Result<(), RestoreError> {
+        if key <= self.last || u16::try_from(key.len()).is_err() {
+            return Err(RestoreError::Order { index: self.count });
+        }
+        BODY.check(body.len())?;
+        match &key[..] {
+            [ENTRY, name @ ..] => {
+                KEY.check(name.len())?;
+                let value = Head::from_body(&body)?.version.value;
+                let edit =
+                    |value: Bytes| Edit::of_digest(Bytes::copy_from_slice(name), Some(&value));
+                self.edits.extend(value.map(edit));
+            }
+            [SPACE, prefix @ ..] => self.spaces.insert(Space::from_body(prefix, &body)?),
+            key_of_fence if Loader::is_fence(key_of_fence) => self.fences.push(key.clone()),
+            _ => {}
+        }
+        if self.edits.len() == FILLING_MAX {
+            self.map.apply(std::mem::take(&mut self.edits));
+        }
+        (self.last, self.count) = (key.clone(), self.count + 1);
+        self.loader.add(key, body);
+        Ok(())
+    }
+
+    /// The entries that came.
+    fn all_so_far(self) -> Vec<(Bytes, Bytes)> {
+        let rows = self.loader.finish().entries();
+        let rows = rows.filter(|(key, _)| !Loader::is_fence(key));
+        let fences = self.fences.into_iter().map(|key| (key, Bytes::new()));
+        fences.chain(rows).collect()
+    }
+
+    fn finish(mut self) -> (State, Spaces) {
+        self.map.apply(self.edits);
+        (State::new(self.map, self.loader.finish()), self.spaces)
+    }
+}
+
+/// Chunks on the way in.
+struct Stream<'a> {
+    chunks: Chunks<'a>,
+    /// What is not read yet: less than one row and one chunk.
+    held: BytesMut,
+}
+
+impl Stream<'_> {
+    /// What `read` makes of the next bytes, once there are enough of them.
+    fn read<T>(
+        &mut self,
+        read: impl Fn(&mut Cursor<'_>) -> Result<T, ReadError>,
+    ) -> Result<T, RestoreError> {
+        loop {
+            let mut cursor = Cursor(&self.held);
+            match read(&mut cursor) {
+                Err(ReadError::Short) => {
+                    let chunk = self.chunks.next().ok_or(ReadError::Short)??;
+                    self.held.extend_from_slice(&chunk);
+                }
+                done => {
+                    self.held.advance(self.held.len() - cursor.0.len());
+                    return Ok(done?);
+                }
+            }
+        }
+    }
+
+    fn end(self) -> Result<(), RestoreError> {
+        Cursor(&self.held).end()?;
+        for chunk in self.chunks {
+            Cursor(&chunk?).end()?;
+        }
+        Ok(())
+    }
+}

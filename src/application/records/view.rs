@@ -1,0 +1,80 @@
+//! One state of `records`, to read from any thread.
+//!
+//! In: the request of `kv`, queries, keys, sealed roots. Out: the answer of `kv`, proofs.
+//! Holds: what it reads never changes. Elsewhere: how a state comes about (`records`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::super::map::KEY;
+use super::super::{QueryError, Reader, kv};
+use super::draft::State;
+use super::proof;
+use super::query::Query;
+use super::rows::{self, ENTRY, Head};
+use crate::crypto::Digest;
+
+/// The sealed states that must stay provable, by height.
+pub(super) type Sealed = BTreeMap<u64, (Digest, State)>;
+
+/// One state and the sealed ones before it.
+pub(super) struct View {
+    pub(super) height: u64,
+    pub(super) state: State,
+    pub(super) sealed: Sealed,
+}
+
+impl View {
+    fn under(&self, root: &Digest) -> Option<(u64, &State)> {
+        let mut newest_first = self.sealed.iter().rev();
+        let (height, (_, state)) = newest_first.find(|(_, (sealed, _))| sealed == root)?;
+        Some((*height, state))
+    }
+}
+
+impl Reader for View {
+    fn height(&self) -> u64 {
+        self.height
+    }
+
+    /// A [`Query`] is answered by its proof under the root of this state.
+    fn query(&self, request: &[u8]) -> Result<Vec<u8>, QueryError> {
+        if Query::is_meant(request) {
+            return proof::prove(&self.state, request).map_err(malformed);
+        }
+        let kv::Operation::Get { key } = kv::Operation::from_bytes(request).map_err(malformed)?
+        else {
+            return Err(malformed("only get is a request"));
+        };
+        let value = value(&self.state, key);
+        Ok(value.map_or(vec![0], |value| [&[1], &value[..]].concat()))
+    }
+
+    fn prove(&self, key: &[u8], root: &Digest) -> Result<Vec<u8>, QueryError> {
+        KEY.check(key.len()).map_err(malformed)?;
+        let (_, state) = self.under(root).ok_or(QueryError::Root { root: *root })?;
+        let proof = state.map.prove_with(key, value(state, key)).to_bytes();
+        Ok(proof.expect("every value is within its bound"))
+    }
+
+    fn sealed(&self, root: &Digest) -> Option<Arc<dyn Reader>> {
+        let (height, state) = self.under(root)?;
+        Some(Arc::new(Self {
+            height,
+            state: state.clone(),
+            sealed: [(height, (*root, state.clone()))].into(),
+        }))
+    }
+}
+
+fn value(state: &State, key: &[u8]) -> Option<Bytes> {
+    let body = state.tree.get(&rows::row(ENTRY, key))?;
+    Head::from_body(&body).ok()?.version.value
+}
+
+fn malformed(reason: impl ToString) -> QueryError {
+    let reason = reason.to_string();
+    QueryError::Malformed { reason }
+}

@@ -1,0 +1,174 @@
+//! The ordered tree: rows by key under one root digest, their leaves on disk.
+//!
+//! Source: B+ trees (Comer, 1979), copied on write, with BLAKE3 over each page.
+//! In: edits in the order of keys. Out: roots, rows, the pages that prove them, entries to store.
+//! Holds: the same batches of edits give the same pages at every member; a clone costs one count
+//! and never changes; no choice of keys makes a page large or the tree deep.
+//! Elsewhere: what rows mean (`records`), the map whose shape follows from its keys alone (`map`).
+//!
+//! Where a page ends depends on the order of edits, so it is part of the state: beside its rows
+//! the tree stores one *fence* for each page that is not the first of its level, as an entry whose
+//! key is `!`, the level (leaves: 0) and the page's lowest key. Rows have keys above `!`.
+
+mod cache;
+mod edit;
+mod load;
+mod node;
+mod page;
+mod walk;
+
+#[cfg(test)]
+mod tests;
+
+use bytes::Bytes;
+
+pub(crate) use self::cache::Cache;
+pub(crate) use self::load::Loader;
+use self::node::{Child, Node};
+pub(crate) use self::page::{BODY, Page, read_row, write_row};
+pub(crate) use self::walk::{Missing, Walk};
+use super::Change;
+use crate::crypto::Digest;
+
+/// The first byte of a fence's key.
+const FENCE: u8 = b'!';
+
+/// The key under which the page of `level` that begins at `low` is stored.
+fn fence(level: u8, low: &[u8]) -> Bytes {
+    [&[FENCE, level], low].concat().into()
+}
+
+/// Rows by key, whose clones are snapshots that cost nothing.
+#[derive(Clone, Debug)]
+pub(crate) struct Tree {
+    root: Node,
+}
+
+impl Default for Tree {
+    fn default() -> Self {
+        let root = Cache::default().leaf(Page::leaf([]));
+        Self { root }
+    }
+}
+
+impl Tree {
+    /// The digest of all rows and pages.
+    pub(crate) fn root(&self) -> Digest {
+        self.root.hash()
+    }
+
+    /// Bytes of all rows.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.root.bytes()
+    }
+
+    /// The body of the row of `key`.
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
+        let found = walk::get(&self.root, key, Node::page);
+        found.expect("a whole tree has every page")
+    }
+
+    /// The first `count` rows whose keys begin with `prefix`, as long as `is_wanted` says so.
+    pub(crate) fn first(
+        &self,
+        prefix: &[u8],
+        count: usize,
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> Vec<(Bytes, Bytes)> {
+        let mut rows = Vec::new();
+        let scanned = walk::scan(&self.root, prefix, &Node::page, &mut |key, body| {
+            let is_taken = rows.len() < count && key.starts_with(prefix) && is_wanted(&key);
+            rows.extend(is_taken.then_some((key, body)));
+            Ok(is_taken)
+        });
+        scanned.expect("a whole tree has every page");
+        rows
+    }
+
+    /// Does `edits`, which ascend by key, and adds to `fences` what became of those, in order.
+    pub(crate) fn apply(&mut self, edits: &[Change], cache: &mut Cache, fences: &mut Vec<Change>) {
+        assert!(
+            edits.is_sorted_by(|(one, _), (next, _)| one < next),
+            "edits ascend"
+        );
+        self.root = edit::Editor { cache, fences }.root(&self.root, edits);
+    }
+
+    /// Fences, then rows, in the order of their keys: what a [`Loader`] takes.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (Bytes, Bytes)> + Send + use<> {
+        let fences = self.fences().into_iter().map(|key| (key, Bytes::new()));
+        fences.chain(leaves(vec![self.root.clone()]).flat_map(|page| {
+            let rows = page
+                .rows()
+                .map(|(key, body)| (page.own(key), page.own(body)));
+            rows.collect::<Vec<_>>()
+        }))
+    }
+
+    /// [`Tree::entries`] as [`write_row`] writes them, in pieces of at most `most` bytes or one
+    /// leaf. Pieces of rows end where pages do, so a change alters few of them.
+    pub(crate) fn pieces(&self, most: usize) -> impl Iterator<Item = Bytes> + Send + use<> {
+        let mut fences = vec![Vec::new()];
+        for key in self.fences() {
+            if fences
+                .last()
+                .is_some_and(|piece| piece.len() + key.len() + 6 > most)
+            {
+                fences.push(Vec::new());
+            }
+            write_row(&key, &[], fences.last_mut().expect("there is one"));
+        }
+        let mut groups = Vec::new();
+        group(std::slice::from_ref(&self.root), most as u64, &mut groups);
+        let rows = groups.into_iter().map(|nodes| {
+            let mut piece = Vec::new();
+            leaves(nodes).for_each(|page| piece.extend_from_slice(page.row_bytes()));
+            piece
+        });
+        let pieces = fences.into_iter().chain(rows);
+        pieces.filter(|piece| !piece.is_empty()).map(Bytes::from)
+    }
+
+    fn fences(&self) -> Vec<Bytes> {
+        let (mut levels, mut nodes) = (Vec::new(), vec![self.root.clone()]);
+        for level in (0..self.root.level()).rev() {
+            let below: Vec<Child> = nodes.iter().flat_map(Node::children).collect();
+            let lows = below[1..].iter().map(|child| fence(level, &child.low));
+            levels.push(lows.collect::<Vec<_>>());
+            nodes = below.into_iter().map(|child| child.node).collect();
+        }
+        levels.into_iter().rev().flatten().collect()
+    }
+}
+
+/// Cuts `siblings` into runs of at most `most` bytes; one that has more is cut by its children.
+fn group(siblings: &[Node], most: u64, groups: &mut Vec<Vec<Node>>) {
+    let mut room = None;
+    for node in siblings {
+        if node.bytes() > most && node.level() > 0 {
+            group(node.below(), most, groups);
+            room = None;
+            continue;
+        }
+        room = room.and_then(|room: u64| room.checked_sub(node.bytes()));
+        if room.is_none() {
+            groups.push(Vec::new());
+            room = most.checked_sub(node.bytes());
+        }
+        groups.last_mut().expect("there is one").push(node.clone());
+    }
+}
+
+/// The pages of the leaves below `nodes`, in order, each read when its turn comes.
+fn leaves(mut nodes: Vec<Node>) -> impl Iterator<Item = Page> + Send {
+    nodes.reverse();
+    std::iter::from_fn(move || {
+        loop {
+            let node = nodes.pop()?;
+            if node.level() == 0 {
+                return Some(node.whole_page());
+            }
+            nodes.extend(node.below().iter().rev().cloned());
+        }
+    })
+}

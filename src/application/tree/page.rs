@@ -1,0 +1,123 @@
+//! A page of the ordered tree: rows by ascending key, in the bytes that are hashed and proved.
+//!
+//! Source: `docs/reference/records.md`. In: rows, or bytes. Out: the other, and their digest.
+//! Holds: the bytes of a page are whole rows. Elsewhere: where a page ends (`edit`).
+//!
+//! Bytes: `05` for a leaf or `06` for an inner page, then for each row: key length u16, key, body
+//! length u32, body; little-endian. A row of an inner page is a child: the lowest key that it may
+//! hold, and its digest. The digest is BLAKE3 under `Domain::Map`, whose other kinds end at `04`.
+
+use bytes::Bytes;
+
+use super::super::map::VALUE_BYTES_MAX;
+use super::super::read::{Bound, Cursor, ReadError};
+use crate::crypto::{Digest, Domain};
+
+const LEAF: u8 = 5;
+const INNER: u8 = 6;
+
+/// The body of a row: a value and what is said of it.
+pub(crate) const BODY: Bound = Bound {
+    field: "row",
+    min: 0,
+    max: VALUE_BYTES_MAX + 1024,
+};
+
+/// A key and its body.
+pub(super) type Row<'a> = (&'a [u8], &'a [u8]);
+
+/// Rows in one allocation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Page(Bytes);
+
+impl Page {
+    pub(super) fn leaf<'a>(rows: impl IntoIterator<Item = Row<'a>, IntoIter: Clone>) -> Self {
+        Self::of(LEAF, rows.into_iter())
+    }
+
+    pub(super) fn inner<'a>(rows: impl Iterator<Item = Row<'a>> + Clone) -> Self {
+        Self::of(INNER, rows)
+    }
+
+    fn of<'a>(kind: u8, rows: impl Iterator<Item = Row<'a>> + Clone) -> Self {
+        let mut bytes = Vec::with_capacity(1 + rows.clone().map(row_bytes).sum::<usize>());
+        bytes.push(kind);
+        rows.for_each(|(key, body)| write_row(key, body, &mut bytes));
+        Self(bytes.into())
+    }
+
+    /// Reads what [`Page::bytes`] gave.
+    ///
+    /// Errors: [`ReadError`] for everything else.
+    pub(crate) fn from_bytes(bytes: Bytes) -> Result<Self, ReadError> {
+        let mut cursor = Cursor(&bytes);
+        let (field, value) = ("page", cursor.u8()?);
+        if !matches!(value, LEAF | INNER) {
+            return Err(ReadError::Unknown { field, value });
+        }
+        while !cursor.0.is_empty() {
+            read_row(&mut cursor)?;
+        }
+        Ok(Self(bytes))
+    }
+
+    pub(crate) fn bytes(&self) -> &Bytes {
+        &self.0
+    }
+
+    /// Its rows, as [`write_row`] wrote them.
+    pub(super) fn row_bytes(&self) -> &[u8] {
+        &self.0[1..]
+    }
+
+    pub(super) fn is_leaf(&self) -> bool {
+        self.0[0] == LEAF
+    }
+
+    pub(crate) fn hash(&self) -> Digest {
+        Digest::of(Domain::Map, &self.0)
+    }
+
+    pub(super) fn rows(&self) -> impl Iterator<Item = Row<'_>> + Clone {
+        let mut rest = self.row_bytes();
+        std::iter::from_fn(move || {
+            let mut cursor = Cursor(rest);
+            let row = read_row(&mut cursor).ok()?;
+            rest = cursor.0;
+            Some(row)
+        })
+    }
+
+    /// A key or a body of this page, without a copy.
+    pub(super) fn own(&self, part: &[u8]) -> Bytes {
+        self.0.slice_ref(part)
+    }
+
+    /// Which child of an inner page may hold `key`.
+    pub(super) fn child_of(&self, key: &[u8]) -> usize {
+        let later = self.rows().skip(1);
+        later.take_while(|(low, _)| *low <= key).count()
+    }
+}
+
+/// Bytes that `row` takes in a page.
+pub(super) fn row_bytes((key, body): Row<'_>) -> usize {
+    2 + key.len() + 4 + body.len()
+}
+
+/// Appends a row.
+pub(crate) fn write_row(key: &[u8], body: &[u8], out: &mut Vec<u8>) {
+    let length = u16::try_from(key.len()).expect("a row's key is short");
+    out.extend_from_slice(&length.to_le_bytes());
+    out.extend_from_slice(key);
+    let written = BODY.write(body, out);
+    written.expect("a row's body is within its bound");
+}
+
+/// Reads what [`write_row`] wrote.
+///
+/// Errors: [`ReadError`] for everything else.
+pub(crate) fn read_row<'a>(cursor: &mut Cursor<'a>) -> Result<Row<'a>, ReadError> {
+    let length = cursor.u16()?;
+    Ok((cursor.take(length.into())?, cursor.bytes(BODY)?))
+}

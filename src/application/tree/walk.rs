@@ -1,0 +1,151 @@
+//! Reads rows and notes the pages on the way, which then prove what was read.
+//!
+//! Source: `docs/reference/records.md`. In: a tree, or a root with some pages. Out: rows, pages.
+//! Holds: whoever repeats the reads on the noted pages gets the same rows; no row between two that
+//! are given can be left out, since a scan opens every page between them.
+//! Elsewhere: which reads answer a query (`records::query`).
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::Tree;
+use super::node::{Leaf, Node};
+use super::page::Page;
+use crate::crypto::Digest;
+
+/// Levels of a tree in a proof, at most; no real one has half as many.
+const LEVELS_MAX: u8 = 32;
+
+/// A page that a read needs is not in the proof, or would make it too long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Missing;
+
+/// Reads of one tree.
+pub(crate) struct Walk {
+    root: Node,
+    pages: RefCell<BTreeMap<Digest, Page>>,
+    /// Bytes of these.
+    bytes: Cell<usize>,
+    /// Once they have more and something is answered, no further page is opened.
+    bytes_max: usize,
+    has_answer: Cell<bool>,
+}
+
+impl Walk {
+    /// Reads `tree`, until about `bytes_max` of pages are noted.
+    pub(crate) fn of_tree(tree: &Tree, bytes_max: usize) -> Self {
+        Self::new(tree.root.clone(), bytes_max)
+    }
+
+    /// Reads as much of the tree of `root` as `pages` hold.
+    pub(crate) fn of_pages(root: &Digest, mut pages: BTreeMap<Digest, Page>) -> Self {
+        Self::new(link(&root.0, &mut pages, LEVELS_MAX), usize::MAX)
+    }
+
+    fn new(root: Node, bytes_max: usize) -> Self {
+        Self {
+            root,
+            pages: RefCell::default(),
+            bytes: Cell::new(0),
+            bytes_max,
+            has_answer: Cell::new(false),
+        }
+    }
+
+    /// The body of the row of `key`.
+    pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Missing> {
+        get(&self.root, key, |node| self.open(node))
+    }
+
+    /// Gives `each` the rows from the key `from` on, as long as it asks for more.
+    pub(crate) fn scan(
+        &self,
+        from: &[u8],
+        mut each: impl FnMut(Bytes, Bytes) -> Result<bool, Missing>,
+    ) -> Result<(), Missing> {
+        let mut noted = |key, body| {
+            let is_wanted = each(key, body)?;
+            self.has_answer.set(true);
+            Ok(is_wanted)
+        };
+        scan(&self.root, from, &|node| self.open(node), &mut noted).map(drop)
+    }
+
+    /// The pages that were opened, by their digests.
+    pub(crate) fn into_pages(self) -> BTreeMap<Digest, Page> {
+        self.pages.into_inner()
+    }
+
+    fn open(&self, node: &Node) -> Result<Page, Missing> {
+        let mut pages = self.pages.borrow_mut();
+        if let Some(page) = pages.get(&node.hash()) {
+            return Ok(page.clone());
+        }
+        if self.has_answer.get() && self.bytes.get() > self.bytes_max {
+            return Err(Missing);
+        }
+        let page = node.page()?;
+        self.bytes.update(|bytes| bytes + page.bytes().len());
+        pages.insert(node.hash(), page.clone());
+        Ok(page)
+    }
+}
+
+/// The node of the page whose digest is `hash`. An inner page is taken out of `pages`, so that
+/// made-up ones cannot name each other into a tree of any size; empty leaves may repeat.
+fn link(hash: &[u8], pages: &mut BTreeMap<Digest, Page>, levels: u8) -> Node {
+    let hash = hash.try_into().map(Digest).ok().filter(|_| levels > 0);
+    let Some(page) = hash.and_then(|hash| pages.remove(&hash)) else {
+        return Node::Missing;
+    };
+    if page.is_leaf() {
+        if page.row_bytes().is_empty() {
+            pages.insert(page.hash(), page.clone());
+        }
+        return Node::Leaf(Leaf::new(page));
+    }
+    let below = page.rows().map(|(_, hash)| link(hash, pages, levels - 1));
+    let below = below.collect();
+    Node::inner(page, below)
+}
+
+pub(super) fn get(
+    mut node: &Node,
+    key: &[u8],
+    open: impl Fn(&Node) -> Result<Page, Missing>,
+) -> Result<Option<Bytes>, Missing> {
+    loop {
+        let page = open(node)?;
+        if page.is_leaf() {
+            let row = page.rows().find(|row| row.0 == key);
+            return Ok(row.map(|(_, body)| page.own(body)));
+        }
+        node = node.below().get(page.child_of(key)).ok_or(Missing)?;
+    }
+}
+
+/// Says whether `each` wants more.
+pub(super) fn scan(
+    node: &Node,
+    from: &[u8],
+    open: &dyn Fn(&Node) -> Result<Page, Missing>,
+    each: &mut dyn FnMut(Bytes, Bytes) -> Result<bool, Missing>,
+) -> Result<bool, Missing> {
+    let page = open(node)?;
+    if page.is_leaf() {
+        for (key, body) in page.rows().skip_while(|(key, _)| *key < from) {
+            if !each(page.own(key), page.own(body))? {
+                return Ok(false);
+            }
+        }
+        return Ok(true);
+    }
+    for child in node.below().iter().skip(page.child_of(from)) {
+        if !scan(child, from, open, each)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
