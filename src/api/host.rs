@@ -18,8 +18,9 @@ use super::data::{
 use super::problem::Refusal;
 use super::proofs::StateProofs;
 use super::proved::ProvedAnswers;
+use super::records::{Records, RecordsQuery};
 use crate::blocks::proof::Proof;
-use crate::blocks::{Chance, SignedGroup};
+use crate::blocks::{Chance, Genesis, SignedGroup};
 use crate::committee::{Height, ViewId};
 use crate::crypto::PublicKey;
 
@@ -40,6 +41,11 @@ pub type Events = Pin<Box<dyn Stream<Item = Result<Event, Refusal>> + Send>>;
 pub trait Host: Send + Sync + 'static {
     /// What never changes while the member runs.
     fn about(&self) -> About;
+
+    /// The document of the chain, where the host gives it out.
+    fn genesis(&self) -> Option<&Genesis> {
+        None
+    }
 
     /// Admits a client's group and answers when each of its transactions is as far as `wait`.
     ///
@@ -109,6 +115,15 @@ pub trait Host: Send + Sync + 'static {
                 }),
             }
         })
+    }
+
+    /// One page of the application `records`.
+    ///
+    /// Errors: [`Refusal::Invalid`] where the ledger runs another one, [`Refusal::Pruned`] where
+    /// the state that is asked for is held no longer.
+    fn records(&self, query: RecordsQuery) -> Answer<'_, Records> {
+        let reason = format!("this ledger has no {}", query.name);
+        Box::pin(std::future::ready(Err(Refusal::Invalid { reason })))
     }
 
     /// Every executed transaction from ledger sequence `from` on, past and to come.

@@ -212,7 +212,7 @@ async fn value(door: &Door, key: &str, query: &ValueQuery) -> Result<Response, P
 
 /// Waits a moment until what is here is what the others have; else a client that asked for the
 /// present state goes elsewhere.
-async fn level(door: &Door) -> Result<(), Problem> {
+pub(super) async fn level(door: &Door) -> Result<(), Problem> {
     let since = Instant::now();
     while let Some(why) = door.host.behind() {
         if since.elapsed() >= LEVEL_WAIT {

@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, watch};
 
 use super::extract::GROUP_FRAME_BYTES;
 use super::host::Host;
-use super::{checkpoints, events, proofs, reads, submit};
+use super::{checkpoints, events, page, proofs, reads, records, submit};
 use crate::blocks::WithChance;
 
 /// What the door takes at most, of everything that a client can grow.
@@ -114,7 +114,7 @@ pub(super) struct Route {
 }
 
 /// Every route.
-pub(super) const ROUTES: [Route; 17] = [
+pub(super) const ROUTES: &[Route] = &[
     route("/v1/transactions", || post(submit::submit)),
     route("/v1/status", || get(reads::status)),
     route("/v1/blocks/{height}", || get(reads::block)),
@@ -124,12 +124,30 @@ pub(super) const ROUTES: [Route; 17] = [
     route("/v1/kv", || get(reads::value_of_query)),
     route("/v1/kv/{key}", || get(reads::value_of_path)),
     route("/v1/proofs", || get(proofs::proofs)),
+    route("/v1/record", || {
+        get(|door, ask| records::read("record", door, ask))
+    }),
+    route("/v1/list", || {
+        get(|door, ask| records::read("list", door, ask))
+    }),
+    route("/v1/history", || {
+        get(|door, ask| records::read("history", door, ask))
+    }),
+    route("/v1/diff", || {
+        get(|door, ask| records::read("diff", door, ask))
+    }),
+    route("/v1/spaces", || {
+        get(|door, ask| records::read("spaces", door, ask))
+    }),
     route("/v1/events", || get(events::events)),
     route("/v1/membership", || get(reads::membership)),
     route("/v1/views", || get(reads::views)),
     route("/v1/checkpoints", || get(checkpoints::checkpoints)),
     route("/v1/checkpoints/{height}", || get(checkpoints::checkpoint)),
     route("/v1/faults", || get(reads::faults)),
+    route("/v1/genesis", || get(page::genesis)),
+    route("/", || get(page::index)),
+    route("/page/{file}", || get(page::file)),
     route("/v1/openapi.json", || get(reads::openapi)),
     route("/livez", || get(reads::live)),
     route("/readyz", || get(reads::ready)),

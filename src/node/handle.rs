@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 
 use tokio::sync::{oneshot, watch};
 
+use super::http::records::HeldStates;
 use super::intake::pending_replies::{PendingReplies, Promise, Refused, Settlement};
 use super::intake::verifier::{DroppedFrames, SubmissionQueue};
 use super::messages::{Submission, ToReplica};
@@ -72,6 +73,7 @@ pub(crate) struct Parts {
     pub(crate) net: Weak<Net>,
     pub(crate) shared_status: Arc<SharedStatus>,
     pub(crate) application: Box<dyn Application>,
+    pub(crate) held_states: HeldStates,
     pub(crate) counts: Counts,
 }
 

@@ -230,6 +230,7 @@ pub(super) fn start(
         net: Arc::downgrade(&net),
         shared_status: Arc::clone(&shared_status),
         application: (files.plugin.make)(),
+        held_states: Default::default(),
         counts,
     });
     Ok(Node {

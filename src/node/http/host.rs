@@ -14,9 +14,9 @@ use super::answers::{answers, is_old, proved, transaction};
 use super::readiness::{behind, ready, status};
 use super::signed_operations::sign;
 use super::values::{certified_value, present_value, state_proofs};
-use super::{metrics, peer_warnings, responses, retention};
+use super::{metrics, peer_warnings, records, responses, retention};
 use crate::api::{self, Answer, Answers, ProvedAnswers, Refusal, Wait};
-use crate::blocks::{Chance, SignedGroup};
+use crate::blocks::{Chance, Genesis, SignedGroup};
 use crate::committee::{Height, ViewId};
 use crate::consortium::Denied;
 use crate::crypto::PublicKey;
@@ -35,6 +35,10 @@ impl api::Host for Handle {
             bounds: genesis.parameters.bounds(),
             signs_operations: self.parts.who.client.is_some(),
         }
+    }
+
+    fn genesis(&self) -> Option<&Genesis> {
+        Some(&self.parts.who.genesis)
     }
 
     fn submit(&self, group: SignedGroup, wait: Wait) -> Answer<'_, Answers> {
@@ -126,6 +130,10 @@ impl api::Host for Handle {
 
     fn proofs(&self, keys: Vec<Bytes>) -> Answer<'_, api::StateProofs> {
         Box::pin(state_proofs(self, keys))
+    }
+
+    fn records(&self, query: api::RecordsQuery) -> Answer<'_, api::Records> {
+        Box::pin(records::page(self, query))
     }
 
     fn events(&self, from: u64) -> Answer<'_, api::Events> {

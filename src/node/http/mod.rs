@@ -8,6 +8,7 @@ pub(super) mod host;
 pub(super) mod metrics;
 pub(super) mod peer_warnings;
 pub(super) mod readiness;
+pub(super) mod records;
 pub(super) mod responses;
 pub(super) mod retention;
 pub(super) mod settings;

@@ -39,6 +39,7 @@ use crate::committee::{Height, View};
 use crate::consortium::log_records::Name;
 use crate::consortium::{Ledger, Restored};
 use crate::crypto::{Digest, SecretKey};
+use crate::node::store::scratch::Scratch;
 use crate::storage::{
     Log, Options, Position, Reading, Recovered as LogFound, Store, TableError, Tables,
     damaged_tables,
@@ -62,6 +63,18 @@ pub(crate) struct Opening<'a> {
     pub(crate) carried: Option<&'a PredecessorState>,
     /// What is told how far it is.
     pub(crate) progress: &'a Progress,
+}
+
+impl Opening<'_> {
+    /// An application at height 0, with room on this disk; a full one is no reason not to start.
+    fn application(&self) -> Box<dyn Application> {
+        let mut application = (self.make)();
+        match Scratch::new(self.store.dir()) {
+            Ok(scratch) => application.use_store(Arc::new(scratch)),
+            Err(error) => tracing::warn!(%error, "the application keeps everything in memory"),
+        }
+        application
+    }
 }
 
 /// What the disk had.

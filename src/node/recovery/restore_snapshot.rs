@@ -63,7 +63,7 @@ pub(crate) fn restore_snapshot(
     let (height, bytes) = (held.taken.height, held.taken.bytes);
     tracing::info!(target: LOG_TARGET, %height, bytes, "starting from a snapshot");
     opening.progress.log_replay(height, bytes);
-    let mut application = (opening.make)();
+    let mut application = opening.application();
     let chain = opening.genesis.chain();
     let go_on = |bytes| {
         opening.progress.restored(bytes);

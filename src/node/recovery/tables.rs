@@ -75,7 +75,7 @@ fn open_engine(opening: &Opening<'_>, dir: &Path) -> Result<Arc<dyn Tables>, Tab
 
 /// The start at genesis.
 pub(super) fn fresh(opening: &Opening<'_>) -> Start {
-    let (mut application, mut ledger) = ((opening.make)(), Ledger::genesis(opening.genesis));
+    let (mut application, mut ledger) = (opening.application(), Ledger::genesis(opening.genesis));
     if let Some(carried) = opening.carried {
         let filled = carried.fill(&mut *application);
         filled.expect("a state file was loaded when it was read");
@@ -127,7 +127,7 @@ fn load(opening: &Opening<'_>, tables: &dyn Tables) -> Result<Result<Start, Stri
         },
         Err(error) => return Ok(Err(error.to_string())),
     };
-    let mut application = (opening.make)();
+    let mut application = opening.application();
     let mut rows = ApplicationEntries::new(tables, &go_on)?;
     let loaded = application.load(&mut rows, tip.height.0);
     if let Err(error) = loaded {

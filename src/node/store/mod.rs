@@ -10,6 +10,7 @@ pub(super) mod proofs;
 pub(super) mod receipt_log;
 pub(super) mod receipt_tiles;
 pub(super) mod result_rows;
+pub(super) mod scratch;
 pub(super) mod snapshot_store;
 pub(super) mod sorted_run;
 pub(super) mod state_runs;

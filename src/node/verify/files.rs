@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use super::findings::{Findings, Place};
 use super::{VerifyError, keys};
 use crate::node::folder_access::FOLDERS;
+use crate::node::store::scratch;
 use crate::storage::{Store, StoreError, StoreId};
 
 const STORE: &str = "STORE";
@@ -81,6 +82,7 @@ impl Folder<'_> {
             }
             let is_half_made = name.strip_suffix(".tmp").is_some_and(|whole| {
                 let is_trial = folder.is_empty() && whole.starts_with("selftest.");
+                let is_trial = is_trial || folder.is_empty() && name == scratch::NAME;
                 is_trial || whole == STORE || (folder == "tables" && TABLES.contains(&whole))
             });
             if is_half_made && kind.is_file() {

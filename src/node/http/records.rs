@@ -1,0 +1,134 @@
+//! Pages of `records`, each of one certified state; a state is held while its pages are read.
+//!
+//! Source: `src/api/openapi.json`. In: a query. Out: a page, with its proof where that is asked for.
+//! Holds: what is answered was read out of its own proof; at most [`HELD_MAX`] states are held,
+//! each for [`HELD_FOR`] after its last page. Elsewhere: the pages (`application::records`).
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::host::not_found;
+use super::values::{certified, provable, unanswered};
+use crate::api::{self, RecordsQuery, Refusal};
+use crate::application::records::{self, Query, check_answer};
+use crate::application::{QueryError, Reader};
+use crate::blocks::proof::Proof;
+use crate::blocks::time;
+use crate::committee::Height;
+use crate::node::handle::{Handle, Parts};
+use crate::node::status::Certified;
+use crate::node::store::proofs;
+
+/// States that are held for further pages: each keeps alive what has changed since. When full, no
+/// further one is held, so that new readers cut off no old one.
+const HELD_MAX: usize = 8;
+/// How long after one of its pages a state is held.
+const HELD_FOR: Duration = Duration::from_secs(30);
+
+/// States of which a reader was told that there is a next page, by height.
+#[derive(Default)]
+pub(crate) struct HeldStates(Mutex<BTreeMap<Height, (State, Instant)>>);
+
+#[derive(Clone)]
+struct State {
+    certified: Certified,
+    reader: Arc<dyn Reader>,
+}
+
+impl HeldStates {
+    /// Those whose time is not over.
+    fn held(&self) -> MutexGuard<'_, BTreeMap<Height, (State, Instant)>> {
+        let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        held.retain(|_, (_, read)| read.elapsed() < HELD_FOR);
+        held
+    }
+
+    /// The state of `height`, or the newest certified one.
+    fn choose(&self, parts: &Parts, height: Option<Height>) -> Result<State, Refusal> {
+        if let Some((state, _)) = height.and_then(|height| self.held().get(&height).cloned()) {
+            return Ok(state);
+        }
+        let (certified, root) = provable(parts)?;
+        let newest = certified.header.height;
+        if let Some(height) = height.filter(|height| *height != newest) {
+            return Err(Refusal::Pruned {
+                what: format!("the state of height {height}"),
+                lowest: format!("that of height {newest}, which at={height} looks back from,"),
+            });
+        }
+        let reader = parts.latest.get().sealed(&root);
+        let reader = reader.ok_or_else(|| unanswered(QueryError::Root { root }))?;
+        Ok(State { certified, reader })
+    }
+
+    /// Holds `state` for a while from now on, and says whether it was not held before.
+    fn hold(&self, state: State) -> bool {
+        let (mut held, height) = (self.held(), state.certified.header.height);
+        let has_room = held.len() < HELD_MAX || held.contains_key(&height);
+        has_room && held.insert(height, (state, Instant::now())).is_none()
+    }
+}
+
+/// Lets go of the state of `height` once its time is over, also where nobody reads any more.
+async fn let_go(parts: Weak<Parts>, height: Height) {
+    loop {
+        tokio::time::sleep(HELD_FOR).await;
+        let is_held = |parts: Arc<Parts>| parts.held_states.held().contains_key(&height);
+        if !parts.upgrade().is_some_and(is_held) {
+            return;
+        }
+    }
+}
+
+/// The page that `asked` names.
+pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Records, Refusal> {
+    let application = &handle.genesis().parameters.application;
+    if application != records::PLUGIN.name {
+        let reason = format!("this ledger runs {application}: only records has lists and history");
+        return Err(Refusal::Invalid { reason });
+    }
+    let query = Query::from_parameters(asked.name, asked.parameters).map_err(unanswered)?;
+    let (wanted, is_certified) = (asked.state, asked.is_certified);
+    let look = move |parts: &Parts| {
+        let state = parts.held_states.choose(parts, wanted)?;
+        let height = state.certified.header.height;
+        if let Some(named) = query.height().filter(|named| *named > height.0) {
+            let reason = format!("height {named} lies ahead: this member has certified {height}");
+            return Err(Refusal::Invalid { reason });
+        }
+        let (page, has_next) = read(parts, &state, &query, is_certified)?;
+        Ok((page, has_next && parts.held_states.hold(state)))
+    };
+    let (page, is_newly_held) = certified(handle, look).await?;
+    if is_newly_held {
+        tokio::spawn(let_go(Arc::downgrade(&handle.parts), page.height));
+    }
+    Ok(page)
+}
+
+/// The page, and whether there is a next one.
+fn read(
+    parts: &Parts,
+    State { certified, reader }: &State,
+    query: &Query,
+    is_certified: bool,
+) -> Result<(api::Records, bool), Refusal> {
+    let failed = |reason: String| Refusal::Failed { reason };
+    let request = query.to_bytes().map_err(|why| failed(why.to_string()))?;
+    let proof = Bytes::from(reader.query(&request).map_err(unanswered)?);
+    let header = &certified.header;
+    let checked = check_answer(&header.state.unwrap_or_default(), &proof);
+    let (_, answer) = checked.map_err(|why| failed(why.to_string()))?;
+    let proof = is_certified.then(|| proofs::state(&parts.index, certified, &[], proof.to_vec()));
+    let page = api::Records {
+        height: header.height,
+        time: time::write(header.timestamp_us),
+        sequence: header.receipts.size,
+        page: answer.to_json(query),
+        proof: proof.transpose().map_err(not_found)?.map(Proof::State),
+    };
+    Ok((page, answer.next.is_some()))
+}
