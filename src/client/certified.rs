@@ -186,7 +186,7 @@ impl Client {
         let Shared {
             transport, rules, ..
         } = &*self.shared;
-        self.read(|member, limit| async move {
+        self.read_from(self.shared.present(), |member, limit| async move {
             let answer = transport.value(member, key, true, limit).await?;
             CertifiedValue::of(answer.proof, key, |proof| rules.check_proof(proof))
         })
@@ -204,7 +204,7 @@ impl Client {
         let (mut found, mut is_offered) = (Vec::with_capacity(keys.len()), true);
         while let keys @ [first, ..] = &keys[found.len()..] {
             if is_offered {
-                let several = self.read(|member, limit| async move {
+                let several = self.read_from(self.shared.present(), |member, limit| async move {
                     let proofs = transport.proofs(member, keys, limit).await?;
                     let value = |(proof, key): (_, &Bytes)| {
                         let check = |proof: &Proof| rules.check_proof(proof);
@@ -227,9 +227,10 @@ impl Client {
         Ok(found)
     }
 
-    /// What a member can `prove`, asked as [`Client::get`] describes.
-    pub(super) async fn read<T: Proved, F>(
+    /// What a member can `prove`, asked as [`Client::get`] describes for the height `known`.
+    pub(super) async fn read_from<T: Proved, F>(
         &self,
+        known: Height,
         prove: impl Fn(usize, Duration) -> F,
     ) -> Result<T, ClientError>
     where
@@ -238,7 +239,7 @@ impl Client {
         let (shared, start) = (&self.shared, Instant::now());
         let none = || unproved("a read is checked against the genesis document: take Rules::of");
         shared.rules.genesis().ok_or_else(none)?;
-        let how = (&shared.hedge, shared.options.limit, shared.present());
+        let how = (&shared.hedge, shared.options.limit, known);
         let heard = match read(how, prove).await {
             Ok(found) => {
                 // Later reads do not go back behind this one.

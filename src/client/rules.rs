@@ -15,7 +15,7 @@ use super::checked::Checked;
 use super::route::Parcel;
 use crate::api::{Outcome, Submitted, Wait, reply_statement};
 use crate::application::Registry;
-use crate::blocks::proof::{Proof, ProofError, Proved, TransactionProof};
+use crate::blocks::proof::{Proof, ProofError, Proved, StateProof, TransactionProof};
 use crate::blocks::receipts::{Receipt, outcome_digest, verify_inclusion};
 use crate::blocks::{Genesis, ViewChain, codec};
 use crate::committee::{Certificate, Height, Kind, MemberId, Sizes, ViewId};
@@ -162,6 +162,14 @@ impl Rules {
     pub fn check_proof(&self, proof: &Proof) -> Result<Shown, ClientError> {
         let none = || unproved("a proof is checked against the genesis document: take Rules::of");
         shown(proof, self.genesis().ok_or_else(none)?, &self.checked)
+    }
+
+    /// The state root in `proof`, once its certificate holds.
+    pub(super) fn certified_root(&self, proof: &StateProof) -> Result<Digest, ClientError> {
+        let genesis = self
+            .genesis()
+            .ok_or_else(|| unproved("no genesis document"))?;
+        certified_root(proof, genesis, &self.checked)
     }
 
     /// What `proof` shows of the transaction that `parcel` holds and `told` is about.
@@ -333,18 +341,14 @@ pub fn check_proof(proof: &Proof, genesis: &Genesis) -> Result<Shown, ClientErro
 }
 
 fn shown(proof: &Proof, genesis: &Genesis, checked: &Checked) -> Result<Shown, ClientError> {
-    let verifier = Verifier::ed25519();
     match proof {
         Proof::Transaction(proof) => {
+            let verifier = Verifier::ed25519();
             let proved = proof.verify(genesis, &verifier).map_err(unproved)?;
             Ok(Shown::Transaction(proved.into_inner()))
         }
         Proof::State(proof) => {
-            let header = &proof.header;
-            let name = codec::encode(&(header, &proof.certificate, &proof.views));
-            let verify = || proof.verify(genesis, &verifier).map(drop).map_err(unproved);
-            checked.once(Digest::of(Domain::Audit, &name), verify)?;
-            let root = header.state.ok_or_else(|| unproved(ProofError::NoState))?;
+            let (header, root) = (&proof.header, certified_root(proof, genesis, checked)?);
             let registry = Registry::standard().map_err(unproved)?;
             let plugin = registry.get(&genesis.parameters.application);
             let application = (plugin.map_err(unproved)?.make)();
@@ -360,4 +364,17 @@ fn shown(proof: &Proof, genesis: &Genesis, checked: &Checked) -> Result<Shown, C
             })
         }
     }
+}
+
+fn certified_root(
+    proof: &StateProof,
+    genesis: &Genesis,
+    checked: &Checked,
+) -> Result<Digest, ClientError> {
+    let name = codec::encode(&(&proof.header, &proof.certificate, &proof.views));
+    let verify = || proof.verify(genesis, &Verifier::ed25519()).map(drop);
+    let verified = checked.once(Digest::of(Domain::Audit, &name), verify);
+    verified.map_err(unproved)?;
+    let root = proof.header.state;
+    root.ok_or_else(|| unproved(ProofError::NoState))
 }

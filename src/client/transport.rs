@@ -23,7 +23,7 @@ use crate::api::{
     Answers, Block, Checkpoints, Clocks, Faults, Membership, Problem, ProvedAnswers, Refused,
     Settled, Snapshot, Standing, StateProofs, Status, Transaction,
 };
-use crate::api::{PROOFS_KEYS_MAX, Value, Views, Wait};
+use crate::api::{PROOFS_KEYS_MAX, Records, Value, Views, Wait};
 use crate::blocks::Chance;
 use crate::committee::{Height, ViewId};
 use crate::crypto::PublicKey;
@@ -115,6 +115,18 @@ pub trait Transport: Send + Sync + 'static {
         _limit: Duration,
     ) -> Asked<'a, StateProofs> {
         let reason = "this transport does not ask for several keys";
+        Box::pin(std::future::ready(Err(AskError::Malformed(reason.into()))))
+    }
+
+    /// What one member answers to `GET path`, a read of `records`. A transport that cannot ask
+    /// says so, and then [`Client::query`](super::Client::query) reads nothing.
+    fn records<'a>(
+        &'a self,
+        _member: usize,
+        _path: &'a str,
+        _limit: Duration,
+    ) -> Asked<'a, Records> {
+        let reason = "this transport does not ask for records";
         Box::pin(std::future::ready(Err(AskError::Malformed(reason.into()))))
     }
 
@@ -292,6 +304,11 @@ impl Api {
             path.push_str(&const_hex::encode(key));
         }
         self.get(&path, limit).await
+    }
+
+    /// `GET path`, a read of `records`.
+    pub(super) async fn records(&self, path: &str, limit: Duration) -> Result<Records, AskError> {
+        self.get(path, limit).await
     }
 
     /// `GET /metrics`.
@@ -485,6 +502,10 @@ impl Transport for Doors {
         limit: Duration,
     ) -> Asked<'a, StateProofs> {
         Box::pin(self.0[member].proofs(keys, limit))
+    }
+
+    fn records<'a>(&'a self, member: usize, path: &'a str, limit: Duration) -> Asked<'a, Records> {
+        Box::pin(self.0[member].records(path, limit))
     }
 
     fn status(&self, member: usize) -> Asked<'_, Status> {

@@ -154,6 +154,18 @@ impl Query {
         moments.into_iter().filter_map(height).max()
     }
 
+    /// The same with another limit.
+    pub fn limited(mut self, most: u16) -> Self {
+        match &mut self {
+            Self::List(range, _) | Self::Diff(range, ..) | Self::Spaces(range) => {
+                range.limit = most
+            }
+            Self::History { limit, .. } => *limit = most,
+            Self::Get(..) => {}
+        }
+        self
+    }
+
     /// The query for the page after `answer`; none after the last.
     pub fn after(&self, answer: &Answer) -> Option<Self> {
         let mut query = self.clone();

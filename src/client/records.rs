@@ -1,0 +1,225 @@
+//! Lists, history and transactions of the application `records`, for programs.
+//!
+//! Source: `docs/use/records.md`. In: queries, transactions. Out: [`Page`]s, results.
+//! Holds: a page is read out of its proof, which is of the query that was asked; the pages of one
+//! listing show one state. Elsewhere: what a query means (`application::records`), who is asked
+//! (`certified`).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::certified::{Proved, read};
+use super::rules::unproved;
+use super::{AskError, Client, ClientError, Members, Rules};
+use crate::api::{Records, Refusal, Submitted, Wait};
+use crate::application::records::{
+    Answer, LIMIT, Moment, Operation, Query, Range, Transaction, check_answer,
+};
+use crate::blocks::proof::Proof;
+use crate::committee::Height;
+
+/// What a certified state answers to a query.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Page {
+    /// The question.
+    pub query: Query,
+    /// The items, and where the next page begins.
+    pub answer: Answer,
+    /// The height of that state.
+    pub height: Height,
+    /// The time of its block, in microseconds since the Unix epoch.
+    pub time_us: u64,
+    /// The first event after it: who has read all pages follows from that of the first one on.
+    pub sequence: u64,
+    /// Shows the same to anybody who has the genesis document, offline.
+    pub proof: Proof,
+}
+
+impl Page {
+    /// What `proof` shows. Its certificate is checked where `rules` have a genesis document.
+    ///
+    /// Errors: [`ClientError::Unproved`] where it shows no page.
+    pub fn of(proof: Proof, rules: &Rules) -> Result<Self, ClientError> {
+        let state = match &proof {
+            Proof::State(state) if state.key.is_empty() => state,
+            Proof::State(_) | Proof::Transaction(_) => return Err(unproved("it is of no page")),
+        };
+        let header = &state.header;
+        let root = match rules.is_checked() {
+            true => rules.certified_root(state)?,
+            false => header.state.unwrap_or_default(),
+        };
+        let (query, answer) = check_answer(&root, &state.map).map_err(unproved)?;
+        Ok(Self {
+            query,
+            answer,
+            height: header.height,
+            time_us: header.timestamp_us,
+            sequence: header.receipts.size,
+            proof,
+        })
+    }
+
+    /// The page in a member's answer to `ask`.
+    fn answering(records: Records, ask: &Ask, rules: &Rules) -> Result<Self, AskError> {
+        let bad = |reason: &str| AskError::Malformed(reason.to_owned());
+        let proof = records.proof.ok_or_else(|| bad("it holds no proof"))?;
+        let page = Self::of(proof, rules).map_err(|error| bad(&error.to_string()))?;
+        let is_asked = page.query == ask.query
+            && ask.state.is_none_or(|height| height == page.height)
+            && ask.query.height().is_none_or(|at| at <= page.height.0);
+        let other = || bad("its proof is of something else");
+        is_asked.then_some(page).ok_or_else(other)
+    }
+
+    /// How to ask for the next page: of this state while a member holds it, and else of a later
+    /// one that looks back at this one.
+    fn after(&self) -> Option<[Ask; 2]> {
+        let query = self.query.after(&self.answer)?;
+        let mut later = query.clone();
+        if let Query::List(_, at) | Query::Diff(_, _, at) = &mut later {
+            let is_ahead = |at: &Moment| matches!(at, Moment::Time(time) if *time > self.time_us);
+            let fixed = at.filter(|at| !is_ahead(at));
+            *at = fixed.or(Some(Moment::Height(self.height.0)));
+        }
+        let state = Some(self.height);
+        Some([Ask { query, state }, Ask::newest(later)])
+    }
+}
+
+impl Proved for Page {
+    fn height(&self) -> Height {
+        self.height
+    }
+
+    fn has_absence(&self) -> bool {
+        self.answer == Answer::default()
+    }
+}
+
+/// A query, and the state that it is about.
+struct Ask {
+    query: Query,
+    state: Option<Height>,
+}
+
+impl Ask {
+    fn newest(query: Query) -> Self {
+        Self { query, state: None }
+    }
+
+    /// Its address at a member.
+    fn path(&self) -> String {
+        let (name, mut parameters) = self.query.to_parameters();
+        parameters.extend(self.state.map(|height| ("state", height.to_string())));
+        let mut query = url::form_urlencoded::Serializer::new(String::new());
+        let query = query.extend_pairs(parameters).finish();
+        format!("/v1/{name}?certified=true&{query}")
+    }
+}
+
+impl Members {
+    /// What the newest certified state answers to `query`, from the first member that proves it.
+    ///
+    /// Errors: as [`Members::ask`]; [`AskError::Malformed`] where a proof does not hold.
+    pub async fn query(&self, query: Query, rules: &Rules) -> Result<Page, AskError> {
+        self.query_since(Height(0), query, rules).await
+    }
+
+    /// As [`Members::query`]; where the first answer is of a state below `known`, all are asked.
+    pub(crate) async fn query_since(
+        &self,
+        known: Height,
+        query: Query,
+        rules: &Rules,
+    ) -> Result<Page, AskError> {
+        self.page(known, &Ask::newest(query), rules).await
+    }
+
+    /// As [`Client::next_page`].
+    ///
+    /// Errors: as [`Members::query`].
+    pub async fn next_page(&self, page: &Page, rules: &Rules) -> Result<Option<Page>, AskError> {
+        let Some([held, later]) = page.after() else {
+            return Ok(None);
+        };
+        match self.page(Height(0), &held, rules).await {
+            Ok(next) => Ok(Some(next)),
+            Err(_) => self.page(page.height, &later, rules).await.map(Some),
+        }
+    }
+
+    async fn page(&self, known: Height, ask: &Ask, rules: &Rules) -> Result<Page, AskError> {
+        let path = &ask.path();
+        let prove = |member: usize, limit: Duration| async move {
+            Page::answering(self.doors[member].records(path, limit).await?, ask, rules)
+        };
+        let found = read((&self.hedge, self.limit, known), prove).await;
+        found.map_err(|heard| heard.into_iter().next().unwrap_or(AskError::Silent))
+    }
+}
+
+impl Client {
+    /// The first page of the entries whose keys begin with `prefix`; none between two of them can
+    /// be left out.
+    ///
+    /// Errors: as [`Client::get`].
+    pub async fn list(&self, prefix: impl Into<Bytes>) -> Result<Page, ClientError> {
+        self.query(Query::List(Range::of(prefix), None)).await
+    }
+
+    /// The first page of the versions of `key`, from the newest down.
+    ///
+    /// Errors: as [`Client::get`].
+    pub async fn history(&self, key: impl Into<Bytes>) -> Result<Page, ClientError> {
+        let (key, from, limit) = (key.into(), None, LIMIT);
+        self.query(Query::History { key, from, limit }).await
+    }
+
+    /// What the ledger answers to `query`, in a state as new as that of [`Client::get`].
+    ///
+    /// Errors: as [`Client::get`].
+    pub async fn query(&self, query: Query) -> Result<Page, ClientError> {
+        self.page(&Ask::newest(query)).await
+    }
+
+    /// The page after `page`, as the ledger stood then; none after the last. Where no member holds
+    /// that state any more it is read from history, and an entry whose version is kept no longer
+    /// says so.
+    ///
+    /// Errors: as [`Client::get`].
+    pub async fn next_page(&self, page: &Page) -> Result<Option<Page>, ClientError> {
+        let Some([held, later]) = page.after() else {
+            return Ok(None);
+        };
+        match self.page(&held).await {
+            Ok(next) => Ok(Some(next)),
+            Err(_) => self.page(&later).await.map(Some),
+        }
+    }
+
+    /// Makes all changes of `transaction` or none, and waits until that is durable; the code of the
+    /// result says which.
+    ///
+    /// Errors: as [`Client::submit`].
+    pub async fn transact(&self, transaction: Transaction) -> Result<Submitted, ClientError> {
+        let bytes = Operation::Transact(transaction).to_bytes().map_err(|why| {
+            let reason = why.to_string();
+            let problem = Refusal::Invalid { reason }.into();
+            ClientError::Refused { problem }
+        })?;
+        self.submit(bytes.into(), Wait::Durable).await
+    }
+
+    async fn page(&self, ask: &Ask) -> Result<Page, ClientError> {
+        let (shared, path) = (&self.shared, &ask.path());
+        let known = ask.state.unwrap_or_else(|| shared.present());
+        self.read_from(known, |member, limit| async move {
+            let records = shared.transport.records(member, path, limit).await?;
+            Page::answering(records, ask, &shared.rules)
+        })
+        .await
+    }
+}
