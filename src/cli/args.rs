@@ -16,9 +16,12 @@ use super::engines::{EngineArgs, EnginesArgs};
 use super::lab::LabVerb;
 use super::member::MembersVerb;
 use super::member::rejoin::RejoinArgs;
+use super::records::RecordsVerb;
 use super::restore::RestoreArgs;
+use super::signing::Signing;
 use super::simulate::SimulateArgs;
 use super::start::StartArgs;
+use crate::application::records::Moment;
 
 /// The program's arguments.
 #[derive(Debug, Parser)]
@@ -94,6 +97,8 @@ pub(crate) enum Progress {
 pub(crate) enum Verb {
     #[command(flatten)]
     Ledger(LedgerVerb),
+    #[command(flatten)]
+    Records(RecordsVerb),
     #[command(flatten)]
     Member(MemberVerb),
     #[command(flatten)]
@@ -279,9 +284,8 @@ pub(crate) struct SubmitArgs {
     /// How far the submission must be before it is answered.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) wait: WaitFor,
-    /// The client's key: a file in $CONSORTIUM_HOME, made on first use.
-    #[arg(long, value_name = "NAME", default_value = "default")]
-    pub(crate) key: String,
+    #[command(flatten)]
+    pub(crate) signing: Signing,
     /// Makes it idempotent: the same key, id and operation executes once, whoever sends it again.
     #[arg(long, value_name = "TEXT")]
     pub(crate) id: Option<String>,
@@ -304,6 +308,12 @@ pub(crate) struct SubmitArgs {
 pub(crate) struct GetArgs {
     /// The key.
     pub(crate) key: String,
+    /// The key is given in hex digits.
+    #[arg(long)]
+    pub(crate) hex: bool,
+    /// The value as it was then; a time is UTC unless it has an offset.
+    #[arg(long, value_name = "HEIGHT|TIME")]
+    pub(crate) at: Option<Moment>,
     /// Asks for a proof and checks it; of absence too.
     #[arg(long)]
     pub(crate) certified: bool,

@@ -26,7 +26,9 @@ mod output;
 mod ports;
 mod processes;
 mod reads;
+mod records;
 mod restore;
+mod signing;
 mod simulate;
 mod start;
 mod status;
@@ -104,6 +106,7 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
             MemberVerb::Member(verb) => on_runtime(member::run(&common, &verb)),
             MemberVerb::Checkpoint(verb) => checkpoint::run(&common, &verb),
         },
+        Verb::Records(verb) => on_runtime(records::run(&common, &verb)),
         Verb::Lab(verb) => lab::run(&common, &verb),
         Verb::Tool(verb) => match verb {
             ToolVerb::Verify(args) => verify::run(&common, &args),

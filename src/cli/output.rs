@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use super::args::{Common, Format, Progress};
 use super::failure::Failure;
+use crate::api::Encoding;
 
 /// Where data goes.
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +60,14 @@ impl Output {
     /// Prints text and a line end, at once.
     pub(crate) fn lines(self, text: &str) -> Result<(), Failure> {
         self.bytes(format!("{}\n", text.trim_end_matches('\n')).as_bytes())
+    }
+
+    /// Prints a value: text with a line end, anything else as it is.
+    pub(crate) fn value(self, value: &[u8]) -> Result<(), Failure> {
+        match Encoding::write(value) {
+            (text, Encoding::Utf8) => self.lines(&text),
+            (_, Encoding::Hex) => self.bytes(value),
+        }
     }
 
     /// Prints bytes as they are, at once.

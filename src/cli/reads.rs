@@ -15,6 +15,7 @@ use super::args::{BlockArgs, Common, GetArgs, TailArgs};
 use super::chance;
 use super::failure::Failure;
 use super::output::{Output, pairs, say, short, table};
+use super::records;
 use super::submit::shown;
 use super::target::{OTHER_LEDGER, QUICK, Targets};
 use crate::api::{Block, Encoding, Event, Value};
@@ -25,21 +26,21 @@ use crate::client::{Api, AskError};
 const LAST: u64 = 10;
 
 pub(crate) async fn get(common: &Common, args: &GetArgs) -> Result<ExitCode, Failure> {
+    if let Some(at) = args.at {
+        return records::get_at(common, args, at).await;
+    }
     let targets = Targets::find(common)?;
-    let key = args.key.as_bytes();
+    let key = &records::key_of(&args.key, args.hex)?;
     let value = match args.certified || args.proof.is_some() {
         false => present(&targets, key).await?,
-        true => certified(&targets, args).await?,
+        true => certified(&targets, key, args).await?,
     };
     let output = Output::new(common);
     if output.is_json() {
         let chance = chance::present(&targets).await;
         output.document(&WithChance::new(&value, chance), |_| String::new())?;
     } else if let Some(text) = &value.value {
-        match value.encoding {
-            Encoding::Utf8 => output.lines(text)?,
-            Encoding::Hex => output.bytes(&value.encoding.read(text).unwrap_or_default())?,
-        }
+        output.value(&value.encoding.read(text).unwrap_or_default())?;
     }
     if value.value.is_some() {
         return Ok(ExitCode::SUCCESS);
@@ -69,8 +70,8 @@ async fn present(targets: &Targets, key: &[u8]) -> Result<Value, Failure> {
     Ok(newest.unwrap_or(value))
 }
 
-async fn certified(targets: &Targets, args: &GetArgs) -> Result<Value, Failure> {
-    let found = targets.certified(args.key.as_bytes()).await?;
+async fn certified(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Value, Failure> {
+    let found = targets.certified(key).await?;
     if let Some(path) = &args.proof {
         chance::write_proof(path, &found.proof, targets)?;
     }

@@ -55,7 +55,9 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         expiry_blocks: args.expiry,
         ..Options::default()
     };
-    let client = targets.client(&args.key, options).await?;
+    let client = targets
+        .client_of(args.signing.secret(common)?, options)
+        .await?;
     let chance = chance::present(&targets).await;
     let Some(operation) = operation else {
         let named = args

@@ -20,8 +20,7 @@ use crate::api::{MemberName, Standing};
 use crate::application::kv;
 use crate::blocks::{Genesis, Parameters, saved_text};
 use crate::client::{
-    Api, AskError, CertifiedValue, Client, ClientError, Doors, Keystore, Members, Options, Roots,
-    Rules, Tail,
+    Api, AskError, CertifiedValue, Client, ClientError, Doors, Members, Options, Roots, Rules, Tail,
 };
 use crate::committee::MemberId;
 use crate::crypto::SecretKey;
@@ -259,12 +258,6 @@ impl Targets {
         }
     }
 
-    /// A client with the key called `key`.
-    pub(crate) async fn client(&self, key: &str, options: Options) -> Result<Client, Failure> {
-        let secret = Keystore::from_environment()?.key(key)?;
-        self.client_of(secret, options).await
-    }
-
     /// A client that signs with `secret`.
     pub(crate) async fn client_of(
         &self,
@@ -354,14 +347,21 @@ impl Targets {
         asked.await
     }
 
+    /// The genesis document, which a certified read needs.
+    pub(crate) fn need_genesis(&self) -> Result<&Genesis, Failure> {
+        let what = "a certified read is checked against the genesis document, and none is named";
+        let genesis = self.genesis.as_ref();
+        genesis.ok_or_else(|| Failure::usage(what, "add --genesis FILE"))
+    }
+
+    /// Asks the members for what proves itself.
+    pub(crate) fn asks(&self) -> &Members {
+        &self.asks
+    }
+
     /// What the ledger holds under `key`, proved from the genesis document on.
     pub(crate) async fn certified(&self, key: &[u8]) -> Result<CertifiedValue, Failure> {
-        let Some(genesis) = &self.genesis else {
-            return Err(Failure::usage(
-                "a certified read is checked against the genesis document, and none is named",
-                "add --genesis FILE",
-            ));
-        };
+        let genesis = self.need_genesis()?;
         let ask = &async |api: Api, limit| api.value(key, true, limit).await;
         let question = |api, limit| self.of_ledger(ask, (api, limit));
         let found = self.asks.certified_by((key, genesis), question).await;

@@ -19,9 +19,11 @@ use super::documents::{self, kind_of};
 use super::failure::Failure;
 use super::node_access;
 use super::output::{Output, pairs, say, short};
+use super::records::show;
 use super::target::read_genesis;
 use crate::api::{Encoding, Outcome};
-use crate::blocks::proof::{PROOF_BYTES_MAX, Proof};
+use crate::blocks::proof::StateProof;
+use crate::blocks::proof::{PROOF_BYTES_MAX, Proof, StateProof};
 use crate::blocks::{Chance, Genesis, Predecessor, Step, saved_text};
 use crate::client::{Shown, check_proof};
 use crate::committee::{Height, MemberId, ViewId};
@@ -123,6 +125,13 @@ pub(crate) enum ProofReport {
         value: Option<String>,
         encoding: Encoding,
         state_root: Digest,
+    },
+    Page {
+        query: String,
+        #[serde(flatten)]
+        page: serde_json::Map<String, serde_json::Value>,
+        #[serde(skip)]
+        table: String,
     },
 }
 
@@ -427,6 +436,14 @@ impl Report {
             Shown::State {
                 key, value, root, ..
             } => {
+                if let Proof::State(StateProof { map, .. }) = proof
+                    && let Ok((query, answer)) = check_answer(&root, map)
+                {
+                    let page = answer.to_json(&query);
+                    let (table, query) = (show::page(&query, &answer), show::question(&query));
+                    self.proof = Some(ProofReport::Page { query, page, table });
+                    return;
+                }
                 let (key, key_encoding) = Encoding::write(&key);
                 let (value, encoding) = value.map(|bytes| Encoding::write(&bytes)).unzip();
                 ProofReport::State {
@@ -485,6 +502,11 @@ impl Report {
                 rows.push(("key", key.clone()));
                 rows.push(("value", value.clone().unwrap_or_else(|| "(absent)".into())));
             }
+            Some(ProofReport::Page { query, page, .. }) => {
+                let is_whole = page.get("next").is_none_or(serde_json::Value::is_null);
+                rows.push(("query", query.clone()));
+                rows.push(("more_pages", (!is_whole).to_string()));
+            }
             None => {}
         }
         if let Some(Link {
@@ -502,6 +524,11 @@ impl Report {
         for found in &self.faults {
             rows.push(("fault", format!("{}: {}", found.file, found.what)));
         }
-        pairs(&rows)
+        match &self.proof {
+            Some(ProofReport::Page { table, .. }) => format!("{}\n\n{table}", pairs(&rows)),
+            Some(ProofReport::Transaction { .. } | ProofReport::State { .. }) | None => {
+                pairs(&rows)
+            }
+        }
     }
 }

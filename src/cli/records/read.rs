@@ -1,0 +1,205 @@
+//! `list`, `history`, `diff` and `get --at`: pages of one state, printed as one document.
+//!
+//! Source: `docs/use/records.md`. In: a query. Out: its items. Holds: what is printed comes out of
+//! proofs, which are checked against the genesis document wherever one is at hand.
+//! Elsewhere: pages and their proofs (`client`), tables (`show`).
+
+use std::process::ExitCode;
+
+use bytes::Bytes;
+use indicatif::ProgressBar;
+use serde_json::Value;
+
+use super::super::args::{Common, GetArgs, Progress};
+use super::super::chance;
+use super::super::failure::Failure;
+use super::super::output::{Output, say};
+use super::super::target::Targets;
+use super::{Reading, key_of, show};
+use crate::application::records::{Answer, Entry, Moment, Next, Query};
+use crate::blocks::{WithChance, time};
+use crate::client::{Page, Rules};
+use crate::committee::Height;
+
+/// The members, and what their pages are checked against.
+pub(super) struct Reader {
+    pub(super) targets: Targets,
+    rules: Rules,
+}
+
+impl Reader {
+    pub(super) async fn find(common: &Common, is_certified: bool) -> Result<Self, Failure> {
+        let targets = Targets::find(common)?;
+        if is_certified {
+            targets.need_genesis()?;
+        }
+        let rules = targets.rules().await?;
+        Ok(Self { targets, rules })
+    }
+
+    pub(super) async fn first(&self, query: Query) -> Result<Page, Failure> {
+        self.since(Height(0), query).await
+    }
+
+    /// The first page, of a state from `height` on if a member has one.
+    pub(super) async fn since(&self, height: Height, query: Query) -> Result<Page, Failure> {
+        let wrong = |why| Failure::usage(why, "a key has 1 to 1024 bytes, a prefix at most 1024");
+        query.to_bytes().map_err(wrong)?;
+        let page = self
+            .targets
+            .asks()
+            .query_since(height, query, &self.rules)
+            .await;
+        page.map_err(|heard| self.targets.in_vain(&heard))
+    }
+
+    /// `first` with the items of the pages after it, as many as `how` wants.
+    async fn gather(&self, first: Page, how: &Reading, bar: &ProgressBar) -> Result<Page, Failure> {
+        let (mut all, mut page) = (first.clone(), first);
+        while how.proof.is_none() && how.page_limit(count(&all.answer)) > 0 {
+            page.query = page
+                .query
+                .clone()
+                .limited(how.page_limit(count(&all.answer)));
+            let next = self.targets.asks().next_page(&page, &self.rules).await;
+            let Some(next) = next.map_err(|heard| self.targets.in_vain(&heard))? else {
+                break;
+            };
+            page = next;
+            let (all, more) = (&mut all.answer, &mut page.answer);
+            all.entries.append(&mut more.entries);
+            all.differences.append(&mut more.differences);
+            all.spaces.append(&mut more.spaces);
+            all.next.clone_from(&more.next);
+            bar.set_message(format!("{} read", count(all)));
+            bar.tick();
+        }
+        Ok(all)
+    }
+
+    /// Prints `page` as JSON, or `text`.
+    async fn print(&self, common: &Common, page: &Page, text: String) -> Result<(), Failure> {
+        let mut document = page.answer.to_json(&page.query);
+        document.insert("height".into(), page.height.0.into());
+        document.insert("time".into(), time::write(page.time_us).into());
+        document.insert("sequence".into(), page.sequence.into());
+        document.insert("certified".into(), self.rules.is_checked().into());
+        let chance = chance::present(&self.targets).await;
+        let document = WithChance::new(Value::from(document), chance);
+        Output::new(common).document(&document, |_| chance::below(text, chance))
+    }
+
+    async fn print_all(
+        &self,
+        common: &Common,
+        query: Query,
+        how: &Reading,
+    ) -> Result<usize, Failure> {
+        let first = self.first(query).await?;
+        if let Some(path) = &how.proof {
+            chance::write_proof(path, &first.proof, &self.targets)?;
+        }
+        let bar = match common.progress {
+            Progress::Auto => ProgressBar::new_spinner(),
+            Progress::Json | Progress::None => ProgressBar::hidden(),
+        };
+        let all = self.gather(first, how, &bar).await;
+        bar.finish_and_clear();
+        let all = all?;
+        let text = match Output::new(common).is_json() {
+            true => String::new(),
+            false => show::page(&all.query, &all.answer),
+        };
+        self.print(common, &all, text).await?;
+        match &all.answer.next {
+            Some(Next::Version(number)) => say(format!("note: there are more: --from {number}")),
+            Some(Next::Key(key)) => say(format!("note: there are more: {}", from(key, how.hex))),
+            None => {}
+        }
+        Ok(count(&all.answer))
+    }
+}
+
+fn count(answer: &Answer) -> usize {
+    answer.entries.len() + answer.differences.len() + answer.spaces.len()
+}
+
+/// The flag that goes on at `key`.
+fn from(key: &[u8], is_hex: bool) -> String {
+    let text = str::from_utf8(key).ok().filter(|text| show::is_plain(text));
+    match text.and_then(|text| shlex::try_quote(text).ok()) {
+        _ if is_hex => format!("--from {}", hex::encode(key)),
+        Some(word) => format!("--from={word}"),
+        None => format!("--hex --from {}, with the prefix in hex", hex::encode(key)),
+    }
+}
+
+/// Prints what the ledger answers to `query`.
+pub(super) async fn print(
+    common: &Common,
+    query: Query,
+    how: &Reading,
+) -> Result<ExitCode, Failure> {
+    let reader = Reader::find(common, how.certified || how.proof.is_some()).await?;
+    reader.print_all(common, query, how).await?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Prints the versions of `key` from a number down, or from the one of a moment.
+pub(super) async fn history(
+    common: &Common,
+    key: Bytes,
+    (mut from, at): (Option<u64>, Option<Moment>),
+    how: &Reading,
+) -> Result<ExitCode, Failure> {
+    let reader = Reader::find(common, how.certified || how.proof.is_some()).await?;
+    if at.is_some() {
+        let then = reader.first(Query::Get(key.clone(), at)).await?;
+        let version = then
+            .answer
+            .entries
+            .first()
+            .and_then(|it| it.version.as_ref());
+        from = Some(version.map_or(0, |version| version.number));
+    }
+    let (shown, limit) = (show::text(&key), how.page_limit(0));
+    let query = Query::History { key, from, limit };
+    match reader.print_all(common, query, how).await? {
+        0 => Err(Failure::refused(
+            format!("no such version of {shown} is kept"),
+            "consortium list shows the keys, consortium space show how long versions are kept",
+        )),
+        _ => Ok(ExitCode::SUCCESS),
+    }
+}
+
+/// `get --at`.
+pub(crate) async fn get_at(
+    common: &Common,
+    args: &GetArgs,
+    at: Moment,
+) -> Result<ExitCode, Failure> {
+    let reader = Reader::find(common, args.certified || args.proof.is_some()).await?;
+    let key = key_of(&args.key, args.hex)?;
+    let page = reader.first(Query::Get(key.clone(), Some(at))).await?;
+    if let Some(path) = &args.proof {
+        chance::write_proof(path, &page.proof, &reader.targets)?;
+    }
+    let (output, entry) = (Output::new(common), page.answer.entries.first());
+    let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_ref());
+    if output.is_json() {
+        reader.print(common, &page, String::new()).await?;
+    } else if let Some(value) = value {
+        output.value(value)?;
+    }
+    let what = match entry.map(Entry::state) {
+        Some("not_kept") => "is kept no longer as it was",
+        _ if value.is_none() => "was absent",
+        _ => return Ok(ExitCode::SUCCESS),
+    };
+    let what = format!("{} {what} at {at}", show::text(&key));
+    Err(Failure::refused(
+        what,
+        "consortium history KEY shows what is kept",
+    ))
+}

@@ -1,0 +1,242 @@
+//! `space`: makes, shows and changes spaces.
+//!
+//! Source: `docs/use/records.md`. In: words. Out: the space as it is afterwards.
+//! Holds: a refusal says what to do next; `create` says whether values can ever be erased.
+//! Elsewhere: who may do what (`application::records`), ballots (`member`).
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+
+use bytes::Bytes;
+use clap::{Args, Subcommand};
+
+use super::super::args::Common;
+use super::super::failure::Failure;
+use super::super::output::{Output, say};
+use super::super::signing::Signing;
+use super::read::{self, Reader};
+use super::{Reading, key_of, show};
+use crate::api::{Outcome, Wait};
+use crate::application::records::{
+    Code, Keep, Mode, Operation, Query, Range, Rules, SpaceChange, Who, code_name,
+};
+use crate::client::Options;
+
+pub(super) const HELP: &str = "\
+WHO is a member (alice), a client that it lists (alice/billing), a key, or everybody.
+Examples:
+  consortium space create invoices/ --writers alice,bob --once --as alice
+  consortium space change invoices/ --add-writers carol
+  consortium space show";
+
+/// What `space` does.
+#[derive(Debug, Subcommand)]
+pub(crate) enum SpaceVerb {
+    /// Makes a space of a prefix that has no entries; the signer owns it.
+    #[command(
+        after_help = "Example:  consortium space create invoices/ --writers alice,bob --once"
+    )]
+    Create {
+        /// Every key that begins with it is in the space.
+        prefix: String,
+        /// Who may put and delete, with commas.
+        #[arg(long, value_name = "WHO", value_delimiter = ',', required = true)]
+        writers: Vec<Who>,
+        /// Values travel beside the ledger, and the owner can have them erased everywhere.
+        #[arg(long, conflicts_with = "grow")]
+        forgettable: bool,
+        #[command(flatten)]
+        terms: Terms,
+    },
+    /// Prints the spaces that have keys of a prefix.
+    #[command(
+        alias = "list",
+        after_help = "Example:  consortium space show invoices/"
+    )]
+    Show {
+        /// Without it, all spaces.
+        #[arg(default_value = "", hide_default_value = true)]
+        prefix: String,
+        #[command(flatten)]
+        how: Reading,
+    },
+    /// Hands a space over, changes its writers, or tightens it; loosening takes --vote.
+    #[command(after_help = "Example:  consortium space change invoices/ --add-writers carol")]
+    Change {
+        /// The prefix of the space.
+        prefix: String,
+        /// Its next owner.
+        #[arg(long, value_name = "WHO")]
+        owner: Option<Who>,
+        /// Who may write from now on.
+        #[arg(long, value_name = "WHO", value_delimiter = ',')]
+        add_writers: Vec<Who>,
+        /// Who may not any more.
+        #[arg(long, value_name = "WHO", value_delimiter = ',')]
+        remove_writers: Vec<Who>,
+        /// Entries may change and go again.
+        #[arg(long, conflicts_with_all = ["once", "grow"])]
+        changeable: bool,
+        /// Puts the change to the members' vote.
+        #[arg(long)]
+        vote: bool,
+        #[command(flatten)]
+        terms: Terms,
+    },
+}
+
+/// What `create` and `change` both understand.
+#[derive(Debug, Args)]
+pub(crate) struct Terms {
+    /// An entry stays as it was first written.
+    #[arg(long, conflicts_with = "grow")]
+    once: bool,
+    /// An entry stays, and each value begins with the one before.
+    #[arg(long)]
+    grow: bool,
+    /// Keeps so many of a key's newest versions; 0 is all, as in a new space.
+    #[arg(long, value_name = "N")]
+    keep_versions: Option<u32>,
+    /// Keeps a version so long after it was replaced, such as 90days; 0 is for ever.
+    #[arg(long, value_name = "AGE", value_parser = seconds)]
+    keep_for: Option<u32>,
+    /// The prefix is given in hex digits.
+    #[arg(long)]
+    hex: bool,
+    #[command(flatten)]
+    signing: Signing,
+}
+
+impl Terms {
+    fn mode(&self) -> Option<Mode> {
+        let once = self.once.then_some(Mode::Once);
+        once.or(self.grow.then_some(Mode::Grow))
+    }
+}
+
+fn seconds(text: &str) -> Result<u32, String> {
+    let age = humantime::parse_duration(text).map_err(|why| why.to_string())?;
+    // Less than a second must not become 0, which is for ever.
+    let seconds = age.as_nanos().div_ceil(1_000_000_000).try_into();
+    seconds.map_err(|_| "at most 136 years; 0 is for ever".to_owned())
+}
+
+pub(super) async fn run(common: &Common, verb: &SpaceVerb) -> Result<ExitCode, Failure> {
+    let all = |named: &[Who]| named.iter().cloned().collect::<BTreeSet<_>>();
+    match verb {
+        SpaceVerb::Show { prefix, how } => {
+            read::print(common, Query::Spaces(how.range(prefix, None)?), how).await
+        }
+        SpaceVerb::Create {
+            prefix,
+            writers,
+            forgettable,
+            terms,
+        } => {
+            let rules = Rules {
+                writers: all(writers),
+                mode: terms.mode().unwrap_or_default(),
+                keep: Keep {
+                    versions: terms.keep_versions.unwrap_or_default(),
+                    seconds: terms.keep_for.unwrap_or_default(),
+                },
+                is_forgettable: *forgettable,
+            };
+            let prefix = key_of(prefix, terms.hex)?;
+            let operation = Operation::CreateSpace(prefix.clone(), rules);
+            submit(common, (prefix, bytes_of(&operation)?), &terms.signing).await?;
+            say(match forgettable {
+                true => "note: its owner can have values erased: consortium forget KEY; keys stay",
+                false => {
+                    "note: whatever is written here stays in blocks and archives for good; only a \
+                     space that is made --forgettable can have values erased"
+                }
+            });
+            Ok(ExitCode::SUCCESS)
+        }
+        SpaceVerb::Change {
+            prefix,
+            owner,
+            add_writers,
+            remove_writers,
+            changeable,
+            vote,
+            terms,
+        } => {
+            let change = SpaceChange {
+                owner: owner.clone(),
+                add_writers: all(add_writers),
+                remove_writers: all(remove_writers),
+                mode: terms.mode().or(changeable.then_some(Mode::Change)),
+                keep_versions: terms.keep_versions,
+                keep_seconds: terms.keep_for,
+            };
+            if change == SpaceChange::default() {
+                let next = "consortium space change --help lists what can change";
+                return Err(Failure::usage("no change is named", next));
+            }
+            let prefix = key_of(prefix, terms.hex)?;
+            let operation = bytes_of(&Operation::ChangeSpace(prefix.clone(), change))?;
+            if *vote {
+                return move_application(&terms.signing.of_member(common)?, operation).await;
+            }
+            submit(common, (prefix, operation), &terms.signing).await?;
+            Ok(ExitCode::SUCCESS)
+        }
+    }
+}
+
+fn bytes_of(operation: &Operation) -> Result<Bytes, Failure> {
+    let wrong = |why| {
+        Failure::usage(
+            why,
+            "a prefix has 1 to 1024 bytes, a space at most 32 writers",
+        )
+    };
+    operation.to_bytes().map(Bytes::from).map_err(wrong)
+}
+
+/// Submits an operation on the space of `prefix`, and prints the space.
+async fn submit(
+    common: &Common,
+    (prefix, operation): (Bytes, Bytes),
+    signing: &Signing,
+) -> Result<(), Failure> {
+    let reader = Reader::find(common, false).await?;
+    let query = Query::Spaces(Range::of(prefix));
+    // A ledger of another application says so here.
+    let before = reader.first(query.clone()).await?.answer.spaces;
+    let owner = before.first().and_then(|space| space.owner.member());
+    let options = Options {
+        limit: reader.targets.limit,
+        ..Options::default()
+    };
+    let secret = signing.or_member(common, owner)?;
+    let client = reader.targets.client_of(secret, options).await?;
+    let submitted = client.submit(operation, Wait::Durable).await?;
+    if let Some(refusal) = submitted.result.as_ref().filter(|result| result.code != 0) {
+        return Err(refused(refusal));
+    }
+    let after = reader.since(submitted.height, query).await?.answer.spaces;
+    let document = after.first().map(|space| space.to_json());
+    Output::new(common).document(&document, |_| show::spaces(&after))
+}
+
+fn refused(outcome: &Outcome) -> Failure {
+    let reason = outcome.encoding.read(&outcome.value).unwrap_or_default();
+    let name = code_name(outcome.code).unwrap_or("refused");
+    let next = match Code::try_from(outcome.code) {
+        Ok(Code::NeedsVote) => "the same words with --vote put it to the members",
+        Ok(Code::Denied) => "sign as who may: --as MEMBER, or --key NAME of a client that it lists",
+        Ok(Code::Occupied) => "choose another prefix, or delete its entries first",
+        Ok(Code::BadRules) => "consortium member list has the names, space show the writers",
+        Ok(Code::NoSpace | Code::Fixed | Code::Unmet | Code::Forgettable) | Err(_) => {
+            "consortium space show lists the spaces"
+        }
+    };
+    Failure::refused(format!("{name}: {}", show::text(&reason)), next)
+}
+
+async fn move_application(_: &Common, _: Bytes) -> Result<ExitCode, Failure> {
+    Err(Failure::usage("ballots on spaces are not wired", "wait"))
+}

@@ -1,0 +1,104 @@
+//! Who signs for a verb: a key of `$CONSORTIUM_HOME`, or a member by its identity key.
+//!
+//! Source: `docs/reference/command-line.md`. In: `--key`, `--as`, `--dir`. Out: a secret key.
+//! Holds: an identity key signs only where its folder is named. Elsewhere: key files (`client`).
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+
+use super::args::Common;
+use super::failure::Failure;
+use super::node_access;
+use super::output::say;
+use super::target::Cluster;
+use crate::client::Keystore;
+use crate::crypto::SecretKey;
+
+/// The flags that say who signs.
+#[derive(Clone, Debug, Default, Args)]
+pub(crate) struct Signing {
+    /// The client's key: a file in $CONSORTIUM_HOME, made on first use.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) key: Option<String>,
+    /// Signs with the identity key of this member, whose folder is --dir or in it.
+    #[arg(long = "as", value_name = "MEMBER")]
+    pub(crate) member: Option<String>,
+}
+
+impl Signing {
+    /// The key that is named; the one called `default` where none is.
+    pub(crate) fn secret(&self, common: &Common) -> Result<SecretKey, Failure> {
+        if let Some(name) = &self.member {
+            return identity(&folder_of(common, name)?);
+        }
+        let name = self.key.as_deref().unwrap_or("default");
+        Ok(Keystore::from_environment()?.key(name)?)
+    }
+
+    /// The key that is named; else that of the member in `--dir`, which in a folder of `dev` is
+    /// `preferred` or the first.
+    pub(crate) fn or_member(
+        &self,
+        common: &Common,
+        preferred: Option<&str>,
+    ) -> Result<SecretKey, Failure> {
+        if self.key.is_some() || self.member.is_some() {
+            return self.secret(common);
+        }
+        let members = members(common)?;
+        let found = members
+            .iter()
+            .find(|(name, _)| Some(&name[..]) == preferred);
+        let Some((name, folder)) = found.or(members.first()) else {
+            return self.secret(common);
+        };
+        if members.len() > 1 {
+            say(format!("note: {name} signs; --as MEMBER names another"));
+        }
+        identity(folder)
+    }
+
+    /// `common`, whose `--dir` is the folder of the member that `--as` names.
+    pub(crate) fn of_member(&self, common: &Common) -> Result<Common, Failure> {
+        let named = self.member.as_ref().map(|name| folder_of(common, name));
+        Ok(Common {
+            dir: named.transpose()?.or(common.dir.clone()),
+            ..common.clone()
+        })
+    }
+}
+
+fn identity(folder: &Path) -> Result<SecretKey, Failure> {
+    node_access::identity(folder).map_err(|failure| failure.about(folder))
+}
+
+/// The members whose keys are at hand, with their folders.
+fn members(common: &Common) -> Result<Vec<(String, PathBuf)>, Failure> {
+    let folder = common.dir.as_deref().unwrap_or(Path::new("."));
+    if let Some(cluster) = Cluster::read(folder)? {
+        // Also in a folder that was moved as a whole.
+        let here = |dir: &Path| folder.join(dir.file_name().unwrap_or_default());
+        let members = cluster.members.into_iter();
+        return Ok(members.map(|it| (it.name, here(&it.dir))).collect());
+    }
+    if !node_access::has_keys(folder) {
+        return Ok(Vec::new());
+    }
+    let name = node_access::known_member(folder)?.name;
+    Ok(vec![(name, folder.to_owned())])
+}
+
+fn folder_of(common: &Common, name: &str) -> Result<PathBuf, Failure> {
+    let members = members(common)?;
+    if let Some((_, folder)) = members.iter().find(|(known, _)| known == name) {
+        return Ok(folder.clone());
+    }
+    let names: Vec<&str> = members.iter().map(|(name, _)| &name[..]).collect();
+    let next = match names.is_empty() {
+        true => "name its folder: --dir MEMBER_DIR".to_owned(),
+        false => format!("name its folder with --dir; here are: {}", names.join(", ")),
+    };
+    let what = format!("--as: the key of '{}' is not here", name.escape_debug());
+    Err(Failure::usage(what, next))
+}
