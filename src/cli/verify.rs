@@ -22,7 +22,7 @@ use super::output::{Output, pairs, say, short};
 use super::records::show;
 use super::target::read_genesis;
 use crate::api::{Encoding, Outcome};
-use crate::blocks::proof::StateProof;
+use crate::application::records::check_answer;
 use crate::blocks::proof::{PROOF_BYTES_MAX, Proof, StateProof};
 use crate::blocks::{Chance, Genesis, Predecessor, Step, saved_text};
 use crate::client::{Shown, check_proof};

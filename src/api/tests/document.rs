@@ -74,7 +74,7 @@ fn references(document: &Json, at: &Json) {
 async fn described_parameters_are_taken() {
     let door = Running::start(Script::default(), Limits::default()).await;
     let document = document(&door).await;
-    for route in &ROUTES {
+    for route in ROUTES {
         let Some(parameters) = document["paths"][route.path]["get"]["parameters"].as_array() else {
             continue;
         };
