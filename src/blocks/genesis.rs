@@ -22,6 +22,10 @@ use crate::committee::{
 };
 use crate::crypto::{Digest, Domain, PublicKey, SignBytes, Tag, Verifier, sha256};
 
+/// The version of the genesis documents of new ledgers. Version 2 adds named clients and ballots on
+/// operations of the application; headers and frames are of [`FORMAT_VERSION`] in both.
+pub const GENESIS_VERSION: u8 = 2;
+
 /// The most heights above a certificate: so many blocks with all they may inline fit one extent.
 const AHEAD_MAX: u32 = 90;
 /// The latest founding time: headers must be able to count on from it.
@@ -199,7 +203,7 @@ pub struct Founder {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Genesis {
-    /// [`FORMAT_VERSION`].
+    /// Which rules the ledger follows for ever: 1 to [`GENESIS_VERSION`].
     pub version: u8,
     /// The ledger's name, for people; part of the chain id, so two ledgers of the same founders
     /// differ.
@@ -226,7 +230,7 @@ pub enum GenesisError {
         reason: String,
     },
     /// Made for another version of the program.
-    #[error("genesis document of format {got}, this program reads {FORMAT_VERSION}")]
+    #[error("genesis document of format {got}, this program reads 1 to {GENESIS_VERSION}")]
     Version {
         /// The version it names.
         got: u8,
@@ -300,6 +304,11 @@ impl Genesis {
         Digest::of(Domain::Chain, self.sign_bytes().as_slice())
     }
 
+    /// Whether members name clients and vote on operations of the application.
+    pub(crate) fn knows_acts(&self) -> bool {
+        self.version >= 2
+    }
+
     fn sign_bytes(&self) -> SignBytes {
         let p = &self.parameters;
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
@@ -362,7 +371,7 @@ impl Genesis {
 
     /// Whether names, parameters, founders and their proofs hold.
     pub fn check(&self) -> Result<(), GenesisError> {
-        if self.version != FORMAT_VERSION {
+        if !(1..=GENESIS_VERSION).contains(&self.version) {
             return Err(GenesisError::Version { got: self.version });
         }
         let names = self.founders.iter().map(|founder| &founder.name);

@@ -39,8 +39,8 @@ pub(crate) use chance::WithChance;
 pub use checkpoint::CheckpointError;
 pub use checkpoint_rules::{CheckpointRules, SEGMENT_BYTES_MAX};
 pub use genesis::{
-    ADDRESS_BYTES_MAX, Bounds, Clients, Founder, Genesis, GenesisError, LISTED_CLIENTS_MAX,
-    NAME_BYTES_MAX, Parameters, is_address, is_name,
+    ADDRESS_BYTES_MAX, Bounds, Clients, Founder, GENESIS_VERSION, Genesis, GenesisError,
+    LISTED_CLIENTS_MAX, NAME_BYTES_MAX, Parameters, is_address, is_name,
 };
 pub use header::{Header, Link, LinkError, ReceiptRoot};
 pub use outcome::Outcome;

@@ -13,6 +13,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use super::archive::ArchiveArgs;
 use super::checkpoint::{CheckpointVerb, CheckpointsOfGenesis};
 use super::engines::{EngineArgs, EnginesArgs};
+use super::founding::FoundingArgs;
 use super::lab::LabVerb;
 use super::member::MembersVerb;
 use super::member::rejoin::RejoinArgs;
@@ -156,7 +157,7 @@ pub(crate) enum MemberVerb {
     ///
     /// Its members sign operations that are posted as JSON, all with one key, so that an id beside
     /// an operation means the same at each.
-    #[command(after_help = "Example:  consortium dev --members 4 --dir ledger")]
+    #[command(after_help = "Example:  consortium dev --names alice,bob,carol,dave --dir ledger")]
     Dev(DevArgs),
     /// Brings a member back that lost its log, or has another state than the others, with a fresh
     /// consensus key.
@@ -349,9 +350,8 @@ pub(crate) struct DevArgs {
     /// Members without a seat: they follow, serve reads and pass submissions on.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=16))]
     pub(crate) observers: u16,
-    /// The state machine.
-    #[arg(long, default_value = "kv")]
-    pub(crate) application: String,
+    #[command(flatten)]
+    pub(crate) founding: FoundingArgs,
     /// Ends by itself so many seconds after it is ready.
     #[arg(long)]
     pub(crate) seconds: Option<f64>,
@@ -429,7 +429,7 @@ pub(crate) enum KeyAction {
 #[derive(Debug, Args)]
 pub(crate) struct InitArgs {
     /// A founder's public file, as `key generate` printed it.
-    #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "members")]
+    #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["members", "names"])]
     pub(crate) founder: Vec<PathBuf>,
     /// The document to write.
     #[arg(long, value_name = "FILE", default_value = "genesis.json")]
@@ -440,9 +440,8 @@ pub(crate) struct InitArgs {
     /// The ledger's name.
     #[arg(long, default_value = "consortium")]
     pub(crate) name: String,
-    /// The state machine.
-    #[arg(long, default_value = "kv")]
-    pub(crate) application: String,
+    #[command(flatten)]
+    pub(crate) founding: FoundingArgs,
     /// A client key that may submit, by its hex; without any, every key may.
     #[arg(long, value_name = "KEY")]
     pub(crate) client: Vec<String>,
@@ -515,6 +514,9 @@ pub(crate) struct BenchArgs {
         value_parser = clap::value_parser!(u16).range(1..=64)
     )]
     pub(crate) members: Vec<u16>,
+    /// The state machine of the ledger that it starts.
+    #[arg(long, default_value = "kv")]
+    pub(crate) application: String,
     /// Bytes of one operation.
     #[arg(long, default_value_t = 512)]
     pub(crate) size: usize,

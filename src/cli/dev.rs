@@ -31,6 +31,7 @@ pub(crate) async fn run(common: &Common, args: &DevArgs) -> Result<ExitCode, Fai
     };
     if let Ok(founded) = read_genesis(&dir.join("genesis.json")) {
         args.engines.check_against(&founded.parameters)?;
+        args.founding.check_against(&founded)?;
     }
     let mut processes = Processes::start(&dir, &ledger_options)?;
     let ready = tokio::select! {

@@ -20,7 +20,7 @@ use super::failure::Failure;
 use super::output::{Output, pairs, say};
 use super::target::read_text;
 use super::{documents, node_access, ports, tools};
-use crate::blocks::{Clients, FORMAT_VERSION, Founder, Genesis, Parameters};
+use crate::blocks::{Clients, Founder, GENESIS_VERSION, Genesis, Parameters};
 use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey};
 use crate::node::shell_quoting::word;
@@ -159,16 +159,18 @@ pub(crate) fn made_members(genesis: &Genesis) -> Vec<MadeMember> {
 }
 
 pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure> {
+    let founding = args.founding.founding()?;
+    let count = args.founding.members(args.members)?;
     let mut parameters = Parameters {
-        application: tools::known_application(&args.application)?,
+        application: args.founding.application()?,
         views: tools::view_rules(&args.views)?,
         checkpoints: args.checkpoints.rules()?,
         clients: clients(&args.client)?,
         ..Parameters::of_new_ledgers()
     };
-    let members = args.members.map_or(args.founder.len(), usize::from);
+    let members = count.map_or(args.founder.len(), usize::from);
     args.engines.settle(&mut parameters, members.max(1))?;
-    let (path, genesis) = match (args.members, args.founder.as_slice()) {
+    let (path, genesis) = match (count, args.founder.as_slice()) {
         (Some(members), []) => {
             let Some(dir) = &common.dir else {
                 let what = "--members makes folders, and --dir is missing";
@@ -185,6 +187,7 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure
                 tables: super::args::Tables::default().name(),
                 overlay: node_access::default_overlay(),
                 signs_operations: false,
+                founding,
             };
             (
                 dir.join("genesis.json"),
@@ -198,7 +201,10 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure
             ));
         }
         (_, files) => {
-            let genesis = join(founders(files)?, &args.name, parameters)?;
+            let genesis = Genesis {
+                version: founding.version,
+                ..join(founders(files)?, &args.name, parameters)?
+            };
             write_new(&args.out, genesis.to_json().as_bytes())?;
             (args.out.clone(), genesis)
         }
@@ -218,9 +224,9 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure
             ("members", members.join(" ")),
         ])
     })?;
-    say(match (&common.dir, args.members) {
+    say(match (&common.dir, count) {
         (Some(dir), Some(_)) => {
-            let (whole, first) = (word(dir), word(&node_access::member_dir(dir, 0)));
+            let (whole, first) = (word(dir), word(&node_access::first_member_dir(dir)));
             format!(
                 "next: consortium dev --dir {whole}, or each alone: consortium start --dir {first}"
             )
@@ -263,7 +269,7 @@ pub(crate) fn join(
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
     let genesis = Genesis {
-        version: FORMAT_VERSION,
+        version: GENESIS_VERSION,
         name: name.into(),
         founded_us: u64::try_from(founded.as_micros()).unwrap_or_default(),
         parameters,

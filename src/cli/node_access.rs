@@ -18,6 +18,7 @@ use serde::Serialize;
 pub(crate) use self::data::Data;
 pub(crate) use self::verify::{verify_dir, verify_legacy, verify_snapshots};
 use super::failure::Failure;
+use super::founding::is_folder_name;
 use crate::blocks::{Founder, Genesis, Parameters};
 use crate::bootstrap::Pin;
 use crate::committee::{KeyProof, MemberId, ViewId};
@@ -40,6 +41,7 @@ pub(crate) struct Plan {
     pub(crate) overlay: String,
     /// Whether members sign JSON operations of whoever reaches them, for `curl`.
     pub(crate) signs_operations: bool,
+    pub(crate) founding: node::init::Founding,
 }
 
 /// The overlay of a member whose settings name none.
@@ -64,7 +66,7 @@ pub(crate) fn make_cluster(dir: &Path, plan: &Plan) -> Result<Genesis, Failure> 
             ..Config::default()
         },
     };
-    Ok(node::init::cluster(dir, &cluster)?)
+    Ok(node::init::found(dir, &cluster, &plan.founding)?)
 }
 
 /// Makes a member's keys and gives its public file.
@@ -148,7 +150,7 @@ pub(crate) fn check_ledger(dir: &Path, chain: &Digest) -> Result<(), Failure> {
 
 /// Refuses what is no member's folder: one of a whole ledger, or none at all.
 pub(crate) fn check_folder(dir: &Path) -> Result<(), Failure> {
-    let first = member_dir(dir, 0);
+    let first = first_member_dir(dir);
     if !has_keys(dir) && !has_settings(dir) && first.is_dir() {
         let (whole, one) = (word(dir), word(&first));
         return Err(Failure::usage(
@@ -509,9 +511,21 @@ pub(crate) fn write_state(carried: &node::PredecessorState, path: &Path) -> Resu
     Ok(carried.write(path).map_err(NodeError::from)?)
 }
 
-/// The folder of member `number` below `dir`.
-pub(crate) fn member_dir(dir: &Path, number: usize) -> PathBuf {
-    node::init::member_dir(dir, number)
+/// The folders of the founders below `dir`: called as they are, or by their numbers.
+pub(crate) fn founder_dirs(dir: &Path, genesis: &Genesis) -> Vec<PathBuf> {
+    let folder = |(number, founder): (usize, &Founder)| {
+        let named = is_folder_name(&founder.name).then(|| dir.join(&founder.name));
+        let named = named.filter(|named| has_settings(named));
+        named.unwrap_or_else(|| node::init::member_dir(dir, number))
+    };
+    genesis.founders.iter().enumerate().map(folder).collect()
+}
+
+/// The folder of the first member, if `dir` holds a whole ledger.
+pub(crate) fn first_member_dir(dir: &Path) -> PathBuf {
+    let genesis = super::target::read_genesis(&dir.join(node::init::GENESIS_FILE)).ok();
+    let first = genesis.and_then(|genesis| founder_dirs(dir, &genesis).into_iter().next());
+    first.unwrap_or_else(|| node::init::member_dir(dir, 0))
 }
 
 /// The folder of observer `number` below `dir`.

@@ -24,6 +24,7 @@ use super::{node_access, ports};
 use crate::blocks::Parameters;
 use crate::client::Api;
 use crate::committee::Sizes;
+use crate::node::init::Founding;
 use crate::node::shell_quoting::word;
 
 /// Until members that were asked to end are ended.
@@ -47,6 +48,7 @@ pub(crate) struct LedgerOptions {
     pub(crate) parameters: Parameters,
     pub(crate) overlay: String,
     pub(crate) tables: Tables,
+    pub(crate) founding: Founding,
 }
 
 impl LedgerOptions {
@@ -58,23 +60,28 @@ impl LedgerOptions {
             parameters: Parameters::of_new_ledgers(),
             overlay: node_access::default_overlay(),
             tables,
+            founding: Founding::default(),
         }
     }
 
     /// What the flags of `dev` say; every name must be of this binary and fit its place.
     pub(crate) fn of(args: &DevArgs) -> Result<Self, Failure> {
+        let founding = args.founding.founding()?;
+        let given = Some(args.members).filter(|given| usize::from(*given) != MEMBERS_USUAL);
+        let members = args.founding.members(given)?.unwrap_or(args.members);
         let mut parameters = Parameters {
-            application: tools::known_application(&args.application)?,
+            application: args.founding.application()?,
             views: tools::view_rules(&args.views)?,
             checkpoints: args.checkpoints.rules()?,
             ..Parameters::of_new_ledgers()
         };
-        args.engines.settle(&mut parameters, args.members.into())?;
+        args.engines.settle(&mut parameters, members.into())?;
         Ok(Self {
             observers: args.observers,
             parameters,
             overlay: tools::known_overlay(&args.overlay)?,
-            ..Self::plain(args.members, args.tables)
+            founding,
+            ..Self::plain(members, args.tables)
         })
     }
 }
@@ -183,7 +190,7 @@ impl Processes {
             }
             if start.elapsed() > READY_LIMIT {
                 let what = format!("{ready} of {} members are ready in time", doors.len());
-                let next = format!("read {}/member-*/{LOG_FILE}", word(&self.dir));
+                let next = format!("read {}/*/{LOG_FILE}", word(&self.dir));
                 return Err(Failure::new(Exit::TimedOut, what, next));
             }
             sleep(READY_PAUSE).await;
@@ -196,7 +203,7 @@ impl Processes {
             .map(|process| last_words(&process.dir))
             .unwrap_or_default();
         let what = format!("{alive} members run, {quorum} are needed; one that ended said: {said}");
-        let next = format!("read {}/member-*/{LOG_FILE}", word(&self.dir));
+        let next = format!("read {}/*/{LOG_FILE}", word(&self.dir));
         Failure::refused(what, next)
     }
 
@@ -311,6 +318,7 @@ fn make(dir: &Path, ledger_options: &LedgerOptions) -> Result<Cluster, Failure> 
         overlay: ledger_options.overlay.clone(),
         tables: ledger_options.tables.name(),
         signs_operations: true,
+        founding: ledger_options.founding.clone(),
     };
     fs::create_dir_all(dir).map_err(|error| Failure::file(dir, &error))?;
     node_access::make_cluster(dir, &plan)?;
@@ -324,7 +332,7 @@ fn describe(dir: &Path) -> Result<Cluster, Failure> {
         .map_err(|error| Failure::file(dir, &error))?;
     let path = dir.join("genesis.json");
     let genesis = read_genesis(&path)?;
-    let members = (0..genesis.founders.len()).map(|number| node_access::member_dir(&dir, number));
+    let members = node_access::founder_dirs(&dir, &genesis).into_iter();
     let observers = (0..).map(|number| node_access::observer_dir(&dir, number));
     let observers = observers.take_while(|dir| dir.is_dir());
     Ok(Cluster {

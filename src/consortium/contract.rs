@@ -14,7 +14,7 @@ pub use crate::blocks::Outcome;
 use crate::blocks::evidence::Evidence;
 pub use crate::blocks::evidence::FaultKind;
 use crate::blocks::receipts::Receipt;
-use crate::blocks::{Call, Group, Header, NextKey, SignedGroup};
+use crate::blocks::{Call, Group, Header, NextKey, SignedGroup, Signers};
 use crate::bootstrap;
 use crate::committee::{
     AnchorVote, Certificate, Height, MemberId, Promised, Taken, View, ViewId, VoterRecord,
@@ -134,6 +134,8 @@ pub struct Execute {
     pub is_sealed: bool,
     /// The operations that execute, in order; repeats, conflicts and expired ones are left out.
     pub operations: Vec<Bytes>,
+    /// Who asks for each of them.
+    pub signers: Signers,
 }
 
 /// An applied block with what became of its transactions.

@@ -114,6 +114,11 @@ impl SignBytes {
         Self::open(b"consort/engine\0\0", chain).bytes(engine.as_bytes())
     }
 
+    /// Opens a client key's consent to a name on `chain`; its 16 bytes are no [`Tag`]'s.
+    pub(crate) fn of_client(chain: &Digest) -> Self {
+        Self::open(b"consort/client\0\0", chain)
+    }
+
     fn open(tag: &[u8; 16], chain: &Digest) -> Self {
         let mut bytes = Vec::with_capacity(160);
         bytes.extend_from_slice(tag);

@@ -9,7 +9,7 @@ use serde::{Serialize, Serializer};
 
 use crate::api::{Encoding, Outcome};
 use crate::application;
-use crate::membership::register::Refusal;
+use crate::membership::register::{ClientRefusal, Refusal};
 
 /// The word for a code.
 #[derive(Serialize)]
@@ -17,6 +17,7 @@ use crate::membership::register::Refusal;
 enum Word {
     OfApplication(&'static str),
     OfLedger(Refusal),
+    OfClients(ClientRefusal),
 }
 
 impl Word {
@@ -24,6 +25,7 @@ impl Word {
         let of_application = || application::code_name(code).map(Self::OfApplication);
         Refusal::of(code)
             .map(Self::OfLedger)
+            .or(ClientRefusal::of(code).map(Self::OfClients))
             .or_else(of_application)
     }
 }

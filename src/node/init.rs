@@ -15,7 +15,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use super::config::{CONFIG_FILE, Config, Neighbours, Observer};
 use super::error::NodeError;
 use super::keys;
-use crate::blocks::{FORMAT_VERSION, Genesis, Parameters};
+use crate::blocks::{GENESIS_VERSION, Genesis, Parameters};
 
 /// The genesis document's name in a member's directory.
 pub const GENESIS_FILE: &str = "genesis.json";
@@ -35,6 +35,33 @@ pub struct Cluster {
     pub config: Config,
 }
 
+/// How a test ledger is founded, beside what [`Cluster`] says.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Founding {
+    /// The version of its genesis document.
+    pub version: u8,
+    /// What the members and their directories are called, in order, each a single part of a path;
+    /// those without a name here are `member-0` and so on.
+    pub names: Vec<String>,
+}
+
+impl Default for Founding {
+    fn default() -> Self {
+        Self {
+            version: GENESIS_VERSION,
+            names: Vec::new(),
+        }
+    }
+}
+
+impl Founding {
+    fn name(&self, number: usize) -> String {
+        let given = self.names.get(number).cloned();
+        given.unwrap_or_else(|| format!("member-{number}"))
+    }
+}
+
 /// The directory of member `number` below `dir`.
 pub fn member_dir(dir: &Path, number: usize) -> PathBuf {
     dir.join(format!("member-{number}"))
@@ -50,16 +77,24 @@ pub fn observer_dir(dir: &Path, number: usize) -> PathBuf {
 /// Errors: [`NodeError::Key`] when a member has keys already, [`NodeError::Genesis`] when the
 /// parameters are wrong, [`NodeError::System`].
 pub fn cluster(dir: &Path, cluster: &Cluster) -> Result<Genesis, NodeError> {
+    found(dir, cluster, &Founding::default())
+}
+
+/// As [`cluster`], with names and a version of the caller's.
+///
+/// Errors: those of [`cluster`].
+pub fn found(dir: &Path, cluster: &Cluster, founding: &Founding) -> Result<Genesis, NodeError> {
+    let member_dir = |number| dir.join(founding.name(number));
     let mut founders = Vec::new();
     for (number, (p2p, _)) in cluster.addresses.iter().enumerate() {
-        let name = format!("member-{number}");
-        let made = keys::generate(&member_dir(dir, number), &name, &p2p.to_string())?;
+        let name = founding.name(number);
+        let made = keys::generate(&member_dir(number), &name, &p2p.to_string())?;
         founders.push(made);
     }
     let founded = SystemTime::now().duration_since(UNIX_EPOCH);
     let founded_us = u64::try_from(founded.unwrap_or_default().as_micros());
     let genesis = Genesis {
-        version: FORMAT_VERSION,
+        version: founding.version,
         name: cluster.name.clone(),
         founded_us: founded_us.unwrap_or_default(),
         parameters: cluster.parameters.clone(),
@@ -81,10 +116,10 @@ pub fn cluster(dir: &Path, cluster: &Cluster) -> Result<Genesis, NodeError> {
                 observers: observers.clone(),
                 ..cluster.config.neighbours.clone()
             },
-            name: format!("member-{number}"),
+            name: founding.name(number),
             ..cluster.config.clone()
         };
-        furnish(&member_dir(dir, number), &genesis, config, *address)?;
+        furnish(&member_dir(number), &genesis, config, *address)?;
     }
     for (number, address) in cluster.observers.iter().enumerate() {
         let config = Config {
@@ -95,7 +130,7 @@ pub fn cluster(dir: &Path, cluster: &Cluster) -> Result<Genesis, NodeError> {
         furnish(&observer_dir(dir, number), &genesis, config, *address)?;
     }
     if cluster.config.signs_operations {
-        let members = (0..cluster.addresses.len()).map(|number| member_dir(dir, number));
+        let members = (0..cluster.addresses.len()).map(member_dir);
         let observers = (0..cluster.observers.len()).map(|number| observer_dir(dir, number));
         keys::share_client(&members.chain(observers).collect::<Vec<_>>())?;
     }

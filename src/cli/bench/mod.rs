@@ -158,6 +158,7 @@ impl Bench<'_> {
     /// Measures a new ledger, which is gone afterwards.
     async fn own(&self, members: u16, signals: &mut Signals) -> Result<Report, Failure> {
         let mut options = LedgerOptions::plain(members, self.args.tables);
+        options.parameters.application = super::tools::known_application(&self.args.application)?;
         let engines = &self.args.engines;
         engines.settle(&mut options.parameters, members.into())?;
         let folder = Folder::make("bench")?;

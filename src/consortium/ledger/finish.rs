@@ -48,17 +48,24 @@ impl Ledger {
         let got = execution.height;
         let want = self.under_way.as_ref().map(|block| block.height);
         let is_wanted = |block: &mut UnderWay| block.height == got;
-        let Some(block) = self.under_way.take_if(is_wanted) else {
+        let Some(mut block) = self.under_way.take_if(is_wanted) else {
             return Err(FinishError::Height { got, want });
         };
-        let (have, need) = (execution.outcomes.len(), block.judgement.foreign_count());
+        let have = execution.outcomes.len();
+        let need = block.judgement.fresh.len() - block.own.places.len();
         if have != need {
             self.under_way = Some(block);
             return Err(FinishError::Outcomes { have, need });
         }
 
         let before = Arc::clone(&self.register);
+        if let Some(drafted) = block.own.drafted.take() {
+            Arc::make_mut(&mut self.register).install(drafted);
+        }
         let outcomes = self.merge(&block, execution.outcomes);
+        if !Arc::ptr_eq(&before, &self.register) {
+            self.voters = Arc::new(self.register.voters_names());
+        }
         let mut forgotten =
             self.memory
                 .forget_below(match mutants::is(Mutant::SequenceForgotten) {
@@ -97,10 +104,14 @@ impl Ledger {
     fn merge(&mut self, block: &UnderWay, foreign: Vec<Outcome>) -> Vec<Outcome> {
         let bounds = self.parameters.bounds();
         let mut foreign = foreign.into_iter();
-        let outcome = |fresh: &Fresh| {
-            if !register::is_own(&fresh.operation) {
+        let mut own = block.own.places.iter().peekable();
+        let outcome = |(index, fresh): (usize, &Fresh)| {
+            let Some((_, settled)) = own.next_if(|(place, _)| *place == index) else {
                 let outcome = foreign.next();
                 return outcome.expect("as many outcomes as operations were counted");
+            };
+            if let Some(outcome) = settled {
+                return outcome.clone();
             }
             let place = register::Place {
                 height: block.height,
@@ -115,7 +126,8 @@ impl Ledger {
             self.parts.snapshots.is_asked |= Register::asks_snapshot(&fresh.operation, &outcome);
             outcome
         };
-        block.judgement.fresh.iter().map(outcome).collect()
+        let fresh = block.judgement.fresh.iter();
+        fresh.enumerate().map(outcome).collect()
     }
 
     /// Appends a receipt for each executed transaction, remembers it, and gives both in order; adds

@@ -2,13 +2,14 @@
 //!
 //! In: decided bodies with their groups, in height order, and the application's results.
 //! Out: what executes, then the header, the receipts and an answer per transaction.
-//! Holds: operations of the ledger itself never reach the application, whose members' register
-//! they change; heights follow each other without a gap; while a (client, sequence) is remembered
+//! Holds: operations of the ledger itself never reach the application, but what a ballot carries
+//! for it does; heights follow each other without a gap; while a (client, sequence) is remembered
 //! it never executes again; state changes only in [`Ledger::finish`]; two members that applied
 //! the same prefix have the same [`Ledger::digest`].
 //! Elsewhere: what an operation does (`application`), where entries are kept (`storage`), which
 //! bodies are decided (`fsm`).
 
+mod courses;
 pub(crate) mod digest;
 mod finish;
 mod memory;
@@ -21,7 +22,7 @@ mod views;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -99,6 +100,7 @@ struct UnderWay {
     /// Bytes of its operations.
     bytes: u64,
     judgement: Judgement,
+    own: courses::Own,
 }
 
 /// The state that follows from the decided prefix.
@@ -107,6 +109,8 @@ pub struct Ledger {
     parameters: Parameters,
     verifier: Verifier,
     register: Arc<Register>,
+    /// The names of the members who have a vote.
+    voters: Arc<BTreeSet<Arc<str>>>,
     parts: Parts,
     tip_digest: Digest,
     memory: Memory,
@@ -126,10 +130,12 @@ impl Ledger {
         Self::new(genesis, Parts::genesis(genesis), register)
     }
 
-    fn new(genesis: &Genesis, parts: Parts, register: Register) -> Self {
+    fn new(genesis: &Genesis, parts: Parts, mut register: Register) -> Self {
+        register.recall(&genesis.founders);
         let mut ledger = Self {
             parameters: genesis.parameters.clone(),
             verifier: Verifier::ed25519(),
+            voters: Arc::new(register.voters_names()),
             register: Arc::new(register),
             tip_digest: parts.tip.digest(),
             parts,
@@ -313,11 +319,13 @@ impl Ledger {
         let body = self.effective(body);
         let bytes = groups.iter().map(self::snapshot_schedule::weigh).sum();
         let judgement = judge(self, height, groups);
+        let (operations, signers, own) = courses::sort(self, height, &judgement.fresh);
         let execute = Execute {
             height,
             timestamp_us: timestamp(tip.timestamp_us, decided.proposed_us),
             is_sealed: is_sealed(height, &body, decided.is_sealed, &self.parameters),
-            operations: judgement.operations(),
+            operations,
+            signers,
         };
         self.under_way = Some(UnderWay {
             height,
@@ -327,6 +335,7 @@ impl Ledger {
             body,
             bytes,
             judgement,
+            own,
         });
         execute
     }

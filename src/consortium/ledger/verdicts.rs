@@ -16,7 +16,6 @@ use super::{Ledger, Name};
 use crate::blocks::{Group, Transaction};
 use crate::committee::Height;
 use crate::crypto::Digest;
-use crate::membership::register;
 use crate::mutants::{self, Mutant};
 
 /// What becomes of one transaction.
@@ -55,24 +54,6 @@ pub(super) struct Judgement {
     pub(super) fresh: Vec<Fresh>,
     /// Names remembered before, whose memory a repeat lengthens.
     pub(super) extended: Vec<(Name, Height)>,
-}
-
-impl Judgement {
-    /// The operations that the application executes, in order; those of the ledger itself are left
-    /// out.
-    pub(super) fn operations(&self) -> Vec<Bytes> {
-        self.foreign().map(|f| f.operation.clone()).collect()
-    }
-
-    /// How many operations the application executes.
-    pub(super) fn foreign_count(&self) -> usize {
-        self.foreign().count()
-    }
-
-    fn foreign(&self) -> impl Iterator<Item = &Fresh> {
-        let is_foreign = |fresh: &&Fresh| !register::is_own(&fresh.operation);
-        self.fresh.iter().filter(is_foreign)
-    }
 }
 
 impl Ledger {

@@ -8,14 +8,18 @@
 //! Elsewhere: which transactions execute (`consortium::ledger`), when a view gives way
 //! (`fsm::view`), what others follow (`list`).
 
+mod act;
 mod apply_operation;
 mod audit;
 mod ballot;
+mod draft;
 mod marks;
 mod member;
+mod names;
 mod next_view;
 mod operation;
 mod refusal;
+mod roster;
 mod rows;
 mod slate;
 mod text;
@@ -26,19 +30,29 @@ mod vote;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use self::act::{Act, ClientRefusal, Consent, MOVED_BYTES_MAX};
 pub use self::audit::{AUDIT_MAX, Audit, Deed, Entry, Say};
 pub use self::ballot::{
     BALLOT_BLOCKS_MAX, BALLOTS_MAX, BALLOTS_PER_MEMBER_MAX, Ballot, Majority, REQUESTS_MAX,
 };
+pub(crate) use self::draft::{Course, Draft, Drafted};
 pub use self::marks::{MARK_EVERY, MARKS_MAX, Marks};
 pub use self::member::{Certified, Member, Status};
+pub use self::names::{
+    CLIENTS_PER_MEMBER_MAX, FORMER_NAMES_MAX, NAMED_CLIENTS_MAX, Named, is_signer_name,
+};
+use self::names::{Founders, Names};
 pub use self::operation::{
     Complaint, EVIDENCE_MAX, MalformedError, Motion, OWN, Operation, Request, Step, is_own,
 };
 pub use self::refusal::Refusal;
+pub use self::roster::ApplicationBallot;
+use self::roster::Roster;
+pub(crate) use self::rows::CONTINUED_KEYS;
 pub use self::rows::{ROW_KEYS, RowsError};
 pub use self::slate::{CommitteeError, Footing, Slate, Stake};
 pub use self::text::{TAG_BYTES_MAX, TAGS_MAX, is_tags};
@@ -159,6 +173,9 @@ pub struct Register {
     /// Seated members that asked for a fresh key since the present view began.
     renewals: BTreeSet<MemberId>,
     audit: Audit,
+    /// None on a ledger of version 1.
+    roster: Option<Arc<Roster>>,
+    founders: Founders,
 }
 
 impl Register {
@@ -199,7 +216,14 @@ impl Register {
             threshold: None,
             renewals: BTreeSet::new(),
             audit: Audit::default(),
+            roster: None,
+            founders: Founders::default(),
         };
+        register.recall(&genesis.founders);
+        register.roster = genesis.knows_acts().then(|| {
+            let (names, ballots) = (Names::genesis(&register.members), BTreeMap::new());
+            Arc::new(Roster { names, ballots })
+        });
         register.base = register.footing();
         register
     }
@@ -208,12 +232,19 @@ impl Register {
     ///
     /// A refusal changes nothing; its code is that of [`Refusal`] and it has no bytes. What was
     /// done has code 0 and the bytes of [`Done`]. Checks the two signatures of one key proof, or
-    /// those of evidence.
+    /// those of evidence. An [`Act`] is malformed here: the ledger carries it out before the
+    /// application runs.
     pub fn execute(&mut self, place: &Place<'_>, signer: &PublicKey, operation: &[u8]) -> Outcome {
+        let noted = self.audit.count();
         let done = match Operation::from_bytes(operation) {
             Ok(operation) => self.act(place, signer, operation),
             Err(MalformedError) => Err(Refusal::Malformed),
         };
+        // Nobody comes or goes without an entry in the audit trail.
+        if let Some(roster) = self.roster.as_mut().filter(|_| self.audit.count() > noted) {
+            let names = &mut Arc::make_mut(roster).names;
+            names.follow(&self.members, place.height.next());
+        }
         match done {
             Ok(done) => Outcome {
                 code: 0,
@@ -312,11 +343,12 @@ impl Register {
         Majority::of(voters.count())
     }
 
-    /// Whether `client` may submit operations of the application.
+    /// Whether `client` may submit operations of the application. On a ledger of version 2 a
+    /// member with a vote always may; a client that it names is admitted like any other key.
     pub fn is_client(&self, client: &PublicKey) -> bool {
-        self.clients
-            .as_ref()
-            .is_none_or(|keys| keys.contains(client))
+        let listed = self.clients.as_ref();
+        listed.is_none_or(|keys| keys.contains(client))
+            || self.knows_acts() && self.voter(client).is_ok()
     }
 
     /// The listed clients; none where any client may submit.
@@ -351,7 +383,10 @@ impl Register {
 
     /// Whether anything changed since genesis.
     pub fn is_touched(&self) -> bool {
-        self.audit.count() > 0 || self.frozen.is_some()
+        let has_named = |roster: &Arc<Roster>| roster.names.is_touched();
+        self.audit.count() > 0
+            || self.frozen.is_some()
+            || self.roster.as_ref().is_some_and(has_named)
     }
 
     fn note(&mut self, height: Height, by: Option<MemberId>, member: Option<MemberId>, deed: Deed) {

@@ -295,15 +295,15 @@ impl Operation {
     }
 }
 
-struct Writer(Vec<u8>);
+pub(super) struct Writer(pub(super) Vec<u8>);
 
 impl Writer {
-    fn raw(&mut self, bytes: &[u8]) -> &mut Self {
+    pub(super) fn raw(&mut self, bytes: &[u8]) -> &mut Self {
         self.0.extend_from_slice(bytes);
         self
     }
 
-    fn u8(&mut self, value: u8) -> &mut Self {
+    pub(super) fn u8(&mut self, value: u8) -> &mut Self {
         self.raw(&[value])
     }
 
@@ -315,11 +315,11 @@ impl Writer {
         self.raw(&value.to_le_bytes())
     }
 
-    fn digest(&mut self, value: &Digest) -> &mut Self {
+    pub(super) fn digest(&mut self, value: &Digest) -> &mut Self {
         self.raw(value.as_bytes())
     }
 
-    fn bytes(&mut self, value: &[u8]) -> &mut Self {
+    pub(super) fn bytes(&mut self, value: &[u8]) -> &mut Self {
         self.u32(u32::try_from(value.len()).unwrap_or(u32::MAX))
             .raw(value)
     }
@@ -359,7 +359,7 @@ impl Writer {
 }
 
 /// Bytes not yet read. No length is believed before the bytes are there and within its bound.
-struct Reader<'a>(&'a [u8]);
+pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 
 impl<'a> Reader<'a> {
     fn take(&mut self, count: usize) -> Option<&'a [u8]> {
@@ -368,7 +368,7 @@ impl<'a> Reader<'a> {
         Some(taken)
     }
 
-    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+    pub(super) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         self.take(N)?.try_into().ok()
     }
 
@@ -396,7 +396,7 @@ impl<'a> Reader<'a> {
         self.array().map(Digest)
     }
 
-    fn public(&mut self) -> Option<PublicKey> {
+    pub(super) fn public(&mut self) -> Option<PublicKey> {
         self.digest().map(PublicKey)
     }
 
@@ -404,12 +404,12 @@ impl<'a> Reader<'a> {
         self.digest().map(MemberId)
     }
 
-    fn bytes(&mut self, most: usize) -> Option<&'a [u8]> {
+    pub(super) fn bytes(&mut self, most: usize) -> Option<&'a [u8]> {
         let length = self.u32()? as usize;
         self.take(length).filter(|_| length <= most)
     }
 
-    fn text(&mut self, most: usize, is_good: fn(&str) -> bool) -> Option<String> {
+    pub(super) fn text(&mut self, most: usize, is_good: fn(&str) -> bool) -> Option<String> {
         let text = std::str::from_utf8(self.bytes(most)?).ok()?;
         is_good(text).then(|| text.to_owned())
     }

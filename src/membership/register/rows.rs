@@ -1,13 +1,17 @@
 //! The register as it is stored, and the digest that members compare.
 //!
-//! In: the register. Out: five rows, and back. Holds: each row fits the codec however full the
-//! register is; what is read back belongs to the chain.
+//! In: the register. Out: five rows, and back. Holds: each encoded value fits the codec however
+//! full the register is; what is read back belongs to the chain; version 2 adds to one row and to
+//! the digest, and nothing to those of version 1.
 //! Elsewhere: where rows are kept and when (`node`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::names::Founders;
+use super::roster::Roster;
 use super::{Asked, Audit, Ballot, Footing, Generation, Member, Register, Slate, ThresholdKey};
 use crate::blocks::ViewRules;
 use crate::blocks::codec::{self, DecodeError, ENCODED_BYTES_MAX};
@@ -22,6 +26,23 @@ pub const ROW_KEYS: [&[u8]; 5] = [
     b"register-generation",
     b"register-threshold",
 ];
+
+/// Where the row of clients goes on in the tables of a ledger of version 2, ascending: it may be
+/// larger than a table's value. All are written, so that none stays behind from a larger register.
+pub(crate) const CONTINUED_KEYS: [&[u8]; 7] = [
+    b"register-clients-1",
+    b"register-clients-2",
+    b"register-clients-3",
+    b"register-clients-4",
+    b"register-clients-5",
+    b"register-clients-6",
+    b"register-clients-7",
+];
+/// Bytes of that row under one key, at most.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// The first byte of the row of clients on a ledger of version 2; on one of version 1 it is 0 or 1.
+const WITH_ROSTER: u8 = 2;
 
 /// Everything but what may be large by itself.
 #[derive(Serialize, Deserialize)]
@@ -73,11 +94,44 @@ impl Register {
         };
         [
             codec::encode(&core),
-            codec::encode(&self.clients),
+            self.clients_row(),
             codec::encode(&self.frozen),
             codec::encode(&self.generation),
             codec::encode(&self.threshold),
         ]
+    }
+
+    /// The rows as tables hold them, by ascending key.
+    pub(crate) fn to_table_rows(&self) -> Vec<(&'static [u8], Vec<u8>)> {
+        let mut rows: Vec<_> = ROW_KEYS.into_iter().zip(self.to_rows()).collect();
+        if self.roster.is_some() {
+            let whole = std::mem::take(&mut rows[1].1);
+            let mut pieces = whole.chunks(PIECE_BYTES).map(<[u8]>::to_vec);
+            let keys = [ROW_KEYS[1]].into_iter().chain(CONTINUED_KEYS);
+            rows.splice(
+                1..2,
+                keys.map(|key| (key, pieces.next().unwrap_or_default())),
+            );
+            assert!(pieces.next().is_none(), "the roster keeps its bounds");
+        }
+        rows
+    }
+
+    /// The listed clients; with a roster the mark, then they, the names and the ballots, each
+    /// behind its length.
+    fn clients_row(&self) -> Vec<u8> {
+        let clients = codec::encode(&self.clients);
+        let Some(roster) = &self.roster else {
+            return clients;
+        };
+        let (names, ballots) = (codec::encode(&roster.names), codec::encode(&roster.ballots));
+        let mut row = vec![WITH_ROSTER];
+        for part in [clients, names, ballots] {
+            let length = u32::try_from(part.len()).expect("encodings are shorter than 4 GiB");
+            row.extend_from_slice(&length.to_le_bytes());
+            row.extend_from_slice(&part);
+        }
+        row
     }
 
     /// The register that [`Register::to_rows`] wrote, of `chain`.
@@ -86,6 +140,7 @@ impl Register {
     pub fn from_rows(chain: &Digest, rows: [&[u8]; 5]) -> Result<Self, RowsError> {
         let [core, clients, frozen, generation, threshold] = rows;
         let core: Core = codec::decode(core, ENCODED_BYTES_MAX)?;
+        let (clients, roster) = split_roster(clients)?;
         let clients: Option<BTreeSet<PublicKey>> = codec::decode(clients, ENCODED_BYTES_MAX)?;
         let frozen: Option<Slate> = codec::decode(frozen, ENCODED_BYTES_MAX)?;
         let generation: Option<Generation> = codec::decode(generation, ENCODED_BYTES_MAX)?;
@@ -110,6 +165,8 @@ impl Register {
             generation,
             threshold,
             audit: core.audit,
+            roster: roster.map(Arc::new),
+            founders: Founders::default(),
         })
     }
 
@@ -168,23 +225,51 @@ impl Register {
         if let Some(threshold) = &self.threshold {
             threshold.hash_into(out.0);
         }
+        if let Some(roster) = &self.roster {
+            roster.hash_into(&mut out);
+        }
     }
 }
 
+/// The encoded clients in their row, and the roster where one stands there.
+fn split_roster(row: &[u8]) -> Result<(&[u8], Option<Roster>), DecodeError> {
+    let Some(mut rest) = row.strip_prefix(&[WITH_ROSTER]) else {
+        return Ok((row, None));
+    };
+    let mut parts = [&[][..]; 3];
+    for part in &mut parts {
+        let split = rest.split_first_chunk().and_then(|(length, behind)| {
+            behind.split_at_checked(u32::from_le_bytes(*length) as usize)
+        });
+        (*part, rest) = split.ok_or_else(|| DecodeError::Malformed {
+            reason: "the row of clients ends early".into(),
+        })?;
+    }
+    if !rest.is_empty() {
+        return Err(DecodeError::NotCanonical);
+    }
+    let [clients, names, ballots] = parts;
+    let roster = Roster {
+        names: codec::decode(names, ENCODED_BYTES_MAX)?,
+        ballots: codec::decode(ballots, ENCODED_BYTES_MAX)?,
+    };
+    Ok((clients, Some(roster)))
+}
+
 /// Writes fields into a digest.
-struct Fields<'a>(&'a mut Hasher);
+pub(super) struct Fields<'a>(&'a mut Hasher);
 
 impl Fields<'_> {
-    fn raw(&mut self, bytes: &[u8]) -> &mut Self {
+    pub(super) fn raw(&mut self, bytes: &[u8]) -> &mut Self {
         self.0.update(bytes);
         self
     }
 
-    fn number(&mut self, value: u64) -> &mut Self {
+    pub(super) fn number(&mut self, value: u64) -> &mut Self {
         self.raw(&value.to_le_bytes())
     }
 
-    fn text(&mut self, text: &str) -> &mut Self {
+    pub(super) fn text(&mut self, text: &str) -> &mut Self {
         self.number(text.len() as u64).raw(text.as_bytes())
     }
 

@@ -18,13 +18,13 @@ use bytes::Bytes;
 use super::pending_replies::{PendingReplies, Refused};
 use super::signature_cache::SignatureCache;
 use crate::application::Application;
-use crate::blocks::{BatchRef, CheckedBatch, Group, Proposal, SignedGroup};
+use crate::blocks::{BatchRef, CheckedBatch, Genesis, Group, Proposal, SignedGroup};
 use crate::committee::{MemberId, View, Vote};
 use crate::consortium::{Command, FrameChecker, HearError, Heard, Opened};
 use crate::crypto::{Check, UnpackedKeys, Verified};
 use crate::fsm;
 use crate::machine::Input;
-use crate::membership::register;
+use crate::membership::register::{self, Act};
 use crate::net::{Inbound, Lane};
 use crate::node::messages::{FRAMES_MAX, Inputs, SUBMISSIONS_MAX, Submission};
 use crate::node::replica::wakeup::WakingSender;
@@ -69,6 +69,8 @@ pub(crate) struct Checks {
     dropped: Arc<DroppedFrames>,
     /// Signatures that were found to hold.
     signature_cache: SignatureCache,
+    /// Whether the ledger is of version 2.
+    knows_acts: bool,
 }
 
 impl Checks {
@@ -84,7 +86,14 @@ impl Checks {
             application,
             dropped,
             signature_cache: SignatureCache::default(),
+            knows_acts: false,
         }
+    }
+
+    /// The same for the ledger of `genesis`, which may know more operations than version 1.
+    pub(crate) fn of_ledger(self, genesis: &Genesis) -> Self {
+        let knows_acts = genesis.knows_acts();
+        Self { knows_acts, ..self }
     }
 
     /// From here on frames are those of `view`.
@@ -203,6 +212,15 @@ impl Checks {
     /// Whether the bytes are an operation of the ledger itself or of the application.
     fn check(&self, operation: &[u8]) -> Result<(), String> {
         if register::is_own(operation) {
+            match Act::from_bytes(operation) {
+                Ok(_) if !self.knows_acts => {
+                    return Err("a ledger of format 1 does not know this operation".into());
+                }
+                // No vote hands the application what it would not let into a block.
+                Ok(Act::MoveApplication(moved)) => return self.check(&moved),
+                Ok(Act::ListClient(..) | Act::StrikeClient(_)) => return Ok(()),
+                Err(_) => {}
+            }
             let read = register::Operation::from_bytes(operation);
             return read.map(|_| ()).map_err(|error| error.to_string());
         }

@@ -16,7 +16,6 @@ use crate::committee::Height;
 use crate::consortium::Ledger;
 use crate::consortium::ledger::RestoreError;
 use crate::consortium::snapshot::Content;
-use crate::membership::register::ROW_KEYS;
 use crate::node::store::index::{self, Kept};
 use crate::node::store::receipt_tiles;
 use crate::node::store::result_rows::result_rows;
@@ -180,7 +179,7 @@ fn fill(
             waited_for(opening)?;
         }
     }
-    for (key, row) in ROW_KEYS.into_iter().zip(content.register.to_rows()) {
+    for (key, row) in content.register.to_table_rows() {
         batch.put(index::META, key, row);
     }
     for (level, index, node) in content.parts.frontier.placed() {

@@ -17,7 +17,7 @@ use crate::committee::Height;
 use crate::consortium::Ledger;
 use crate::consortium::ledger::Memory;
 use crate::crypto::Digest;
-use crate::membership::register::{ROW_KEYS, Register, RowsError};
+use crate::membership::register::{CONTINUED_KEYS, ROW_KEYS, Register, RowsError};
 use crate::node::error::NodeError;
 use crate::node::store::index;
 use crate::node::store::receipt_tiles;
@@ -171,6 +171,10 @@ fn register(
     }
     if found == 0 {
         return Ok(Ok(None));
+    }
+    for key in CONTINUED_KEYS {
+        let piece = tables.get(index::META, key)?;
+        rows[1].extend_from_slice(&piece.unwrap_or_default());
     }
     // A row that is missing among others is empty here, which is no row's form.
     let register = Register::from_rows(chain, rows.each_ref().map(Vec::as_slice));

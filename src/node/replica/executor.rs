@@ -42,12 +42,13 @@ impl Latest {
 /// Runs `block` on `application`.
 pub(crate) fn execute(application: &mut dyn Application, block: &Execute) -> Execution {
     let operations: Vec<&[u8]> = block.operations.iter().map(|bytes| &bytes[..]).collect();
-    let executed = application.execute(&application::Block {
+    let asked = application::Block {
         height: block.height.0,
         timestamp_us: block.timestamp_us,
         operations: &operations,
         sealed: block.is_sealed,
-    });
+    };
+    let executed = application.execute_signed(&asked, &block.signers);
     assert_eq!(
         executed.results.len(),
         operations.len(),
@@ -144,6 +145,7 @@ mod tests {
             timestamp_us: height,
             is_sealed: true,
             operations: vec![Bytes::from(operation.expect("a small operation"))],
+            signers: application::Signers::default(),
         })
     }
 

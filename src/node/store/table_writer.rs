@@ -25,7 +25,7 @@ use crate::consortium::Applied;
 use crate::consortium::ledger::{Parts, Snapshots, Views};
 use crate::consortium::log_records::Name;
 use crate::crypto::Digest;
-use crate::membership::register::{ROW_KEYS, Register};
+use crate::membership::register::Register;
 use crate::storage::{Batch, Direction, Position, Range, TableError, Tables};
 
 /// Changes that wait in memory before they are committed though more come.
@@ -555,7 +555,7 @@ pub(crate) fn thin_out<'a>(
 }
 
 fn put_register(batch: &mut Batch, register: &Register) {
-    for (key, row) in ROW_KEYS.into_iter().zip(register.to_rows()) {
+    for (key, row) in register.to_table_rows() {
         batch.put(META, key, row);
     }
 }

@@ -506,12 +506,13 @@ impl Root<'_> {
 /// Runs a block on an application.
 pub(crate) fn run(app: &mut dyn Application, block: &Execute) -> Execution {
     let operations: Vec<&[u8]> = block.operations.iter().map(|bytes| &bytes[..]).collect();
-    let executed = app.execute(&crate::application::Block {
+    let asked = crate::application::Block {
         height: block.height.0,
         timestamp_us: block.timestamp_us,
         operations: &operations,
         sealed: block.is_sealed,
-    });
+    };
+    let executed = app.execute_signed(&asked, &block.signers);
     let outcomes = executed.results.into_iter().map(|one| Outcome {
         code: one.code,
         bytes: one.bytes,

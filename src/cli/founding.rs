@@ -1,0 +1,106 @@
+//! The flags by which `dev` and `init` found a ledger: its format, its application, its names.
+//!
+//! Source: `docs/reference/command-line.md`. In: flags. Out: what goes into the genesis document.
+//! Holds: members are called exactly as they were asked to be, or nothing is made.
+//! Elsewhere: the folders (`node::init`), which names applications see (`membership::register`).
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+
+use super::failure::Failure;
+use super::tools;
+use crate::application::{kv, records};
+use crate::blocks::{GENESIS_VERSION, Genesis};
+use crate::membership::register::is_signer_name;
+use crate::node::init::Founding;
+
+/// Members of a ledger on one machine, at most.
+const NAMES_MAX: usize = 64;
+
+/// What `dev` and `init` share.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct FoundingArgs {
+    /// What the members and their folders below --dir are called, with commas; implies --members.
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub(crate) names: Vec<String>,
+    /// The state machine; without it `records`, and `kv` with --format 1.
+    #[arg(long)]
+    application: Option<String>,
+    /// The version of the genesis document: 1 has no named clients and no ballots on operations of
+    /// the application, and older programs can be its members.
+    #[arg(
+        long,
+        value_name = "VERSION",
+        default_value_t = GENESIS_VERSION,
+        value_parser = clap::value_parser!(u8).range(1..=i64::from(GENESIS_VERSION))
+    )]
+    format: u8,
+}
+
+impl FoundingArgs {
+    /// The application of a new document.
+    pub(crate) fn application(&self) -> Result<String, Failure> {
+        let usual = match self.format {
+            1 => kv::PLUGIN.name,
+            _ => records::PLUGIN.name,
+        };
+        tools::known_application(self.application.as_deref().unwrap_or(usual))
+    }
+
+    /// The number of members: as many as there are names, else what --members gives.
+    pub(crate) fn members(&self, given: Option<u16>) -> Result<Option<u16>, Failure> {
+        let count = u16::try_from(self.names.len()).unwrap_or(u16::MAX);
+        match given {
+            _ if count == 0 => Ok(given),
+            Some(given) if given != count => Err(Failure::usage(
+                format!("--members {given}, and --names has {count}"),
+                "leave --members out",
+            )),
+            Some(_) | None => Ok(Some(count)),
+        }
+    }
+
+    /// Version and names of a new ledger.
+    pub(crate) fn founding(&self) -> Result<Founding, Failure> {
+        let wrong = |what: String| Err(Failure::usage(what, "--names alice,bob,carol,dave"));
+        if self.names.len() > NAMES_MAX {
+            return wrong(format!("--names has more than {NAMES_MAX}"));
+        }
+        let mut taken = BTreeSet::new();
+        for name in &self.names {
+            if !is_folder_name(name) {
+                return wrong(format!(
+                    "{name:?} is no name for a member and its folder: 1 to 64 bytes without '/' \
+                     and '#', not 'everybody', no key, nothing like '.x', 'x.json' or 'observer-x'"
+                ));
+            }
+            if !taken.insert(name.to_ascii_lowercase()) {
+                return wrong(format!("two members would be called {name:?}"));
+            }
+        }
+        Ok(Founding {
+            version: self.format,
+            names: self.names.clone(),
+        })
+    }
+
+    /// Refuses other names than a ledger was founded with.
+    pub(crate) fn check_against(&self, founded: &Genesis) -> Result<(), Failure> {
+        let names: Vec<&str> = founded.founders.iter().map(|f| f.name.as_str()).collect();
+        match self.names.is_empty() || self.names == names {
+            true => Ok(()),
+            false => Err(Failure::usage(
+                format!("--names: this ledger was founded with {}", names.join(",")),
+                "leave --names out, or found another ledger: --dir NEW",
+            )),
+        }
+    }
+}
+
+/// Whether a member's folder can be called `name`, beside all else in the folder of a ledger.
+pub(crate) fn is_folder_name(name: &str) -> bool {
+    let is_other =
+        name.starts_with('.') || name.starts_with("observer-") || name.ends_with(".json");
+    is_signer_name(name) && !is_other
+}

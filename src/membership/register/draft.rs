@@ -1,0 +1,294 @@
+//! What of a block is settled before the application runs: who signed, and what [`Act`]s do.
+//!
+//! Source: `docs/reference/formats.md`, 'Who signed'. In: the transactions that execute, in order.
+//! Out: the course of each, and the roster behind the block. Holds: members are those at the start
+//! of the block, clients and votes as the transaction before left them; everything is checked
+//! before anything changes; the register stays as it is until [`Register::install`].
+//! Elsewhere: all other operations of the ledger, which run behind the application
+//! (`apply_operation`).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::act::{Act, ClientRefusal, Consent};
+use super::names::{CLIENTS_PER_MEMBER_MAX, Holder, Moment, NAMED_CLIENTS_MAX};
+use super::roster::{ApplicationBallot, Roster};
+use super::{
+    BALLOTS_MAX, BALLOTS_PER_MEMBER_MAX, Deed, Done, Entry, Operation, Refusal, Register, Say,
+    is_own,
+};
+use crate::blocks::{Outcome, Signer};
+use crate::committee::{Height, MemberId};
+use crate::crypto::{Digest, PublicKey, Verifier};
+
+/// What becomes of a transaction that executes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Course {
+    /// The application executes this, and its outcome is the transaction's.
+    Application(Bytes, Signer),
+    /// It is done with, and gave this.
+    Settled(Outcome),
+    /// The register carries it out behind the application.
+    Register,
+}
+
+/// One block under way.
+pub(crate) struct Draft<'a> {
+    register: &'a Register,
+    verifier: &'a Verifier,
+    /// The place of the next transaction.
+    next: Moment,
+    drafted: Drafted,
+    /// Who signed the operation before: most blocks have long runs of one client.
+    last: Option<Signer>,
+}
+
+/// What a block changes before the application runs.
+#[derive(Clone, Debug)]
+pub(crate) struct Drafted {
+    roster: Option<Arc<Roster>>,
+    notes: Vec<Entry>,
+}
+
+/// The code of a refusal.
+struct Refused(u16);
+
+impl From<Refusal> for Refused {
+    fn from(refusal: Refusal) -> Self {
+        Self(refusal.code())
+    }
+}
+
+impl From<ClientRefusal> for Refused {
+    fn from(refusal: ClientRefusal) -> Self {
+        Self(refusal.code())
+    }
+}
+
+impl<'a> Draft<'a> {
+    /// Begins the block at `height`, the one behind `register`.
+    pub(crate) fn new(register: &'a Register, height: Height, verifier: &'a Verifier) -> Self {
+        Self {
+            register,
+            verifier,
+            next: Moment { height, index: 0 },
+            drafted: Drafted {
+                roster: register.roster.clone(),
+                notes: Vec::new(),
+            },
+            last: None,
+        }
+    }
+
+    /// Takes the next transaction that executes.
+    pub(crate) fn take(&mut self, key: &PublicKey, operation: &Bytes) -> Course {
+        self.next.index += 1;
+        if !is_own(operation) {
+            return Course::Application(operation.clone(), self.signer(key));
+        }
+        if self.drafted.roster.is_none() {
+            return Course::Register;
+        }
+        self.last = None;
+        let course = match Act::from_bytes(operation) {
+            Ok(act) => self.act(key, act),
+            Err(_) => match Operation::from_bytes(operation) {
+                Ok(Operation::Approve(id)) if self.open(&id).is_some() => self.vote(key, &id, true),
+                Ok(Operation::Reject(id)) if self.open(&id).is_some() => self.vote(key, &id, false),
+                Ok(_) | Err(_) => Ok(Course::Register),
+            },
+        };
+        course.unwrap_or_else(|Refused(code)| {
+            let bytes = Bytes::new();
+            Course::Settled(Outcome { code, bytes })
+        })
+    }
+
+    /// What [`Register::install`] takes once the block has its results.
+    pub(crate) fn finish(self) -> Option<Drafted> {
+        let pair = self.drafted.roster.as_ref();
+        let (new, old) = pair.zip(self.register.roster.as_ref())?;
+        (!Arc::ptr_eq(new, old)).then_some(self.drafted)
+    }
+
+    fn signer(&mut self, key: &PublicKey) -> Signer {
+        if let Some(last) = self.last.as_ref().filter(|last| last.key() == Some(key)) {
+            return last.clone();
+        }
+        let signer = match &self.drafted.roster {
+            Some(roster) => {
+                let holder = roster.names.present.get(key);
+                holder.map_or(Signer::Key(*key), |holder| holder.signer(key))
+            }
+            None => self.register.signer(key, self.next.height),
+        };
+        self.last.insert(signer).clone()
+    }
+
+    fn roster(&self) -> &Roster {
+        let roster = self.drafted.roster.as_ref();
+        roster.expect("acts are taken on ledgers of version 2 alone")
+    }
+
+    fn roster_mut(&mut self) -> &mut Roster {
+        let roster = self.drafted.roster.as_mut();
+        Arc::make_mut(roster.expect("acts are taken on ledgers of version 2 alone"))
+    }
+
+    /// The member whose identity `key` is, if it has a vote.
+    fn voter(&self, key: &PublicKey) -> Result<Holder, Refusal> {
+        self.register.voter(key)?;
+        let holder = self.roster().names.present.get(key);
+        holder.cloned().ok_or(Refusal::NotListed)
+    }
+
+    fn act(&mut self, key: &PublicKey, act: Act) -> Result<Course, Refused> {
+        let member = self.voter(key)?;
+        let ballot = act.ballot();
+        match act {
+            Act::ListClient(name, consent) => self.list(member, name, &consent)?,
+            Act::StrikeClient(name) => {
+                let client = self.client(&member, &name).ok_or(ClientRefusal::NoClient)?;
+                let until = self.next;
+                self.roster_mut().names.end(&client, until);
+            }
+            Act::MoveApplication(operation) => {
+                let id = ballot.expect("what is moved opens a ballot");
+                if self.open(&id).is_none() {
+                    self.propose(member.number, id, operation)?;
+                    self.note(key, id, Say::Opened);
+                }
+                return self.vote(key, &id, true);
+            }
+        }
+        Ok(settled(Done::Effective))
+    }
+
+    /// The key that `member` lists under `name`.
+    fn client(&self, member: &Holder, name: &str) -> Option<PublicKey> {
+        let mut clients = self.roster().names.clients();
+        let is_meant =
+            |it: &Holder| it.number == member.number && it.client.as_deref() == Some(name);
+        clients.find(|(_, it)| is_meant(it)).map(|(key, _)| *key)
+    }
+
+    fn list(&mut self, member: Holder, name: String, consent: &Consent) -> Result<(), Refused> {
+        let (names, Consent { key, signature }) = (&self.roster().names, consent);
+        match self.client(&member, &name) {
+            Some(listed) if listed == *key => return Err(Refusal::NoChange.into()),
+            Some(_) => return Err(ClientRefusal::NameTaken.into()),
+            None => {}
+        }
+        if names.present.contains_key(key) || self.register.uses(key) {
+            return Err(Refusal::KeyUsed.into());
+        }
+        let own = names.clients().filter(|(_, it)| it.number == member.number);
+        if own.count() >= CLIENTS_PER_MEMBER_MAX || names.clients().count() >= NAMED_CLIENTS_MAX {
+            return Err(Refusal::Full.into());
+        }
+        let statement = Consent::statement(&self.register.chain, &member.member, &name);
+        if !self.verifier.is_valid(key, &statement, signature) {
+            return Err(ClientRefusal::NoConsent.into());
+        }
+        let client = Holder {
+            client: Some(name),
+            since: self.next,
+            ..member
+        };
+        self.roster_mut().names.present.insert(*key, client);
+        Ok(())
+    }
+
+    fn open(&self, id: &Digest) -> Option<&ApplicationBallot> {
+        let ballot = self.roster().ballots.get(id);
+        ballot.filter(|ballot| !ballot.is_over(self.next.height))
+    }
+
+    fn propose(&mut self, by: u32, id: Digest, operation: Bytes) -> Result<(), Refusal> {
+        let opened = self.next.height;
+        let ballots = self.roster().ballots.values();
+        let open = ballots.filter(|ballot| !ballot.is_over(opened));
+        if open.clone().filter(|ballot| ballot.by == by).count() >= BALLOTS_PER_MEMBER_MAX {
+            return Err(Refusal::TooManyBallots);
+        }
+        if open.count() >= BALLOTS_MAX {
+            return Err(Refusal::Full);
+        }
+        let ballot = ApplicationBallot {
+            operation,
+            opened,
+            by,
+            approvals: BTreeSet::new(),
+            rejections: BTreeSet::new(),
+        };
+        let ballots = &mut self.roster_mut().ballots;
+        ballots.retain(|_, ballot| !ballot.is_over(opened));
+        ballots.insert(id, ballot);
+        Ok(())
+    }
+
+    /// Votes count as on any other ballot, see [`Register::vote`].
+    fn vote(&mut self, key: &PublicKey, id: &Digest, is_approval: bool) -> Result<Course, Refused> {
+        let number = self.voter(key)?.number;
+        let mut ballot = self.open(id).ok_or(Refusal::NoBallot)?.clone();
+        let (side, other, say) = match is_approval {
+            true => (&mut ballot.approvals, &ballot.rejections, Say::Approved),
+            false => (&mut ballot.rejections, &ballot.approvals, Say::Rejected),
+        };
+        let is_new = side.insert(number);
+        let (votes, majority) = (self.register.of_numbers(side), self.register.majority());
+        let is_over = match is_approval {
+            true => votes.len() >= majority.needed,
+            false => majority.is_blocked_by(votes.len()),
+        };
+        if other.contains(&number) || !is_new && !is_over {
+            return Err(Refusal::AlreadyVoted.into());
+        }
+        if is_new {
+            self.note(key, *id, say);
+        }
+        if !is_over {
+            let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
+            let open = Done::Open {
+                ballot: *id,
+                approvals: count(self.register.of_numbers(&ballot.approvals).len()),
+                needed: count(majority.needed),
+            };
+            self.roster_mut().ballots.insert(*id, ballot);
+            return Ok(settled(open));
+        }
+        self.roster_mut().ballots.remove(id);
+        self.note(key, *id, if is_approval { Say::Passed } else { Say::Fell });
+        Ok(match is_approval {
+            true => Course::Application(ballot.operation, Signer::Vote),
+            false => settled(Done::Fell),
+        })
+    }
+
+    fn note(&mut self, key: &PublicKey, ballot: Digest, say: Say) {
+        self.drafted.notes.push(Entry {
+            height: self.next.height,
+            by: Some(MemberId::of(key)),
+            member: None,
+            deed: Deed::Ballot(ballot, say),
+        });
+    }
+}
+
+fn settled(done: Done) -> Course {
+    let bytes = done.to_bytes();
+    Course::Settled(Outcome { code: 0, bytes })
+}
+
+impl Register {
+    /// Takes over what a [`Draft`] of this register came to, before any other operation of its
+    /// block is carried out.
+    pub(crate) fn install(&mut self, drafted: Drafted) {
+        self.roster = drafted.roster;
+        for entry in drafted.notes {
+            self.audit.push(entry);
+        }
+    }
+}
