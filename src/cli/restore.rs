@@ -248,6 +248,7 @@ fn successor(
         }
     }
     let genesis = Genesis {
+        version: old.version,
         successor_of: Some(legacy.predecessor),
         ..joined
     };

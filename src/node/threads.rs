@@ -85,7 +85,7 @@ pub(super) fn start(
     let dropped = Arc::<DroppedFrames>::default();
     let validator = (files.plugin.make)();
     let checks = Checks::new(replica.frame_checker(), validator, Arc::clone(&dropped));
-    let checks = Arc::new(checks);
+    let checks = Arc::new(checks.of_ledger(&files.genesis));
     let register = replica.ledger().register();
     let peers = Peers::new(files.me, config.neighbours.clone(), register);
     let observers = peers.observers();

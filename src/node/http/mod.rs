@@ -3,6 +3,7 @@
 //! Elsewhere: routes, limits and sockets (`api`), what becomes of a submission (`intake`).
 
 pub(super) mod answers;
+mod ballots;
 pub(super) mod group_proof;
 pub(super) mod host;
 pub(super) mod metrics;

@@ -197,6 +197,11 @@ pub(crate) fn membership(parts: &Parts, history: bool) -> Membership {
             .ballots()
             .filter(|(_, ballot)| !ballot.is_over(height))
             .map(|(id, ballot)| ballot_entry(&register, id, ballot))
+            .chain(super::ballots::of_application(
+                &*parts.application,
+                &register,
+                height,
+            ))
             .collect(),
         history: match history {
             true => register.audit().entries().map(history_entry).collect(),
@@ -253,11 +258,7 @@ fn operation_json(parts: &Parts, operation: &[u8]) -> serde_json::Value {
     if !register::is_own(operation) {
         return parts.application.operation_to_json(operation);
     }
-    let name = register::Operation::from_bytes(operation).map(|own| own.name());
-    serde_json::json!({
-        "ledger": name.unwrap_or("malformed"),
-        "bytes": hex::encode(operation),
-    })
+    super::ballots::own_json(&*parts.application, operation)
 }
 
 /// One page of the faults that are kept; it ends after [`PAGE_EVIDENCE_BYTES`].

@@ -22,7 +22,7 @@ use crate::consortium::ledger::{Parts, remembered};
 use crate::consortium::log_records::Name;
 use crate::consortium::{Applied, Ledger};
 use crate::crypto::Digest;
-use crate::membership::register::{ROW_KEYS, Register};
+use crate::membership::register::Register;
 use crate::node::recovery;
 use crate::node::store::index::{
     BATCHES, BLOCKS, CERTIFICATES, META, RESULTS, RUNS, SEQUENCES, kept, row,
@@ -516,7 +516,7 @@ impl Compare {
         let mut cursor = Cursor::new(META, Range::all());
         // Its rows stand before the other one, and only once it changed, or came by a snapshot.
         if register.is_touched() || self.filled() > Height(0) {
-            for (key, value) in ROW_KEYS.into_iter().zip(register.to_rows()) {
+            for (key, value) in register.to_table_rows() {
                 let row = (key, &value[..]);
                 cursor.expect(&*self.tables, row, &mut self.found);
             }
