@@ -621,7 +621,7 @@ inventory::submit!(Registration(&THIRD));
 fn applications_are_found_by_name_in_sorted_order() {
     let mut registry = Registry::standard().expect("our names are unique");
     let names: Vec<_> = registry.iter().map(|plugin| plugin.name).collect();
-    assert_eq!(names, ["a-third-party", "kv"]);
+    assert_eq!(names, ["a-third-party", "kv", "records"]);
     let mut made = (registry.get("kv").expect("kv is ours").make)();
     assert_eq!(
         run(&mut *made, true, &[]).state_root,

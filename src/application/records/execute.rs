@@ -30,14 +30,17 @@ pub(super) struct Step<'a> {
 
 impl Step<'_> {
     pub(super) fn run(mut self, bytes: &[u8]) -> Outcome {
-        let done = match Operation::is_meant(bytes) {
-            true => Operation::from_bytes(bytes).map(|read| self.act(read).map(|()| Bytes::new())),
-            false => kv::Operation::from_bytes(bytes).map(|read| self.act_as_kv(read)),
+        let done = if Operation::is_meant(bytes) {
+            let read = Operation::from_bytes(bytes).ok();
+            read.map(|read| self.act(read).map(|()| Bytes::new()))
+        } else {
+            let read = kv::Operation::from_bytes(bytes).ok();
+            read.map(|read| self.act_as_kv(read))
         };
         match done {
-            Ok(Ok(bytes)) => outcome(kv::Code::Done, bytes),
-            Ok(Err(refusal)) => refusal,
-            Err(_) => bare(kv::Code::Malformed),
+            Some(Ok(bytes)) => outcome(kv::Code::Done, bytes),
+            Some(Err(refusal)) => refusal,
+            None => bare(kv::Code::Malformed),
         }
     }
 

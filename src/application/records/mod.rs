@@ -18,6 +18,7 @@ mod answer;
 mod draft;
 mod execute;
 mod forgettable;
+mod form;
 mod json;
 mod operation;
 mod parameters;
@@ -41,6 +42,7 @@ pub use self::draft::ROWS_BYTES_MAX;
 use self::draft::{Draft, State};
 use self::execute::Step;
 pub use self::forgettable::{digest_in, stand_in};
+pub use self::form::FormError;
 pub use self::operation::{Code, Condition, Operation, SpaceChange, Transaction, code_name};
 pub use self::proof::check_answer;
 pub use self::query::{

@@ -10,8 +10,9 @@ use bytes::Bytes;
 
 use super::super::kv;
 use super::super::map::{KEY, VALUE};
-use super::super::read::{Bound, Cursor, ReadError};
-use super::space::{Mode, Rules, Who, read_flag, unknown};
+use super::super::read::{Bound, Cursor};
+use super::form::{FormError, copy, demand, read_some, unknown, write_some};
+use super::space::{Mode, Rules, Who};
 
 /// The first byte of the first operation here; those of `kv` are below.
 const TRANSACT: u8 = 0x10;
@@ -95,7 +96,7 @@ impl Transaction {
         self
     }
 
-    fn write(&self, out: &mut Vec<u8>) -> Result<(), ReadError> {
+    fn write(&self, out: &mut Vec<u8>) -> Result<(), FormError> {
         write_count(self.conditions.len(), out)?;
         for (key, condition) in &self.conditions {
             KEY.write(key, out)?;
@@ -119,7 +120,7 @@ impl Transaction {
         self.check_keys()
     }
 
-    fn read(cursor: &mut Cursor<'_>) -> Result<Self, ReadError> {
+    fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
         let mut transaction = Self::default();
         for _ in 0..cursor.u16()? {
             let key = copy(cursor, KEY)?;
@@ -127,7 +128,7 @@ impl Transaction {
                 0 => Condition::Absent,
                 1 => Condition::Value(copy(cursor, VALUE)?),
                 2 => Condition::Version(cursor.u64()?),
-                value => return Err(unknown("condition", value)),
+                value => return Err(unknown("condition", value).into()),
             };
             transaction.conditions.push((key, condition));
         }
@@ -139,20 +140,15 @@ impl Transaction {
         transaction.check_keys().map(|()| transaction)
     }
 
-    fn check_keys(&self) -> Result<(), ReadError> {
+    fn check_keys(&self) -> Result<(), FormError> {
         let mut keys = BTreeSet::new();
-        match self.changes.iter().find(|(key, _)| !keys.insert(key)) {
-            Some((key, _)) => Err(unknown(
-                "a second change of the key that begins with",
-                key[0],
-            )),
-            None => Ok(()),
-        }
+        let is_each_once = self.changes.iter().all(|(key, _)| keys.insert(key));
+        demand(is_each_once, "the transaction changes a key twice")
     }
 }
 
 impl SpaceChange {
-    fn write(&self, out: &mut Vec<u8>) -> Result<(), ReadError> {
+    fn write(&self, out: &mut Vec<u8>) -> Result<(), FormError> {
         write_some(self.owner.as_ref(), out, Who::write)?;
         Who::write_all(&self.add_writers, out)?;
         Who::write_all(&self.remove_writers, out)?;
@@ -165,7 +161,7 @@ impl SpaceChange {
         Ok(())
     }
 
-    fn read(cursor: &mut Cursor<'_>) -> Result<Self, ReadError> {
+    fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
         Ok(Self {
             owner: read_some(cursor, Who::read)?,
             add_writers: Who::read_all(cursor)?,
@@ -195,8 +191,8 @@ impl Operation {
 
     /// Its encoding.
     ///
-    /// Errors: [`ReadError`] where a field is out of its bound, or a key changes twice.
-    pub fn to_bytes(&self) -> Result<Vec<u8>, ReadError> {
+    /// Errors: [`FormError`] where a field is out of its bound, or a key changes twice.
+    pub fn to_bytes(&self) -> Result<Vec<u8>, FormError> {
         let mut out = Vec::new();
         match self {
             Self::Transact(transaction) => {
@@ -223,45 +219,25 @@ impl Operation {
 
     /// Reads what [`Operation::to_bytes`] wrote.
     ///
-    /// Errors: [`ReadError`] for everything else.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, ReadError> {
+    /// Errors: [`FormError`] for everything else.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, FormError> {
         let cursor = &mut Cursor(bytes);
         let operation = match cursor.u8()? {
             TRANSACT => Self::Transact(Transaction::read(cursor)?),
             CREATE_SPACE => Self::CreateSpace(copy(cursor, PREFIX)?, Rules::read(cursor)?),
             CHANGE_SPACE => Self::ChangeSpace(copy(cursor, PREFIX)?, SpaceChange::read(cursor)?),
             FORGET => Self::Forget(copy(cursor, KEY)?),
-            value => return Err(unknown("operation", value)),
+            value => return Err(unknown("operation", value).into()),
         };
-        Cursor(cursor.0).end().map(|()| operation)
+        Cursor(cursor.0).end()?;
+        Ok(operation)
     }
 }
 
-pub(super) fn copy(cursor: &mut Cursor<'_>, bound: Bound) -> Result<Bytes, ReadError> {
-    cursor.bytes(bound).map(Bytes::copy_from_slice)
-}
-
-fn write_count(count: usize, out: &mut Vec<u8>) -> Result<(), ReadError> {
-    let count = u16::try_from(count).map_err(|_| unknown("a count above 65,535: first", 0xff))?;
-    out.extend_from_slice(&count.to_le_bytes());
+fn write_count(count: usize, out: &mut Vec<u8>) -> Result<(), FormError> {
+    let rule = FormError::Rule("a transaction has at most 65,535 conditions, and as many changes");
+    out.extend_from_slice(&u16::try_from(count).or(Err(rule))?.to_le_bytes());
     Ok(())
-}
-
-/// `00`, or `01` and the value.
-fn write_some<T>(
-    value: Option<&T>,
-    out: &mut Vec<u8>,
-    write: impl FnOnce(&T, &mut Vec<u8>) -> Result<(), ReadError>,
-) -> Result<(), ReadError> {
-    out.push(value.is_some().into());
-    value.map_or(Ok(()), |value| write(value, out))
-}
-
-pub(super) fn read_some<'a, T>(
-    cursor: &mut Cursor<'a>,
-    read: impl FnOnce(&mut Cursor<'a>) -> Result<T, ReadError>,
-) -> Result<Option<T>, ReadError> {
-    read_flag(cursor)?.then(|| read(cursor)).transpose()
 }
 
 /// Why an operation changed nothing, beside the codes of [`kv::Code`]. The bytes of its outcome

@@ -15,10 +15,11 @@ use bytes::Bytes;
 
 use super::super::VerifyError;
 use super::super::map::MapProof;
-use super::super::read::{Bound, Cursor, ReadError};
+use super::super::read::{Bound, Cursor};
 use super::super::tree::{Page, Walk};
 use super::answer::answer;
 use super::draft::State;
+use super::form::{FormError, demand, unknown};
 use super::query::{Answer, Query};
 use crate::crypto::{Digest, Domain};
 
@@ -36,8 +37,8 @@ const PART: Bound = Bound {
 
 /// The proof of what `state` answers to `query`.
 ///
-/// Errors: [`ReadError`] where `query` is none.
-pub(super) fn prove(state: &State, query: &[u8]) -> Result<Vec<u8>, ReadError> {
+/// Errors: [`FormError`] where `query` is none.
+pub(super) fn prove(state: &State, query: &[u8]) -> Result<Vec<u8>, FormError> {
     let walk = Walk::of_tree(&state.tree, PAGES_BYTES);
     // A state that a lying predecessor left may have rows that are none; its proof shows nothing.
     answer(&walk, &Query::from_bytes(query)?).ok();
@@ -78,14 +79,15 @@ pub(super) fn check(root: &Digest, proof: &Bytes) -> Result<(Digest, Query, Answ
     }
 }
 
-fn parts(proof: &Bytes) -> Result<(Query, &[u8], Vec<Page>), ReadError> {
+fn parts(proof: &Bytes) -> Result<(Query, &[u8], Vec<Page>), FormError> {
     let mut cursor = Cursor(proof);
-    let (field, value) = ("proof of an answer, version", cursor.u8()?);
+    match cursor.u8()? {
+        VERSION => {}
+        value => return Err(unknown("proof version", value).into()),
+    }
     let (digest, query) = (cursor.digest()?, cursor.bytes(PART)?);
     // Another limit, say, could have the same pages: still true, but not the file that was given.
-    if value != VERSION || digest != query_digest(query) {
-        return Err(ReadError::Unknown { field, value });
-    }
+    demand(digest == query_digest(query), "its query was changed")?;
     let (query, way, mut pages) = (Query::from_bytes(query)?, cursor.bytes(PART)?, Vec::new());
     while !cursor.0.is_empty() {
         pages.push(Page::from_bytes(proof.slice_ref(cursor.bytes(PART)?))?);

@@ -10,10 +10,10 @@ use std::str::FromStr;
 use bytes::Bytes;
 
 use super::super::map::{KEY, KEY_BYTES_MAX};
-use super::super::read::{Bound, Cursor, ReadError};
-use super::operation::{copy, read_some};
+use super::super::read::{Bound, Cursor};
+use super::form::{FormError, copy, demand, read_some, unknown};
 use super::rows::Version;
-use super::space::{Space, unknown};
+use super::space::Space;
 use crate::blocks::time;
 
 /// Items of one page, at most.
@@ -95,14 +95,14 @@ impl Range {
         }
     }
 
-    fn write(&self, out: &mut Vec<u8>) -> Result<(), ReadError> {
+    fn write(&self, out: &mut Vec<u8>) -> Result<(), FormError> {
         PREFIX.write(&self.prefix, out)?;
         FROM.write(&self.from, out)?;
         out.extend_from_slice(&limit(self.limit)?.to_le_bytes());
         Ok(())
     }
 
-    fn read(cursor: &mut Cursor<'_>) -> Result<Self, ReadError> {
+    fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
         Ok(Self {
             prefix: copy(cursor, PREFIX)?,
             from: copy(cursor, FROM)?,
@@ -184,8 +184,8 @@ impl Query {
 
     /// Its encoding.
     ///
-    /// Errors: [`ReadError`] where a field is out of its bound.
-    pub fn to_bytes(&self) -> Result<Vec<u8>, ReadError> {
+    /// Errors: [`FormError`] where a field is out of its bound.
+    pub fn to_bytes(&self) -> Result<Vec<u8>, FormError> {
         let mut out = Vec::new();
         match self {
             Self::Get(key, at) => {
@@ -225,8 +225,8 @@ impl Query {
 
     /// Reads what [`Query::to_bytes`] wrote.
     ///
-    /// Errors: [`ReadError`] for everything else.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, ReadError> {
+    /// Errors: [`FormError`] for everything else.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, FormError> {
         let cursor = &mut Cursor(bytes);
         let query = match cursor.u8()? {
             GET => Self::Get(copy(cursor, KEY)?, read_moment(cursor)?),
@@ -242,18 +242,15 @@ impl Query {
                 read_moment(cursor)?,
             ),
             SPACES => Self::Spaces(Range::read(cursor)?),
-            value => return Err(unknown("query", value)),
+            value => return Err(unknown("query", value).into()),
         };
-        Cursor(cursor.0).end().map(|()| query)
+        Cursor(cursor.0).end()?;
+        Ok(query)
     }
 }
 
-fn limit(limit: u16) -> Result<u16, ReadError> {
-    let fits = (1..=LIMIT_MAX).contains(&limit).then_some(limit);
-    fits.ok_or(unknown(
-        "a limit outside of 1 to 1000, which ends in",
-        limit as u8,
-    ))
+fn limit(limit: u16) -> Result<u16, FormError> {
+    demand((1..=LIMIT_MAX).contains(&limit), "limit is 1 to 1000").map(|()| limit)
 }
 
 fn write_moment(moment: Option<Moment>, out: &mut Vec<u8>) {
@@ -266,12 +263,12 @@ fn write_moment(moment: Option<Moment>, out: &mut Vec<u8>) {
     out.extend_from_slice(&number.to_le_bytes());
 }
 
-fn read_moment(cursor: &mut Cursor<'_>) -> Result<Option<Moment>, ReadError> {
+fn read_moment(cursor: &mut Cursor<'_>) -> Result<Option<Moment>, FormError> {
     match cursor.u8()? {
         0 => Ok(None),
         1 => Ok(Some(Moment::Height(cursor.u64()?))),
         2 => Ok(Some(Moment::Time(cursor.u64()?))),
-        value => Err(unknown("moment", value)),
+        value => Err(unknown("moment", value).into()),
     }
 }
 

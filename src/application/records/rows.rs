@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::super::map::{KEY, VALUE};
 use super::super::read::{Cursor, ReadError};
-use super::space::{read_flag, unknown};
+use super::form::{read_flag, unknown};
 use crate::crypto::PublicKey;
 
 /// Then a key; the body is its [`Head`].
@@ -93,7 +93,7 @@ impl Version {
         let client = PublicKey(cursor.digest()?);
         let length = cursor.u8()?;
         let name = str::from_utf8(cursor.take(length.into())?);
-        let name = name.map_err(|_| unknown("name of length", length))?;
+        let name = name.map_err(|_| unknown("signer's name of length", length))?;
         let value = read_flag(&mut cursor)?.then(|| body.slice_ref(cursor.0));
         match &value {
             Some(value) => VALUE.check(value.len())?,
@@ -142,7 +142,10 @@ impl Head {
         let is_due = read_flag(&mut cursor)?;
         let version = Version::read(&body.slice_ref(cursor.0), forgotten)?;
         if !(1..=version.number).contains(&oldest) {
-            return Err(unknown("oldest version, which ends in", oldest as u8));
+            return Err(unknown(
+                "entry whose oldest version has the low byte",
+                oldest as u8,
+            ));
         }
         Ok(Self {
             oldest,

@@ -11,11 +11,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::super::read::{Bound, Cursor, ReadError};
+use super::form::{FormError, demand, read_flag, unknown};
 use crate::blocks::{Signer, is_name};
 use crate::crypto::PublicKey;
 
 /// Writers of one space, at most.
 pub const WRITERS_MAX: usize = 32;
+
+const TOO_MANY: &str = "a space has at most 32 writers";
 
 const WHO: Bound = Bound {
     field: "name",
@@ -83,48 +86,35 @@ impl Who {
         WHO.write(self.to_string().as_bytes(), out)
     }
 
-    pub(super) fn read(cursor: &mut Cursor<'_>) -> Result<Self, ReadError> {
+    pub(super) fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
         let bytes = cursor.bytes(WHO)?;
         let who = str::from_utf8(bytes)
             .ok()
             .and_then(|text| text.parse().ok());
         let who = who.filter(|who: &Self| who.to_string().as_bytes() == bytes);
-        who.ok_or(unknown("name that begins with", bytes[0]))
+        who.ok_or(FormError::Rule("a writer or owner is nobody"))
     }
 
     /// Their number u8, then each, in the order of their text.
-    pub(super) fn write_all(all: &BTreeSet<Self>, out: &mut Vec<u8>) -> Result<(), ReadError> {
-        out.push(writers_count(all.len())?);
+    pub(super) fn write_all(all: &BTreeSet<Self>, out: &mut Vec<u8>) -> Result<(), FormError> {
+        demand(all.len() <= WRITERS_MAX, TOO_MANY)?;
+        out.push(all.len() as u8);
         let mut all: Vec<&Self> = all.iter().collect();
         all.sort_by_cached_key(ToString::to_string);
-        all.into_iter().try_for_each(|who| who.write(out))
+        Ok(all.into_iter().try_for_each(|who| who.write(out))?)
     }
 
-    pub(super) fn read_all(cursor: &mut Cursor<'_>) -> Result<BTreeSet<Self>, ReadError> {
-        let count = writers_count(cursor.u8()?.into())?;
+    pub(super) fn read_all(cursor: &mut Cursor<'_>) -> Result<BTreeSet<Self>, FormError> {
+        let count = usize::from(cursor.u8()?);
+        demand(count <= WRITERS_MAX, TOO_MANY)?;
         let all = (0..count).map(|_| Self::read(cursor));
         let all = all.collect::<Result<Vec<_>, _>>()?;
-        match all.is_sorted_by(|one, next| one.to_string() < next.to_string()) {
-            true => Ok(all.into_iter().collect()),
-            false => Err(unknown("order of the writers, whose number is", count)),
-        }
-    }
-}
-
-fn writers_count(count: usize) -> Result<u8, ReadError> {
-    let byte = u8::try_from(count).unwrap_or(u8::MAX);
-    let fits = (count <= WRITERS_MAX).then_some(byte);
-    fits.ok_or(unknown("a number of writers above 32:", byte))
-}
-
-pub(super) fn unknown(field: &'static str, value: u8) -> ReadError {
-    ReadError::Unknown { field, value }
-}
-
-pub(super) fn read_flag(cursor: &mut Cursor<'_>) -> Result<bool, ReadError> {
-    match cursor.u8()? {
-        value @ 2.. => Err(unknown("flag", value)),
-        value => Ok(value == 1),
+        let ascend = all.is_sorted_by(|one, next| one.to_string() < next.to_string());
+        demand(
+            ascend,
+            "writers stand in the order of their text, each once",
+        )?;
+        Ok(all.into_iter().collect())
     }
 }
 
@@ -245,7 +235,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), ReadError> {
+    pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), FormError> {
         Who::write_all(&self.writers, out)?;
         out.push(self.mode as u8);
         out.extend_from_slice(&self.keep.versions.to_le_bytes());
@@ -254,7 +244,7 @@ impl Rules {
         Ok(())
     }
 
-    pub(super) fn read(cursor: &mut Cursor<'_>) -> Result<Self, ReadError> {
+    pub(super) fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
         Ok(Self {
             writers: Who::read_all(cursor)?,
             mode: Mode::read(cursor)?,
@@ -283,18 +273,20 @@ impl Space {
     /// The body of its row: owner, rules.
     pub(super) fn to_body(&self) -> Bytes {
         let mut out = Vec::new();
-        let written = self.owner.write(&mut out).and(self.rules.write(&mut out));
+        let written = self.owner.write(&mut out).map_err(FormError::from);
+        let written = written.and(self.rules.write(&mut out));
         written.expect("a space that was accepted is within its bounds");
         out.into()
     }
 
-    pub(super) fn from_body(prefix: &[u8], body: &[u8]) -> Result<Self, ReadError> {
+    pub(super) fn from_body(prefix: &[u8], body: &[u8]) -> Result<Self, FormError> {
         let mut cursor = Cursor(body);
         let space = Self {
             prefix: Bytes::copy_from_slice(prefix),
             owner: Who::read(&mut cursor)?,
             rules: Rules::read(&mut cursor)?,
         };
-        cursor.end().map(|()| space)
+        cursor.end()?;
+        Ok(space)
     }
 }

@@ -16,9 +16,10 @@ use super::super::read::{Cursor, ReadError};
 use super::super::tree::{BODY, Cache, Loader, read_row, write_row};
 use super::super::{Chunks, RestoreError, TableEntries};
 use super::draft::State;
+use super::form::unknown;
 use super::rights::Spaces;
 use super::rows::{ENTRY, Head, SPACE};
-use super::space::{Space, unknown};
+use super::space::Space;
 
 const VERSION: u8 = 1;
 
@@ -130,7 +131,10 @@ impl<'a> Filling<'a> {
                     |value: Bytes| Edit::of_digest(Bytes::copy_from_slice(name), Some(&value));
                 self.edits.extend(value.map(edit));
             }
-            [SPACE, prefix @ ..] => self.spaces.insert(Space::from_body(prefix, &body)?),
+            [SPACE, prefix @ ..] => {
+                let space = Space::from_body(prefix, &body);
+                self.spaces.insert(space.or(Err(unknown("row", SPACE)))?);
+            }
             key_of_fence if Loader::is_fence(key_of_fence) => self.fences.push(key.clone()),
             _ => {}
         }

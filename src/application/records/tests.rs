@@ -1,1 +1,140 @@
-//! Tests.
+//! `records` as its signers, readers and hosts see it.
+
+mod forms;
+mod past;
+mod rights;
+mod state;
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+
+use super::super::tree::tests::Counted;
+use super::super::{Signer, kv};
+use super::*;
+use crate::crypto::PublicKey;
+
+const SECOND: u64 = 1_000_000;
+
+/// A machine with a store, whose blocks are a second apart unless a test says otherwise.
+struct Ledger {
+    records: Records,
+    time_us: u64,
+}
+
+impl Ledger {
+    fn new() -> Self {
+        let mut records = Records::new();
+        records.use_store(Arc::new(Counted::default()));
+        Self {
+            records,
+            time_us: 0,
+        }
+    }
+
+    /// Executes one sealed block.
+    fn block(&mut self, operations: &[(&str, Vec<u8>)]) -> Vec<Outcome> {
+        let members: BTreeSet<Arc<str>> = ["alice".into(), "bob".into()].into();
+        let each = operations.iter().map(|(who, _)| signer(who)).collect();
+        let bytes: Vec<&[u8]> = operations.iter().map(|(_, bytes)| &bytes[..]).collect();
+        self.time_us += SECOND;
+        let block = Block {
+            height: self.records.height() + 1,
+            timestamp_us: self.time_us,
+            operations: &bytes,
+            sealed: true,
+        };
+        let signers = Signers::new(each, Arc::new(members));
+        self.records.execute_signed(&block, &signers).results
+    }
+
+    /// Has `who` do `operation` in a block of its own; what is refused must change nothing.
+    fn does(&mut self, who: &str, operation: Value) -> Outcome {
+        let before = self.root();
+        let outcome = self.block(&[(who, bytes(&operation))]).remove(0);
+        assert!(outcome.code == 0 || self.root() == before, "{operation}");
+        outcome
+    }
+
+    /// The word for the code of [`Ledger::does`].
+    fn says(&mut self, who: &str, operation: Value) -> &'static str {
+        code_name(self.does(who, operation).code).expect("a known code")
+    }
+
+    fn root(&self) -> Digest {
+        self.records.draft.state.map.root()
+    }
+
+    fn proof(&self, query: &Query) -> Bytes {
+        let request = query.to_bytes().expect("within bounds");
+        self.records.query(&request).expect("a query").into()
+    }
+
+    /// All pages of `query` as one, each read out of its proof.
+    fn ask(&self, query: Query) -> Answer {
+        let (mut all, mut next) = (Answer::default(), Some(query));
+        while let Some(query) = next {
+            let checked = check_answer(&self.root(), &self.proof(&query));
+            let (proved, mut page) = checked.expect("its proof holds");
+            assert_eq!(proved, query);
+            next = query.after(&page);
+            assert_ne!(next.as_ref(), Some(&query), "a page gets somewhere");
+            all.entries.append(&mut page.entries);
+            all.differences.append(&mut page.differences);
+            all.spaces.append(&mut page.spaces);
+        }
+        all
+    }
+
+    fn history(&self, key: &'static str) -> Vec<Version> {
+        let (key, from, limit) = (key.into(), None, 7);
+        let entries = self.ask(Query::History { key, from, limit }).entries;
+        entries.into_iter().filter_map(|it| it.version).collect()
+    }
+}
+
+/// `vote`, a member, `member/client`, or any other key.
+fn signer(who: &str) -> Signer {
+    let key = key_of(who);
+    match (who, who.split_once('/')) {
+        ("vote", _) => Signer::Vote,
+        ("alice" | "bob", _) => Signer::Member {
+            key,
+            member: who.into(),
+        },
+        (_, Some((member, name))) => Signer::Client {
+            key,
+            member: member.into(),
+            name: name.into(),
+        },
+        (_, None) => Signer::Key(key),
+    }
+}
+
+fn key_of(who: &str) -> PublicKey {
+    PublicKey(Digest::of(Domain::Member, who.as_bytes()))
+}
+
+fn bytes(operation: &Value) -> Vec<u8> {
+    let read = Records::new().operation_from_json(operation);
+    read.unwrap_or_else(|why| panic!("{operation}: {why}"))
+}
+
+fn put(key: &str, value: &str) -> Value {
+    json!({"put": {"key": key, "value": value}})
+}
+
+fn del(key: &str) -> Value {
+    json!({"del": {"key": key}})
+}
+
+/// `create_space` of `prefix` for `writers`, with `more` of its fields.
+fn create(prefix: &str, writers: &[&str], mut more: Value) -> Value {
+    (more["prefix"], more["writers"]) = (prefix.into(), writers.into());
+    json!({ "create_space": more })
+}
+
+fn change(prefix: &str, mut fields: Value) -> Value {
+    fields["prefix"] = prefix.into();
+    json!({ "change_space": fields })
+}

@@ -1,0 +1,234 @@
+//! Spaces: who may make, write, change and forget; transactions.
+
+use super::*;
+
+#[test]
+fn only_its_writers_write_in_a_space_and_the_refusal_names_space_and_owner() {
+    let mut ledger = Ledger::new();
+    let friend = key_of("friend").to_string();
+    let spaces = [
+        ("m/", "alice", [true, true, true, false, false, false]),
+        ("c/", "alice/app", [false, true, false, false, false, false]),
+        ("k/", &friend[..], [false, false, false, false, true, false]),
+        ("e/", "everybody", [true; 6]),
+    ];
+    for (prefix, writer, may) in spaces {
+        assert_eq!(
+            ledger.says("bob", create(prefix, &[writer], json!({}))),
+            "done"
+        );
+        let signers = [
+            "alice",
+            "alice/app",
+            "alice/other",
+            "bob/app",
+            "friend",
+            "bob",
+        ];
+        for (who, may) in signers.into_iter().zip(may) {
+            let key = format!("{prefix}{who}");
+            let cas = json!({"cas": {"key": key, "old": "1", "new": "2"}});
+            let all = json!({"transact": {"do": [put("open", "1"), put(&key, "3")]}});
+            for operation in [put(&key, "1"), cas, all, del(&key)] {
+                let want = if may { "done" } else { "denied" };
+                assert_eq!(ledger.says(who, operation), want, "{who} in {prefix}");
+            }
+        }
+    }
+    let refused = ledger.does("stranger", put("m/", "1"));
+    let want = "space m/ of bob: the signer is none of its writers";
+    assert_eq!((refused.code, &refused.bytes[..]), (6, want.as_bytes()));
+    for outside in ["m", "m0", "l/x"] {
+        assert_eq!(ledger.says("stranger", put(outside, "1")), "done");
+    }
+}
+
+#[test]
+fn entries_change_grow_or_stay_as_their_space_says() {
+    let mut ledger = Ledger::new();
+    for (mode, want) in [
+        ("change", ["done", "done", "done", "done", "done"]),
+        ("grow", ["done", "done", "done", "fixed", "fixed"]),
+        ("once", ["done", "fixed", "fixed", "fixed", "fixed"]),
+    ] {
+        ledger.does("alice", create(mode, &["alice"], json!({ "mode": mode })));
+        let steps = ["a", "a", "ab", "b"].map(|value| put(mode, value));
+        let steps = steps.into_iter().chain([del(mode)]);
+        let got: Vec<_> = steps.map(|step| ledger.says("alice", step)).collect();
+        assert_eq!(got, want, "{mode}");
+    }
+}
+
+#[test]
+fn a_space_is_made_by_a_member_where_nothing_is_and_locks_nobody_out() {
+    let mut ledger = Ledger::new();
+    ledger.does("alice/app", create("a/b/", &["alice"], json!({})));
+    ledger.does("stranger", put("x/1", "forged"));
+    let odd = json!({"forgettable": true, "mode": "grow"});
+    for (who, operation, want) in [
+        (
+            "stranger",
+            create("s/", &["everybody"], json!({})),
+            "denied",
+        ),
+        ("bob", create("a/", &["bob"], json!({})), "occupied"),
+        ("bob", create("a/b/", &["bob"], json!({})), "occupied"),
+        ("bob", create("a/b/c", &["bob"], json!({})), "occupied"),
+        ("bob", create("x/", &["bob"], json!({})), "occupied"),
+        ("bob", create("n/", &[], json!({})), "bad_rules"),
+        (
+            "bob",
+            create("n/", &["bob", "alcie"], json!({})),
+            "bad_rules",
+        ),
+        ("bob", create("n/", &["bob"], odd), "bad_rules"),
+        ("bob", del("x/1"), "done"),
+        (
+            "bob",
+            create("x/", &["bob"], json!({"mode": "once"})),
+            "done",
+        ),
+        ("bob", put("x/1", "real"), "done"),
+    ] {
+        assert_eq!(ledger.says(who, operation.clone()), want, "{operation}");
+    }
+    // What the same block wrote before counts too, and the space holds for the rest of it.
+    let block = [
+        ("stranger", put("y/1", "forged")),
+        ("bob", create("y/", &["bob"], json!({}))),
+        ("bob", create("z/", &["bob"], json!({}))),
+        ("stranger", put("z/1", "forged")),
+    ];
+    let outcomes = ledger.block(&block.map(|(who, it)| (who, bytes(&it))));
+    let codes: Vec<u16> = outcomes.iter().map(|outcome| outcome.code).collect();
+    assert_eq!(codes, [0, 9, 0, 6]);
+    for (prefix, want) in [
+        ("", &["a/b/", "x/", "z/"][..]),
+        ("a/b/c", &["a/b/"]),
+        ("b", &[]),
+    ] {
+        let spaces = ledger
+            .ask(Query::Spaces(Range::of(prefix)).limited(1))
+            .spaces;
+        let got: Vec<_> = spaces.iter().map(|space| space.prefix.clone()).collect();
+        assert_eq!(got, want, "{prefix}");
+    }
+}
+
+#[test]
+fn an_owner_tightens_and_hands_over_and_only_a_vote_loosens() {
+    let mut ledger = Ledger::new();
+    let rules = json!({"keep_versions": 5, "keep_seconds": 60});
+    ledger.does("alice/admin", create("s/", &["alice"], rules));
+    for (who, fields, want) in [
+        ("alice/app", json!({"add_writers": ["bob"]}), "denied"),
+        ("bob", json!({"owner": "bob"}), "denied"),
+        ("alice/admin", json!({"add_writers": ["bob"]}), "done"),
+        ("alice", json!({"mode": "grow", "keep_versions": 6}), "done"),
+        ("alice", json!({"keep_seconds": 0}), "done"),
+        ("alice", json!({"mode": "change"}), "needs_vote"),
+        ("alice", json!({"keep_versions": 5}), "needs_vote"),
+        ("alice", json!({"keep_seconds": u32::MAX}), "needs_vote"),
+        (
+            "alice",
+            json!({"remove_writers": ["alice", "bob"]}),
+            "bad_rules",
+        ),
+        ("alice", json!({"remove_writers": ["carol"]}), "bad_rules"),
+        ("alice", json!({"owner": "everybody"}), "bad_rules"),
+        ("alice", json!({"owner": "carol"}), "bad_rules"),
+        ("alice", json!({"owner": "bob", "mode": "once"}), "done"),
+        ("alice", json!({"add_writers": ["everybody"]}), "denied"),
+        ("bob/app", json!({"add_writers": ["everybody"]}), "denied"),
+        (
+            "vote",
+            json!({"remove_writers": ["alice", "bob"]}),
+            "bad_rules",
+        ),
+        ("vote", json!({"mode": "grow", "keep_versions": 2}), "done"),
+    ] {
+        let said = ledger.says(who, change("s/", fields.clone()));
+        assert_eq!(said, want, "{who}: {fields}");
+    }
+    assert_eq!(ledger.says("bob", change("s", json!({}))), "no_space");
+    let spaces = ledger.ask(Query::Spaces(Range::of(""))).spaces;
+    let want = json!({
+        "prefix": "s/", "encoding": "utf8", "owner": "bob", "writers": ["alice", "bob"],
+        "mode": "grow", "keep_versions": 2, "keep_seconds": 0, "forgettable": false,
+    });
+    assert_eq!(spaces[0].to_json(), want);
+}
+
+#[test]
+fn a_transaction_makes_all_its_changes_or_none() {
+    let mut ledger = Ledger::new();
+    for operation in [put("a", "1"), put("a", "2"), put("gone", "1"), del("gone")] {
+        ledger.does("alice", operation);
+    }
+    for (condition, holds) in [
+        (json!({"value": {"key": "a", "value": "1"}}), false),
+        (json!({"value": {"key": "a", "value": "2"}}), true),
+        (json!({"value": {"key": "new", "value": ""}}), false),
+        (json!({"absent": {"key": "a"}}), false),
+        (json!({"absent": {"key": "gone"}}), true),
+        (json!({"version": {"key": "a", "version": 1}}), false),
+        (json!({"version": {"key": "a", "version": 2}}), true),
+        (json!({"version": {"key": "gone", "version": 0}}), false),
+        (json!({"version": {"key": "new", "version": 0}}), true),
+    ] {
+        let conditions = [json!({"absent": {"key": "new"}}), condition.clone()];
+        let changes = [put("b", "1"), put("c", "1"), del("never")];
+        let told = ledger.does(
+            "bob",
+            json!({"transact": {"if": conditions, "do": changes}}),
+        );
+        let want = match holds {
+            true => (0, &b""[..]),
+            false => (8, &b"condition 1 does not hold"[..]),
+        };
+        assert_eq!((told.code, &told.bytes[..]), want, "{condition}");
+    }
+    let counts = ["b", "c", "never"].map(|key| ledger.history(key).len());
+    assert_eq!(counts, [4, 4, 0]);
+}
+
+#[test]
+fn a_forgettable_space_takes_digests_and_its_owner_has_them_forgotten() {
+    let mut ledger = Ledger::new();
+    ledger.does(
+        "alice",
+        create("p/", &["bob"], json!({"forgettable": true})),
+    );
+    ledger.does("alice", create("q/", &["bob"], json!({})));
+    let digest = |value: &str| stand_in(b"p/1", &[7; 32], value.as_bytes());
+    let stored = |value| put("p/1", str::from_utf8(&digest(value)).expect("text"));
+    let forget = |key| json!({"forget": {"key": key}});
+    assert_ne!(digest("Ann"), stand_in(b"p/2", &[7; 32], b"Ann"));
+    for (who, operation, want) in [
+        ("bob", put("p/1", "Ann"), "forgettable"),
+        ("alice", forget("p/1"), "absent"),
+        ("bob", stored("Ann"), "done"),
+        ("bob", stored("Anna"), "done"),
+        ("bob", forget("p/1"), "denied"),
+        ("alice", forget("q/1"), "no_space"),
+        ("alice", forget("p/1"), "done"),
+        ("bob", stored("Berta"), "done"),
+    ] {
+        assert_eq!(ledger.says(who, operation.clone()), want, "{operation}");
+    }
+    let history = ledger.history("p/1").into_iter();
+    let got: Vec<_> = history.map(|it| (it.value, it.is_forgotten)).collect();
+    let want = [("Berta", false), ("Anna", true), ("Ann", true)];
+    assert_eq!(got, want.map(|(value, is)| (Some(digest(value)), is)));
+}
+
+#[test]
+fn a_full_state_refuses_puts_and_takes_deletes() {
+    let mut ledger = Ledger::new();
+    ledger.records.draft.rows_bytes_max = 50;
+    assert_eq!(ledger.says("bob", put("a", "1")), "done");
+    assert_eq!(ledger.says("bob", put("b", "1")), "full");
+    let both = json!({"transact": {"do": [del("a"), put("b", "1")]}});
+    assert_eq!(ledger.says("bob", both), "full");
+    assert_eq!(ledger.says("bob", del("a")), "done");
+}
