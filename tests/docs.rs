@@ -52,6 +52,7 @@ macro_rules! pages {
 pages! {
     readme: "README.md",
     use_http: "docs/use/http.md",
+    use_records: "docs/use/records.md",
     use_proofs: "docs/use/proofs.md",
     use_client: "docs/use/write-a-client.md",
     use_engines: "docs/use/choose-an-engine.md",
@@ -66,6 +67,7 @@ pages! {
     operate_keys: "docs/operate/keys-and-ports.md",
     reference_command_line: "docs/reference/command-line.md",
     reference_formats: "docs/reference/formats.md",
+    reference_records: "docs/reference/records.md",
     reference_glossary: "docs/reference/glossary.md",
     internals_committee: "docs/internals/committee.md",
     internals_engines: "docs/internals/engines.md",

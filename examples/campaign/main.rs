@@ -20,6 +20,7 @@
 //! cargo run --release --example campaign -- bench                      # etcd
 //! cargo run --release --example campaign -- pieces
 //! cargo run --release --example campaign -- growth --transactions 10000000
+//! cargo run --release --example campaign -- records
 //! ```
 
 use std::num::NonZeroU32;
@@ -42,6 +43,7 @@ mod kills;
 mod neighbours;
 mod pieces;
 mod power;
+mod records;
 mod restart;
 mod steady;
 mod syncs;
@@ -113,6 +115,8 @@ enum Campaign {
     Pieces,
     /// Lets a ledger grow at full rate; memory, a start and a lone write, young and old.
     Growth(growth::Words),
+    /// Measures `records` beside `kv`, and reads and memory of a million entries.
+    Records(records::Words),
 }
 
 fn main() -> ExitCode {
@@ -142,6 +146,7 @@ fn main() -> ExitCode {
         Campaign::Bench(words) => bench::run(&plan, &words).map(Value::String),
         Campaign::Pieces => Ok(pieces::run().into()),
         Campaign::Growth(words) => growth::run(&plan, &words),
+        Campaign::Records(words) => Ok(records::run(&plan, &words)),
     };
     match report {
         Ok(Value::String(text)) => {

@@ -1,0 +1,210 @@
+//! Measures `records`: what it costs beside `kv`, and reads and memory of a large state.
+//!
+//! In: entries, rounds. Out: processor time of a put, times of reads, memory.
+//! Holds: the three ledgers whose costs are compared get the same puts, in turn, in one run.
+//! Elsewhere: a ledger that grows old (`growth`), the ledger beside etcd (`bench`).
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use clap::Args;
+use consortium::api::Wait;
+use consortium::application::kv;
+use consortium::application::records::{Operation, Rules as SpaceRules, Who};
+use consortium::blocks::Genesis;
+use consortium::client::{Api, Client, Doors, Options, Rules};
+use consortium::crypto::SecretKey;
+use consortium::node::keys;
+use futures_util::{StreamExt, stream};
+use serde_json::{Value, json};
+use tokio::runtime::Runtime;
+
+use super::Plan;
+use super::members::Members;
+
+#[derive(Args)]
+pub(crate) struct Words {
+    /// Entries of the large state, of 100 bytes each; one member holds it.
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
+    entries: u64,
+    /// Puts of 512 bytes on each ledger whose cost is measured.
+    #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u64).range(1..))]
+    puts: u64,
+    /// How often each of those is measured.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..))]
+    rounds: u64,
+}
+
+const SPACES: u64 = 1000;
+/// Versions of the key whose history is read.
+const VERSIONS: u64 = 10_000;
+/// Puts that wait for their answer at once, and the keys that sign them.
+const UNDER_WAY: usize = 1024;
+const CLIENTS: u8 = 8;
+/// Reads of each kind.
+const READS: u64 = 501;
+
+pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
+    let facts = json!({ "cost": cost(plan, words), "large": large(plan, words.entries) });
+    json!({ "campaign": "records", "facts": facts, "violations": [] })
+}
+
+/// Processor time of all members for a put, and the medians of its ratios within a round.
+fn cost(plan: &Plan, words: &Words) -> Value {
+    let measure = |(application, has_spaces)| {
+        let ledger = Ledger::start(plan, application, has_spaces);
+        let used = || (0..plan.members).map(|it| ledger.members.processor_seconds(it));
+        let before: f64 = used().sum();
+        ledger.write((0..words.puts).map(|number| put(&key(number), 482)));
+        ledger.members.settle();
+        let each_us = (used().sum::<f64>() - before) * 1e6 / words.puts as f64;
+        eprintln!("{application}, spaces {has_spaces}: {each_us:.0} µs");
+        each_us
+    };
+    let kinds = [("kv", false), ("records", false), ("records", true)];
+    let rounds: Vec<_> = (0..words.rounds).map(|_| kinds.map(measure)).collect();
+    let of = |figure: fn(&[f64; 3]) -> f64| median(rounds.iter().map(figure).collect());
+    json!({
+        "us_per_put": { "kv": of(|it| it[0]), "open": of(|it| it[1]), "in_spaces": of(|it| it[2]) },
+        "in_spaces_to_open": of(|it| it[2] / it[1]),
+        "in_spaces_to_kv": of(|it| it[2] / it[0]),
+    })
+}
+
+fn large(plan: &Plan, entries: u64) -> Value {
+    let plan = Plan {
+        members: 1,
+        ..plan.clone()
+    };
+    let mut ledger = Ledger::start(&plan, "records", true);
+    eprintln!("writing {entries} entries");
+    ledger.write((0..entries).map(|number| put(&key(number), 70)));
+    ledger.write((1..VERSIONS).map(|_| put(&key(0), 70)));
+    ledger.members.settle();
+    let written_mib = ledger.members.resident_mib(0);
+    ledger.members.end_one(0);
+    let begun = Instant::now();
+    ledger.members.start(0);
+    let is_ready = |members: &Members| members.is_ready(0).then_some(());
+    ledger.members.until("a member that is ready", is_ready);
+    let (start_seconds, started_mib) = (
+        begun.elapsed().as_secs_f64(),
+        ledger.members.resident_mib(0),
+    );
+    let any = |read: u64| read * 7919 % entries;
+    let history = |read| format!("history?key={}&from={}", key(0), 100 + read * 19);
+    json!({
+        "entries": entries,
+        "start_seconds": start_seconds,
+        "resident_mib": { "written": written_mib, "started": started_mib },
+        "p50_ms": {
+            "get": ledger.time(|read| format!("kv/{}?", key(any(read)))),
+            "page_of_100": ledger.time(|read| format!("list?from={}", key(any(read)))),
+            "history_page_of_100": ledger.time(history),
+        },
+    })
+}
+
+/// A key of 30 bytes; neighbouring numbers are in different spaces.
+fn key(number: u64) -> String {
+    format!("s{:03}/{number:025}", number % SPACES)
+}
+
+fn put(key: &str, value_bytes: usize) -> Bytes {
+    let (key, value) = (key.as_bytes(), &vec![b'v'; value_bytes][..]);
+    let bytes = kv::Operation::Put { key, value }.to_bytes();
+    bytes.expect("within bounds").into()
+}
+
+fn median(mut figures: Vec<f64>) -> f64 {
+    figures.sort_by(f64::total_cmp);
+    figures[figures.len() / 2]
+}
+
+/// Members that run, and their clients.
+struct Ledger {
+    clients: Vec<Client>,
+    runtime: Runtime,
+    members: Members,
+    _folder: tempfile::TempDir,
+}
+
+impl Ledger {
+    /// A new one; in its spaces, if it has them, its clients may write.
+    fn start(plan: &Plan, application: &str, has_spaces: bool) -> Self {
+        let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
+        let folder = folder.expect("a folder");
+        let plan = Plan {
+            init: vec!["--application".into(), application.into()],
+            ..plan.clone()
+        };
+        let mut members = plan.members(&folder.path().join("ledger"));
+        members.start_all();
+        members.leader();
+        let runtime = Runtime::new().expect("a runtime");
+        let text = std::fs::read_to_string(members.genesis()).expect("a genesis document");
+        let genesis = Genesis::from_json(&text).expect("a genesis document");
+        let doors = members.doors().into_iter();
+        let doors = doors.map(|door| Api::new(&door).expect("an address"));
+        let doors = Arc::new(Doors(doors.collect()));
+        let client = |secret| {
+            let _inside = runtime.enter();
+            let rules = Rules::of(&genesis).expect("a genesis document that holds");
+            let options = Options::default();
+            Client::new(doors.clone(), rules, &genesis.parameters, secret, options)
+        };
+        let secrets = (1..=CLIENTS).map(|number| SecretKey::from_seed([number; 32]));
+        let clients: Vec<Client> = secrets.map(client).collect();
+        let rules = SpaceRules {
+            writers: clients.iter().map(|it| Who::Key(it.public())).collect(),
+            ..SpaceRules::default()
+        };
+        let spaces = (0..SPACES).filter(|_| has_spaces).map(|number| {
+            let create = Operation::CreateSpace(format!("s{number:03}/").into(), rules.clone());
+            Bytes::from(create.to_bytes().expect("within bounds"))
+        });
+        let owner = client(keys::identity(&members.folder(0)).expect("its key"));
+        runtime.block_on(submit_all(&[owner], spaces));
+        Self {
+            clients,
+            runtime,
+            members,
+            _folder: folder,
+        }
+    }
+
+    fn write(&self, operations: impl Iterator<Item = Bytes>) {
+        self.runtime.block_on(submit_all(&self.clients, operations));
+    }
+
+    /// The median time of lone requests for `path`, below `/v1`, without and with a proof.
+    fn time(&self, path: impl Fn(u64) -> String) -> Value {
+        let (door, http) = (&self.members.doors()[0], reqwest::Client::new());
+        let [plain, certified] = [false, true].map(|is_certified| {
+            let once = |read| {
+                let address = format!("{door}/v1/{}&certified={is_certified}", path(read));
+                let (begun, request) = (Instant::now(), http.get(address));
+                let body = self.runtime.block_on(async {
+                    let answer = request.timeout(Duration::from_secs(10)).send().await?;
+                    answer.error_for_status()?.bytes().await
+                });
+                body.expect("it answers");
+                begun.elapsed().as_secs_f64() * 1e3
+            };
+            median((0..READS).map(once).collect())
+        });
+        json!({ "plain": plain, "certified": certified })
+    }
+}
+
+/// Has `clients` submit `operations` in turn; each must do what it says.
+async fn submit_all(clients: &[Client], operations: impl Iterator<Item = Bytes>) {
+    let submit = async |(client, operation): (&Client, Bytes)| {
+        let told = client.submit(operation, Wait::Durable).await;
+        let result = told.expect("it is committed").result;
+        assert_eq!(result.map(|result| result.code), Some(0));
+    };
+    let all = stream::iter(clients.iter().cycle().zip(operations));
+    all.for_each_concurrent(UNDER_WAY, |one| submit(one)).await;
+}
