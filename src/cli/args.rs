@@ -16,6 +16,7 @@ use super::engines::{EngineArgs, EnginesArgs};
 use super::founding::FoundingArgs;
 use super::lab::LabVerb;
 use super::member::MembersVerb;
+use super::member::clients::ClientsVerb;
 use super::member::rejoin::RejoinArgs;
 use super::records::RecordsVerb;
 use super::restore::RestoreArgs;
@@ -188,6 +189,12 @@ pub(crate) enum MemberVerb {
     /// Lists the members and changes who is one, by transactions that their identity keys sign.
     #[command(subcommand, after_help = MEMBER_HELP)]
     Member(MembersVerb),
+    /// Gives names to a member's own client keys, by which the application knows them.
+    #[command(
+        subcommand,
+        after_help = "Example:  consortium client add billing --dir ledger/alice"
+    )]
+    Client(ClientsVerb),
     /// Shows which snapshots members hold, takes one now, or checks them.
     #[command(
         subcommand,

@@ -4,8 +4,10 @@
 //! In: members' folders, ids. Out: the list, or what became of a change.
 //! Holds: an identity key signs what its own member does and no vote of the ordering protocol.
 //! Elsewhere: what operations do (`membership::register`), how they are carried out
-//! (`submit_operation`), who comes back (`rejoin`).
+//! (`submit_operation`, `application_ballot`), who comes back (`rejoin`), names (`clients`).
 
+mod application_ballot;
+pub(super) mod clients;
 pub(super) mod rejoin;
 mod show;
 pub(super) mod submit_operation;
@@ -16,6 +18,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
+pub(crate) use self::application_ballot::move_application;
 use self::show::{Log, shown};
 use self::submit_operation::{Told, submit};
 use super::address::reachable;
@@ -24,7 +27,7 @@ use super::failure::Failure;
 use super::output::{Output, say};
 use super::target::{Cluster, Targets};
 use super::{faults, keys, node_access};
-use crate::api::{HistoryEntry, Membership};
+use crate::api::{BallotEntry, HistoryEntry, Membership};
 use crate::blocks::ViewRules;
 use crate::bootstrap::Pin;
 use crate::client::Api;
@@ -244,10 +247,10 @@ pub(crate) async fn run(common: &Common, verb: &MembersVerb) -> Result<ExitCode,
             return identity(common, &targets, heir, address).await;
         }
         MembersVerb::Convict { evidence } => return convict(common, &targets, evidence).await,
+        MembersVerb::Approve { id } => return approve(common, &targets, id).await,
         MembersVerb::Invite { .. }
         | MembersVerb::Join { .. }
         | MembersVerb::CaughtUp
-        | MembersVerb::Approve { .. }
         | MembersVerb::Reject { .. }
         | MembersVerb::Remove { .. }
         | MembersVerb::Replace { .. }
@@ -284,8 +287,9 @@ async fn operation(
         MembersVerb::List { .. }
         | MembersVerb::Log { .. }
         | MembersVerb::Identity { .. }
+        | MembersVerb::Approve { .. }
         | MembersVerb::Convict { .. } => {
-            unreachable!("these submit nothing, or more than one operation")
+            unreachable!("these submit nothing, or in their own way")
         }
         MembersVerb::Invite { identity } => Operation::Move(Motion::Invite(*identity)),
         MembersVerb::Join {
@@ -304,8 +308,7 @@ async fn operation(
             Operation::Join(request)
         }
         MembersVerb::CaughtUp => caught_up(targets).await?,
-        MembersVerb::Approve { id } => Operation::Approve(ballot(targets, id).await?),
-        MembersVerb::Reject { id } => Operation::Reject(ballot(targets, id).await?),
+        MembersVerb::Reject { id } => Operation::Reject(ballot(targets, id).await?.id),
         MembersVerb::Remove { id } => Operation::Move(Motion::Exclude(*id)),
         MembersVerb::Replace { old, new } => Operation::Move(Motion::Replace(*old, *new)),
         MembersVerb::Weight { id, weight } => Operation::Move(Motion::Weight(*id, *weight)),
@@ -334,6 +337,16 @@ async fn submit_operation(
     let told = submit(targets, folders, operation).await?;
     Output::new(common).document(&told, Told::table)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// The vote that decides a ballot on an operation of the application is answered by that.
+async fn approve(common: &Common, targets: &Targets, id: &Digest) -> Result<ExitCode, Failure> {
+    let ballot = ballot(targets, id).await?;
+    if ballot.kind == "application" {
+        return application_ballot::approve(common, targets, ballot.id).await;
+    }
+    let approval = Operation::Approve(ballot.id);
+    submit_operation(common, targets, &folders(common)?, &approval).await
 }
 
 /// `key rotate`: every seat brings a fresh key at the next view, which is due from now on.
@@ -506,21 +519,21 @@ async fn caught_up(targets: &Targets) -> Result<Operation, Failure> {
 }
 
 /// The ballot of that id, or the only one about the member of that id.
-async fn ballot(targets: &Targets, id: &Digest) -> Result<Digest, Failure> {
+async fn ballot(targets: &Targets, id: &Digest) -> Result<BallotEntry, Failure> {
     let found = membership(targets, false).await?;
-    if found.ballots.iter().any(|ballot| ballot.id == *id) {
-        return Ok(*id);
+    if let Some(ballot) = found.ballots.iter().find(|ballot| ballot.id == *id) {
+        return Ok(ballot.clone());
     }
-    let about = |ballot: &&crate::api::BallotEntry| ballot.member == Some(MemberId(*id));
-    let ids: Vec<Digest> = found.ballots.iter().filter(about).map(|b| b.id).collect();
-    match ids.as_slice() {
-        [one] => Ok(*one),
+    let mut ballots = found.ballots;
+    ballots.retain(|ballot| ballot.member == Some(MemberId(*id)));
+    match ballots.as_slice() {
+        [one] => Ok(one.clone()),
         [] => Err(Failure::refused(
             format!("no ballot {id} is open, and none about a member of that id"),
             "consortium member list shows what waits for votes",
         )),
         _ => Err(Failure::usage(
-            format!("{} ballots are about member {id}", ids.len()),
+            format!("{} ballots are about member {id}", ballots.len()),
             "name the ballot: consortium member list",
         )),
     }

@@ -105,6 +105,7 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
             MemberVerb::Restore(args) => restore::run(&common, &args),
             MemberVerb::Rejoin(args) => member::rejoin::run(&common, &args),
             MemberVerb::Member(verb) => on_runtime(member::run(&common, &verb)),
+            MemberVerb::Client(verb) => on_runtime(member::clients::run(&common, &verb)),
             MemberVerb::Checkpoint(verb) => checkpoint::run(&common, &verb),
         },
         Verb::Records(verb) => on_runtime(records::run(&common, &verb)),

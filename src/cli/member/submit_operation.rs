@@ -14,6 +14,7 @@ use super::super::failure::Failure;
 use super::super::output::{pairs, say};
 use super::super::target::Targets;
 use crate::api::{Encoding, Outcome, Submitted, Wait};
+use crate::blocks::Genesis;
 use crate::cli::node_access;
 use crate::client::Options;
 use crate::committee::Height;
@@ -42,11 +43,11 @@ pub(crate) async fn submit(
     let mut refused = None;
     for folder in folders {
         let secret = node_access::identity(folder).map_err(|failure| failure.about(folder))?;
-        let submitted = submit_one(targets, secret, operation).await?;
+        let submitted = submit_bytes(targets, secret, operation.to_bytes()).await?;
         match outcome(&submitted)? {
             Ok(done) => {
                 let is_over = !matches!(done, Done::Open { .. });
-                told = Some(Told::of(operation, submitted.height, &done));
+                told = Some(Told::of(operation.name(), submitted.height, &done));
                 if is_over {
                     break;
                 }
@@ -67,28 +68,41 @@ pub(crate) async fn submit(
     }
 }
 
-async fn submit_one(
+/// Submits an operation, and waits until it is durable.
+pub(super) async fn submit_bytes(
     targets: &Targets,
     secret: SecretKey,
-    operation: &Operation,
+    operation: Vec<u8>,
 ) -> Result<Submitted, Failure> {
     let options = Options {
         limit: targets.limit,
         ..Options::default()
     };
     let client = targets.client_of(secret, options).await?;
-    let bytes = Bytes::from(operation.to_bytes());
-    Ok(client.submit(bytes, Wait::Durable).await?)
+    Ok(client.submit(Bytes::from(operation), Wait::Durable).await?)
+}
+
+/// Refuses a ledger of version 1, which does not have `what`.
+pub(super) fn check_format(targets: &Targets, what: &str) -> Result<(), Failure> {
+    match targets.genesis.as_ref().is_none_or(Genesis::knows_acts) {
+        true => Ok(()),
+        false => Err(Failure::refused(
+            format!("this ledger was founded in format 1, which has no {what}"),
+            "found another one without --format 1; the format of a ledger never changes",
+        )),
+    }
+}
+
+/// The answer is none that this program knows.
+pub(super) fn unreadable() -> Failure {
+    Failure::refused(
+        "the ledger's answer is not one of this program's",
+        "is the member of the same version? consortium status",
+    )
 }
 
 /// What a submission did, or why it was refused.
 fn outcome(submitted: &Submitted) -> Result<Result<Done, Refusal>, Failure> {
-    let unreadable = || {
-        Failure::refused(
-            "the ledger's answer is not one of this program's",
-            "is the member of the same version? consortium status",
-        )
-    };
     let Outcome {
         code,
         value,
@@ -105,7 +119,7 @@ fn outcome(submitted: &Submitted) -> Result<Result<Done, Refusal>, Failure> {
     done.map(Ok).ok_or_else(unreadable)
 }
 
-fn next_of(operation: &Operation, refusal: Refusal) -> &'static str {
+pub(super) fn next_of(operation: &Operation, refusal: Refusal) -> &'static str {
     if *operation == Operation::Renew && refusal == Refusal::NoChange {
         return "it asked in this view before: the fresh key comes with the next view";
     }
@@ -147,7 +161,7 @@ fn next_of(operation: &Operation, refusal: Refusal) -> &'static str {
 }
 
 impl Told {
-    fn of(operation: &Operation, height: Height, done: &Done) -> Self {
+    pub(super) fn of(operation: &'static str, height: Height, done: &Done) -> Self {
         let (result, open) = match *done {
             Done::Effective => ("done", None),
             Done::Fell => ("fell", None),
@@ -158,7 +172,7 @@ impl Told {
             } => ("open", Some((ballot, approvals, needed))),
         };
         Self {
-            operation: operation.name(),
+            operation,
             result,
             height,
             ballot: open.map(|(ballot, ..)| ballot),

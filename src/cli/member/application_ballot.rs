@@ -1,0 +1,107 @@
+//! Ballots on an operation of the application: moving one, and approving it.
+//!
+//! Source: `docs/operate/members.md`. In: an operation, the folders of those who vote.
+//! Out: how the ballot stands, or what the application made of it. Holds: a ballot that passed and
+//! whose operation the application refused is a failure that says both.
+//! Elsewhere: all other votes, and rejections (`submit_operation`).
+
+use std::process::ExitCode;
+
+use bytes::Bytes;
+
+use super::super::args::Common;
+use super::super::failure::Failure;
+use super::super::node_access;
+use super::super::output::{Output, say};
+use super::super::target::Targets;
+use super::folders;
+use super::submit_operation::{Told, check_format, next_of, submit_bytes, unreadable};
+use crate::application::code_name;
+use crate::crypto::Digest;
+use crate::membership::register::{Act, Done, MOVED_BYTES_MAX, Operation, Refusal};
+
+/// Moves that the application executes `operation` by the members' vote, with the member of
+/// `--dir`; in a folder of `dev` all vote, as on any motion.
+pub(crate) async fn move_application(
+    common: &Common,
+    operation: Bytes,
+) -> Result<ExitCode, Failure> {
+    let targets = Targets::find(common)?;
+    check_format(&targets, "ballots on operations of the application")?;
+    let act = Act::MoveApplication(operation);
+    let bytes = act.to_bytes();
+    let Some(id) = act.ballot().filter(|_| Act::from_bytes(&bytes).is_ok()) else {
+        return Err(Failure::usage(
+            format!("a ballot takes 1 to {MOVED_BYTES_MAX} bytes, the first of which is not 0"),
+            "move a smaller operation of the application",
+        ));
+    };
+    vote(common, &targets, (act.name(), bytes), id).await
+}
+
+/// Approves the ballot `id`, which is on an operation of the application.
+pub(super) async fn approve(
+    common: &Common,
+    targets: &Targets,
+    id: Digest,
+) -> Result<ExitCode, Failure> {
+    let approval = Operation::Approve(id);
+    vote(common, targets, (approval.name(), approval.to_bytes()), id).await
+}
+
+/// Each key in turn submits `bytes`, until the ballot `id` has passed or everybody has said it.
+async fn vote(
+    common: &Common,
+    targets: &Targets,
+    (name, bytes): (&'static str, Vec<u8>),
+    id: Digest,
+) -> Result<ExitCode, Failure> {
+    let folders = folders(common)?;
+    let (mut told, mut refused) = (None, None);
+    for folder in &folders {
+        let secret = node_access::identity(folder).map_err(|failure| failure.about(folder))?;
+        let submitted = submit_bytes(targets, secret, bytes.clone()).await?;
+        let result = submitted.result.as_ref().ok_or_else(unreadable)?;
+        if let Some(refusal) = Refusal::of(result.code) {
+            if folders.len() > 1 {
+                say(format!("{}: {refusal}", folder.display()));
+            }
+            refused = Some(refusal);
+            continue;
+        }
+        let said = result.encoding.read(&result.value).unwrap_or_default();
+        if result.code != 0 {
+            return Err(in_vain(result.code, &said));
+        }
+        // Whatever does not name this ballot is the application's answer to the deciding vote.
+        let is_open = |done: &Done| matches!(done, Done::Open { ballot, .. } if *ballot == id);
+        let open = Done::from_bytes(&said).filter(is_open);
+        let done = open.unwrap_or(Done::Effective);
+        told = Some(Told::of(name, submitted.height, &done));
+        if open.is_none() {
+            break;
+        }
+    }
+    let Some(told) = told else {
+        let refusal = refused.unwrap_or(Refusal::NotListed);
+        let next = next_of(&Operation::Approve(id), refusal);
+        return Err(Failure::refused(refusal, next));
+    };
+    Output::new(common).document(&told, Told::table)?;
+    if told.result == "open" {
+        say(format!(
+            "next, at other members: consortium member approve {id} --dir MEMBER_DIR"
+        ));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The application refused what the members voted for.
+fn in_vain(code: u16, said: &[u8]) -> Failure {
+    let name = code_name(code).map_or_else(|| format!("code {code}"), str::to_owned);
+    let said = String::from_utf8_lossy(said);
+    Failure::refused(
+        format!("the ballot passed, and the application refused it: {name} {said:?}"),
+        "nothing changed, and the ballot is over; move what the application takes",
+    )
+}

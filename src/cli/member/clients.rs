@@ -1,0 +1,295 @@
+//! `client`: the keys that a member lists as its own, each with a name.
+//!
+//! Source: `docs/operate/members.md`. In: names, keys, a member's folder. Out: the list, or what
+//! became of a change. Holds: no secret leaves its machine: a key that is held elsewhere gives its
+//! consent there. Elsewhere: what a listing does (`membership::register`).
+
+use std::process::ExitCode;
+
+use clap::Subcommand;
+use serde::Serialize;
+
+use super::super::args::Common;
+use super::super::failure::Failure;
+use super::super::output::{Output, pairs, say, table};
+use super::super::signing::Signing;
+use super::super::target::Targets;
+use super::submit_operation::{check_format, submit_bytes, unreadable};
+use crate::api::Signers;
+use crate::client::{Api, Keystore};
+use crate::committee::Height;
+use crate::crypto::{PublicKey, SecretKey, Signature};
+use crate::membership::register::{
+    Act, CLIENTS_PER_MEMBER_MAX, ClientRefusal, Consent, Refusal, is_signer_name,
+};
+use crate::node::shell_quoting::word;
+
+/// `client`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ClientsVerb {
+    /// Lists a key as a client of the member in --dir: it signs as MEMBER/NAME from then on.
+    #[command(after_help = "Example:  consortium client add billing --dir ledger/alice")]
+    Add {
+        /// What the member calls it.
+        name: String,
+        /// A key file of $CONSORTIUM_HOME, made on first use, without it the one called NAME; or
+        /// what `client consent` printed where the key is held.
+        key: Option<String>,
+        /// The member, where --dir is a folder of `dev`.
+        #[arg(long = "as", value_name = "MEMBER")]
+        member: Option<String>,
+    },
+    /// Strikes a client of the member in --dir off: it is a plain key from then on.
+    #[command(after_help = "Example:  consortium client strike billing --dir ledger/alice")]
+    Strike {
+        /// What the member calls it.
+        name: String,
+        /// The member, where --dir is a folder of `dev`.
+        #[arg(long = "as", value_name = "MEMBER")]
+        member: Option<String>,
+    },
+    /// Prints every key that has a name: members, and their clients.
+    #[command(after_help = "Example:  consortium client list -o json")]
+    List,
+    /// Prints a key of this machine with its consent to a name, for that member's `client add`.
+    #[command(
+        after_help = "Example:  consortium client consent alice/billing --api http://host:7200"
+    )]
+    Consent {
+        /// The member, and what it will call the key.
+        #[arg(value_name = "MEMBER/NAME")]
+        signer: String,
+        /// A key file of $CONSORTIUM_HOME, made on first use; without it the one called NAME.
+        key: Option<String>,
+    },
+}
+
+/// What became of a listing.
+#[derive(Serialize)]
+struct Changed {
+    operation: &'static str,
+    name: String,
+    key: Option<PublicKey>,
+    height: Height,
+}
+
+/// What `client consent` prints.
+#[derive(Serialize)]
+struct Consented {
+    name: String,
+    key: PublicKey,
+    consent: String,
+}
+
+pub(crate) async fn run(common: &Common, verb: &ClientsVerb) -> Result<ExitCode, Failure> {
+    let targets = Targets::find(common)?;
+    match verb {
+        ClientsVerb::List => {
+            let found = signers(&targets).await?;
+            Output::new(common).document(&found, shown)?;
+        }
+        ClientsVerb::Consent { signer, key } => {
+            consent(common, &targets, signer, key.as_deref()).await?;
+        }
+        ClientsVerb::Add { name, key, member } => {
+            check_name(name)?;
+            let member = Member::find(common, &targets, member.clone()).await?;
+            let given = key.as_deref().unwrap_or(name);
+            let (consent, is_here) = match read_consent(given, &member.name, name)? {
+                Some(consent) => (consent, false),
+                None => (consent_of(&targets, given, &member.name, name).await?, true),
+            };
+            let act = Act::ListClient(name.clone(), consent);
+            let changed = member.submit(&targets, &act, name).await?;
+            let changed = Changed {
+                key: Some(consent.key),
+                ..changed
+            };
+            Output::new(common).document(&changed, Changed::table)?;
+            if is_here {
+                let name = &changed.name;
+                say(format!("consortium submit --key {given} signs as {name}"));
+            }
+        }
+        ClientsVerb::Strike { name, member } => {
+            check_name(name)?;
+            let member = Member::find(common, &targets, member.clone()).await?;
+            let act = Act::StrikeClient(name.clone());
+            let changed = member.submit(&targets, &act, name).await?;
+            Output::new(common).document(&changed, Changed::table)?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The member that acts.
+struct Member {
+    /// What the ledger calls it.
+    name: String,
+    identity: SecretKey,
+    /// The keys that had a name before it acted.
+    named: Signers,
+}
+
+impl Member {
+    async fn find(
+        common: &Common,
+        targets: &Targets,
+        member: Option<String>,
+    ) -> Result<Self, Failure> {
+        check_format(targets, "named clients")?;
+        let identity = Signing { key: None, member }.or_member(common, None)?;
+        let (named, key) = (signers(targets).await?, identity.public());
+        let mut members = named.signers.iter().filter(|it| it.client.is_none());
+        let Some(found) = members.find(|it| it.key == key) else {
+            return Err(Failure::refused(
+                "only a member with a vote lists clients, and the signer is none",
+                "sign with its folder: --dir MEMBER_DIR",
+            ));
+        };
+        Ok(Self {
+            name: found.member.clone(),
+            identity,
+            named,
+        })
+    }
+
+    /// Submits `act`, which is about its client `name`.
+    async fn submit(self, targets: &Targets, act: &Act, name: &str) -> Result<Changed, Failure> {
+        let name = format!("{}/{name}", self.name);
+        let submitted = submit_bytes(targets, self.identity, act.to_bytes()).await?;
+        let listed = self.named.signers.iter().find(|it| it.name == name);
+        match submitted.result.as_ref().ok_or_else(unreadable)?.code {
+            0 => Ok(Changed {
+                operation: act.name(),
+                key: listed.map(|listed| listed.key),
+                height: submitted.height,
+                name,
+            }),
+            code => Err(refused(&name, code)),
+        }
+    }
+}
+
+fn refused(name: &str, code: u16) -> Failure {
+    if let Some(refusal) = ClientRefusal::of(code) {
+        let next = match refusal {
+            ClientRefusal::NameTaken => "strike that one off first: consortium client strike NAME",
+            ClientRefusal::NoClient => "consortium client list shows who is listed",
+            ClientRefusal::NoConsent => "where the key is: consortium client consent MEMBER/NAME",
+        };
+        return Failure::refused(format!("{name}: {refusal}"), next);
+    }
+    let Some(refusal) = Refusal::of(code) else {
+        return unreadable();
+    };
+    let next = if refusal == Refusal::Full {
+        format!("a member lists {CLIENTS_PER_MEMBER_MAX}: consortium client strike NAME")
+    } else if refusal == Refusal::KeyUsed {
+        "a key has one name; give another key file: consortium client add NAME KEY".to_owned()
+    } else {
+        "consortium client list shows who is listed".to_owned()
+    };
+    Failure::refused(format!("{name}: {refusal}"), next)
+}
+
+fn check_name(name: &str) -> Result<(), Failure> {
+    match is_signer_name(name) {
+        true => Ok(()),
+        false => Err(Failure::usage(
+            format!("{name:?} is no name for a client"),
+            "give 1 to 64 bytes without '/', ',' and '#', neither 'everybody' nor a key",
+        )),
+    }
+}
+
+/// The consent that `text` is; none where it names a key file.
+fn read_consent(text: &str, member: &str, name: &str) -> Result<Option<Consent>, Failure> {
+    let (key, signature) = text.split_once(':').unwrap_or((text, ""));
+    let Ok(key) = key.parse::<PublicKey>() else {
+        return Ok(None);
+    };
+    let signature = hex::decode(signature).ok();
+    match signature.and_then(|bytes| bytes.try_into().ok().map(Signature)) {
+        Some(signature) => Ok(Some(Consent { key, signature })),
+        None => {
+            let signer = format!("{member}/{name}");
+            Err(Failure::usage(
+                "a key is listed with its consent, KEY:SIGNATURE: nobody lists another's key",
+                format!(
+                    "where the key is held: consortium client consent {} --api URL",
+                    word(signer.as_ref())
+                ),
+            ))
+        }
+    }
+}
+
+/// The consent of the key in the file called `file`.
+async fn consent_of(
+    targets: &Targets,
+    file: &str,
+    member: &str,
+    name: &str,
+) -> Result<Consent, Failure> {
+    let rules = targets.rules().await?;
+    let secret = Keystore::from_environment()?.key(file)?;
+    Ok(Consent::make(rules.chain(), member, name, &secret))
+}
+
+async fn consent(
+    common: &Common,
+    targets: &Targets,
+    signer: &str,
+    file: Option<&str>,
+) -> Result<(), Failure> {
+    let Some((member, name)) = signer.split_once('/') else {
+        let what = format!("{signer:?} does not name a member and its client");
+        return Err(Failure::usage(
+            what,
+            "consortium client consent alice/billing",
+        ));
+    };
+    check_name(name)?;
+    let Consent { key, signature } =
+        consent_of(targets, file.unwrap_or(name), member, name).await?;
+    let consented = Consented {
+        name: signer.to_owned(),
+        key,
+        consent: format!("{key}:{}", hex::encode(signature.0)),
+    };
+    Output::new(common).document(&consented, |it| it.consent.clone())?;
+    say(format!(
+        "next, at that member: consortium client add {} THIS_LINE --dir MEMBER_DIR",
+        word(name.as_ref())
+    ));
+    Ok(())
+}
+
+/// The names as the member has them that stands highest.
+async fn signers(targets: &Targets) -> Result<Signers, Failure> {
+    let ask = async |api: Api, limit| api.signers(limit).await;
+    let found = targets.heard(targets.every(ask).await)?.into_iter();
+    let newest = found.max_by_key(|found| found.height);
+    Ok(newest.expect("who was heard said something"))
+}
+
+fn shown(found: &Signers) -> String {
+    let rows = found.signers.iter().map(|signer| {
+        let (key, since) = (signer.key.to_string(), signer.since.to_string());
+        vec![signer.name.clone(), key, since]
+    });
+    table(&["name", "key", "since"], &rows.collect::<Vec<_>>())
+}
+
+impl Changed {
+    fn table(&self) -> String {
+        let key = self.key.map_or_else(|| "-".into(), |key| key.to_string());
+        pairs(&[
+            ("operation", self.operation.to_owned()),
+            ("name", self.name.clone()),
+            ("key", key),
+            ("height", self.height.to_string()),
+        ])
+    }
+}
