@@ -117,6 +117,12 @@ pub trait Host: Send + Sync + 'static {
         })
     }
 
+    /// The keys that have a name before the application.
+    fn signers(&self) -> Answer<'_, super::Signers> {
+        let what = "a list of signers".into();
+        Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
+    }
+
     /// One page of the application `records`.
     ///
     /// Errors: [`Refusal::Invalid`] where the ledger runs another one, [`Refusal::Pruned`] where

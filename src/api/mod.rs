@@ -20,6 +20,7 @@ mod reads;
 mod records;
 mod routes;
 mod server;
+mod signers;
 mod startup;
 mod submit;
 mod write_timeout;
@@ -48,6 +49,7 @@ pub use proved::ProvedAnswers;
 pub use records::{Records, RecordsQuery};
 pub use routes::Limits;
 pub use server::{serve, serve_from_start, serve_from_start_with, serve_with};
+pub use signers::{SignerEntry, Signers};
 
 #[cfg(test)]
 mod tests;

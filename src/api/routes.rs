@@ -141,6 +141,7 @@ pub(super) const ROUTES: &[Route] = &[
     }),
     route("/v1/events", || get(events::events)),
     route("/v1/membership", || get(reads::membership)),
+    route("/v1/signers", || get(super::signers::signers)),
     route("/v1/views", || get(reads::views)),
     route("/v1/checkpoints", || get(checkpoints::checkpoints)),
     route("/v1/checkpoints/{height}", || get(checkpoints::checkpoint)),

@@ -232,6 +232,11 @@ impl Api {
         self.get(&path, limit).await
     }
 
+    /// `GET /v1/signers`.
+    pub async fn signers(&self, limit: Duration) -> Result<crate::api::Signers, AskError> {
+        self.get("/v1/signers", limit).await
+    }
+
     /// `GET /v1/views`, from view `from` on.
     pub async fn views(&self, from: ViewId, limit: Duration) -> Result<Views, AskError> {
         self.get(&format!("/v1/views?from={from}"), limit).await

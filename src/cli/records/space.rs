@@ -20,6 +20,7 @@ use crate::api::{Outcome, Wait};
 use crate::application::records::{
     Code, Keep, Mode, Operation, Query, Range, Rules, SpaceChange, Who, code_name,
 };
+use crate::cli::member::move_application;
 use crate::client::Options;
 
 pub(super) const HELP: &str = "\
@@ -235,8 +236,4 @@ fn refused(outcome: &Outcome) -> Failure {
         }
     };
     Failure::refused(format!("{name}: {}", show::text(&reason)), next)
-}
-
-async fn move_application(_: &Common, _: Bytes) -> Result<ExitCode, Failure> {
-    Err(Failure::usage("ballots on spaces are not wired", "wait"))
 }

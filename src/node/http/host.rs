@@ -149,6 +149,10 @@ impl api::Host for Handle {
         Box::pin(async move { Ok(membership) })
     }
 
+    fn signers(&self) -> Answer<'_, api::Signers> {
+        self.look(|parts| Ok(super::signers::named(parts)))
+    }
+
     fn views(&self, from: ViewId, limit: u32) -> Answer<'_, api::Views> {
         self.look(move |parts| responses::views(parts, from, limit).map_err(not_found))
     }

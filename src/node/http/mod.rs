@@ -15,5 +15,6 @@ pub(super) mod retention;
 pub(super) mod settings;
 pub(super) mod signed_operations;
 pub(super) mod signed_reply;
-pub(super) mod values;
+pub(super) mod signers;
+mod values;
 pub(super) mod view_health;
