@@ -132,6 +132,11 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(Refusal::Invalid { reason })))
     }
 
+    /// Who keeps the bytes of forgettable values, where the host does.
+    fn forgettable(&self) -> Option<&dyn super::ForgettableHost> {
+        None
+    }
+
     /// Every executed transaction from ledger sequence `from` on, past and to come.
     ///
     /// Errors: [`Refusal::Pruned`] where `from` is older than what the member keeps.

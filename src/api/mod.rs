@@ -10,6 +10,7 @@ mod data;
 mod events;
 pub(crate) mod exact_numbers;
 mod extract;
+mod forgettable;
 mod host;
 mod page;
 mod problem;
@@ -42,6 +43,7 @@ pub use data::{
     SeatEntry, Settled, Status, Submitted, Tip, Transaction, Value, ViewEntry, ViewStatus, Views,
     Wait, reply_statement,
 };
+pub use forgettable::{ForgettableHost, ForgettableValue, Holding};
 pub use host::{Answer, Events, Host};
 pub use problem::{Problem, Refusal};
 pub use proofs::{PROOFS_KEYS_MAX, StateProofs};

@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, watch};
 
 use super::extract::GROUP_FRAME_BYTES;
 use super::host::Host;
-use super::{checkpoints, events, page, proofs, reads, records, submit};
+use super::{checkpoints, events, forgettable, page, proofs, reads, records, submit};
 use crate::blocks::WithChance;
 
 /// What the door takes at most, of everything that a client can grow.
@@ -138,6 +138,9 @@ pub(super) const ROUTES: &[Route] = &[
     }),
     route("/v1/spaces", || {
         get(|door, ask| records::read("spaces", door, ask))
+    }),
+    route("/v1/forgettable", || {
+        get(forgettable::get).put(forgettable::put)
     }),
     route("/v1/events", || get(events::events)),
     route("/v1/membership", || get(reads::membership)),

@@ -21,8 +21,10 @@ use super::target::read_genesis;
 use crate::blocks::{Founder, Genesis, Predecessor};
 use crate::committee::Height;
 use crate::crypto::Digest;
+use crate::node::Legacy;
+use crate::node::forgettable_successor::{self, Carried, Origin};
 use crate::node::shell_quoting::word;
-use crate::storage::without_secrets;
+use crate::storage::{Access, Objects, without_secrets};
 
 /// `restore`.
 #[derive(Debug, Args)]
@@ -234,7 +236,7 @@ fn successor(
     }
     let name = args.name.as_ref().unwrap_or(&old.name);
     let founders = founders(args, common.dir.as_deref())?;
-    let joined = keys::join(founders, name, legacy.parameters)?;
+    let joined = keys::join(founders, name, legacy.parameters.clone())?;
     for founder in &joined.founders {
         let key = founder.consensus.map(|proof| proof.key);
         if key.is_some_and(|key| legacy.keys.contains(&key)) {
@@ -259,6 +261,7 @@ fn successor(
     if let Some(folder) = out.parent().filter(|folder| !folder.as_os_str().is_empty()) {
         std::fs::create_dir_all(folder).map_err(|error| Failure::file(folder, &error))?;
     }
+    carry_forgettable(source, &legacy, &out)?;
     // The document comes last: where it is, the state is.
     node_access::write_state(&legacy.carried, &state)?;
     keys::write_new(&out, genesis.to_json().as_bytes())?;
@@ -271,6 +274,36 @@ fn successor(
         successor_of: legacy.predecessor,
         certified: legacy.certified,
     })
+}
+
+/// Puts the forgettable values of the carried state beside the document `out`, and says so.
+fn carry_forgettable(source: &Source<'_>, legacy: &Legacy, out: &Path) -> Result<(), Failure> {
+    let objects;
+    let origin = match source {
+        Source::Member(dir) => Origin::Member(dir),
+        Source::Archive(url, _) => {
+            objects = Objects::open(url, Access::Read)?;
+            Origin::Archive(&objects)
+        }
+    };
+    let folder = forgettable_successor::folder(out);
+    let carried = forgettable_successor::carry(&origin, legacy, out);
+    let Carried { written, lacking } = carried.map_err(|error| Failure::file(&folder, &error))?;
+    if written > 0 {
+        say(format!(
+            "{written} forgettable values are in {}: move it beside a founder's genesis.json as \
+             genesis.forgettable, and keep no copy; that member takes them in and erases it, the \
+             others fetch them",
+            word(&folder)
+        ));
+    }
+    if lacking > 0 {
+        say(format!(
+            "{} lacks the bytes of {lacking} forgettable values; another survivor may have them",
+            source.shown()
+        ));
+    }
+    Ok(())
 }
 
 impl Made {

@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 
 use tokio::sync::{oneshot, watch};
 
+use super::forgettable::Holdings;
 use super::http::records::HeldStates;
 use super::intake::pending_replies::{PendingReplies, Promise, Refused, Settlement};
 use super::intake::verifier::{DroppedFrames, SubmissionQueue};
@@ -74,6 +75,8 @@ pub(crate) struct Parts {
     pub(crate) shared_status: Arc<SharedStatus>,
     pub(crate) application: Box<dyn Application>,
     pub(crate) held_states: HeldStates,
+    /// None where the application has no forgettable values.
+    pub(crate) forgettable: Option<Arc<Holdings>>,
     pub(crate) counts: Counts,
 }
 

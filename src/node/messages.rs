@@ -21,6 +21,8 @@
 //! | `sync-members` | | [`SyncRequest`] | `replica` | dropped, counted, asked again |
 //! | `sync-newcomer` | | [`SyncRequest`] | `replica` | dropped, counted, asked again |
 //! | `prefetched` | fetched blocks | [`BlockRequest`] | `replica` | other members are asked |
+//! | `forgettable` | whom to ask | keys | `executor` | all keys are looked at |
+//! | | | frames | the network | dropped, asked again |
 
 use std::sync::Arc;
 
@@ -192,3 +194,9 @@ pub(crate) type BlockRequest = (Vec<MemberId>, Message);
 
 /// Questions that may wait; further ones go to the other members.
 pub(crate) const BLOCK_REQUESTS_MAX: usize = 16;
+
+/// Keys of forgettable spaces that changed and wait to be settled.
+pub(crate) const FORGETTABLE_KEYS_MAX: usize = 65_536;
+
+/// Frames about forgettable values that one member may have waiting: its questions and its answers.
+pub(crate) const FORGETTABLE_FRAMES_OF_ONE_MAX: usize = 48;

@@ -11,6 +11,8 @@ use std::sync::mpsc::sync_channel;
 
 use super::config::Config;
 use super::error::NodeError;
+use super::forgettable::files::Files;
+use super::forgettable::{self, Holdings, Watch, successor};
 use super::handle::{Counts, Handle, Parts};
 use super::intake::pending_replies::PendingReplies;
 use super::intake::verifier::{Checks, DroppedFrames, IntakeThreads};
@@ -37,6 +39,7 @@ use super::store::write_behind::WriteBehind;
 use super::sync::prefetched_blocks::PrefetchedServer;
 use super::sync::request_queue::{Missed, sync_queue};
 use super::sync::sync_server::{SharedLeases, SyncServer, quota};
+use crate::application::records;
 use crate::bootstrap::QuotaOptions;
 use crate::committee::MemberId;
 use crate::consortium::hosted::Job;
@@ -89,12 +92,18 @@ pub(super) fn start(
     let register = replica.ledger().register();
     let peers = Peers::new(files.me, config.neighbours.clone(), register);
     let observers = peers.observers();
+    let holdings = (parameters.application == records::PLUGIN.name).then(|| {
+        let (files, latest) = (Files(data.join(forgettable::FOLDER)), Arc::clone(&latest));
+        Arc::new(Holdings::new(files, Box::new(move || latest.get())))
+    });
+    let carried = successor::folder(&options.dir.join(&config.genesis));
 
     // Threads that others start: `verify-…`, those of the network, and the log's.
     let verifier = IntakeThreads::start(&checks, &pending_replies, &inbox, config.verify_threads());
     let verifier = Arc::new(verifier.map_err(no_thread)?);
     let submission_queue = verifier.submissions();
-    let net = Arc::new(network(&files, options, &peers, verifier, &to_replica)?);
+    let hearers = (verifier, holdings.clone());
+    let net = Arc::new(network(&files, options, &peers, hearers, &to_replica)?);
     let log = GroupCommit::start(recovered.log, GroupOptions::default())?;
     let counts = Counts::new(log.counts(), missed);
 
@@ -132,6 +141,17 @@ pub(super) fn start(
     let newcomers = sync_server(quota(&config.resources));
     threads.start_below("sync-newcomer", move || newcomers.run(newcomer_requests))?;
 
+    if let Some(holdings) = &holdings {
+        let worker = forgettable::Worker {
+            holdings: Arc::clone(holdings),
+            net: Arc::clone(&net),
+            shared_status: Arc::clone(&shared_status),
+            me: files.me,
+            carried: files.genesis.successor_of.map(|_| Files(carried)),
+        };
+        threads.start("forgettable", move || worker.run())?;
+    }
+
     let executor = Executor {
         application: recovered.application,
         to_replica: to_replica.clone(),
@@ -139,6 +159,7 @@ pub(super) fn start(
         checkpointer: to_checkpointer.clone(),
         segment_bytes: parameters.checkpoints.segment_bytes as usize,
         latest: Arc::clone(&latest),
+        forgettable: holdings.clone().map(Watch::new),
     };
     threads.start("executor", move || executor.run(&application_work))?;
 
@@ -231,6 +252,7 @@ pub(super) fn start(
         shared_status: Arc::clone(&shared_status),
         application: (files.plugin.make)(),
         held_states: Default::default(),
+        forgettable: holdings,
         counts,
     });
     Ok(Node {
@@ -243,12 +265,13 @@ pub(super) fn start(
     })
 }
 
-/// Starts the network: `verifier` hears its frames, the replica which links came and went.
+/// Starts the network: `verifier` hears its frames but for those about forgettable values, the
+/// replica which links came and went.
 fn network(
     files: &MemberFiles,
     options: Options,
     peers: &Peers,
-    verifier: Arc<IntakeThreads>,
+    (verifier, holdings): (Arc<IntakeThreads>, Option<Arc<Holdings>>),
     to_replica: &WakingSender<ToReplica>,
 ) -> Result<Net, NodeError> {
     let Config { listen_p2p, .. } = options.config;
@@ -275,6 +298,11 @@ fn network(
         // At the end of the process nobody listens.
         to_replica.send(ToReplica::Command(command)).ok();
     };
-    let hear = move |frame| verifier.hear(frame);
+    let hear = move |frame: net::Inbound| {
+        let takes = |holdings: &Holdings| holdings.inbox.hear(frame.from, &frame.payload);
+        if !holdings.as_deref().is_some_and(takes) {
+            verifier.hear(frame);
+        }
+    };
     Ok(Net::start(options, hear, notice)?)
 }

@@ -316,6 +316,30 @@ impl Objects {
         self.act("create", name, self.put(&key, &bytes, PutMode::Create))
     }
 
+    /// Removes the object `name`, if it is there; in a folder its bytes are overwritten too.
+    ///
+    /// Errors: [`ObjectsError::Failed`], [`ObjectsError::Refused`], [`ObjectsError::Folder`].
+    pub(crate) fn erase(&self, name: &str) -> Result<(), ObjectsError> {
+        let key = self.key(name)?;
+        let path = self.folder.as_ref().map(|folder| folder.join(name));
+        let open = |path| File::options().write(true).open(path).ok();
+        // Overwritten once it has no name, so that nobody finds zeros under one.
+        let file = path.as_ref().and_then(open);
+        match self.act("remove", name, self.store.delete(&key)) {
+            Ok(()) | Err(ObjectsError::Missing { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        let Some((mut file, path)) = file.zip(path) else {
+            return Ok(());
+        };
+        let mut wipe = || {
+            let mut zeros = io::Read::take(io::repeat(0), file.metadata()?.len());
+            io::copy(&mut zeros, &mut file)?;
+            file.sync_all()
+        };
+        wipe().map_err(|source| ObjectsError::Folder { path, source })
+    }
+
     /// Makes the object `name`, in the place of one that is there where `gives_way`, which reads it
     /// itself, says so; whether that was done. It is asked again when another one wrote meanwhile,
     /// so nothing is replaced that it was not asked about.

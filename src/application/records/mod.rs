@@ -29,6 +29,7 @@ mod rows;
 mod space;
 mod stored;
 mod view;
+pub(crate) mod wanted;
 
 #[cfg(test)]
 mod tests;

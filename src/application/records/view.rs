@@ -41,6 +41,9 @@ impl Reader for View {
 
     /// A [`Query`] is answered by its proof under the root of this state.
     fn query(&self, request: &[u8]) -> Result<Vec<u8>, QueryError> {
+        if let Some(rows) = super::wanted::answer(&self.state.tree, request) {
+            return Ok(rows);
+        }
         if Query::is_meant(request) {
             return proof::prove(&self.state, request).map_err(malformed);
         }

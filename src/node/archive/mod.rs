@@ -8,6 +8,7 @@
 
 mod cut;
 mod extent;
+pub(super) mod forgettable;
 mod names;
 mod proof;
 mod writer;

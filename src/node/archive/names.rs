@@ -6,8 +6,10 @@
 
 use std::collections::BTreeMap;
 
+use super::forgettable;
 use crate::committee::Height;
 use crate::crypto::Digest;
+use crate::node::forgettable::files::{Name, Place};
 use crate::storage::Listed;
 
 /// What an object is, by its name.
@@ -37,6 +39,8 @@ pub(crate) struct Listing {
     pub(crate) extents: BTreeMap<(Height, Height), Known>,
     /// Bytes of the tail.
     pub(crate) tail: Option<u64>,
+    /// Forgettable values, and their floors.
+    pub(crate) forgettable: Vec<(Place, Name)>,
     /// Names that are none of ours, but for those of objects without content.
     pub(crate) foreign: Vec<String>,
 }
@@ -67,6 +71,10 @@ impl Listing {
         for object in objects {
             if object.name == tail(chain) {
                 listing.tail = Some(object.bytes);
+                continue;
+            }
+            if let Some(found) = forgettable::parse(chain, &object.name) {
+                listing.forgettable.push(found);
                 continue;
             }
             let Some((kind, first, last)) = parse(chain, &object.name) else {

@@ -4,7 +4,8 @@
 //! Holds: a proof is written before its extent, so an extent that is there can be proved; objects
 //! that are there stay as they are, but for the tail, which only goes forward: what is no tail of
 //! this chain is replaced, and so is one that ends lower, as long as it is the one that was read.
-//! Elsewhere: where extents end (`cut`), bytes (`extent`, `proof`), names (`names`).
+//! Elsewhere: where extents end (`cut`), bytes (`extent`, `proof`), names (`names`), the only
+//! objects that go again (`forgettable`).
 
 use std::path::{Path, PathBuf};
 
@@ -14,6 +15,7 @@ use serde::Serialize;
 use super::ArchiveError;
 use super::cut::{Cut, Cutter, Stretch};
 use super::extent::{Extent, Opening, extent_bytes_max};
+use super::forgettable::Mirror;
 use super::names::{self, Kind, Listing};
 use super::proof::{self, PROOF_BYTES_MAX, Proof, TAIL_OPENING_BYTES};
 use crate::blocks::Genesis;
@@ -21,6 +23,7 @@ use crate::committee::Height;
 use crate::consortium::{Record as Logged, log_records};
 use crate::crypto::{Digest, Domain};
 use crate::node::config::Config;
+use crate::node::forgettable::files::{FOLDER, Files};
 use crate::node::member_files::read_genesis;
 use crate::storage::{Follower, LogReader, Objects, ObjectsError, Record, Store, StoreId};
 
@@ -43,6 +46,7 @@ pub struct Archiver {
     /// The newest height up to which the archive has every extent.
     height: Height,
     reading: TailReading,
+    mirror: Mirror,
 }
 
 /// Reads the tail that is there.
@@ -118,6 +122,7 @@ impl Archiver {
             place: (folder, store),
             cutter: Cutter::new(&header, cut, archived),
             height: archived.0,
+            mirror: Mirror::new(Files(data.join(FOLDER))),
             reading: TailReading {
                 bytes_max: most,
                 checked: Bytes::new(),
@@ -136,6 +141,8 @@ impl Archiver {
     /// Errors: [`ArchiveError`]; another archiver has to be opened then.
     pub fn round(&mut self, progress: &mut dyn FnMut(u64, u64)) -> Result<Round, ArchiveError> {
         let mut round = Round::default();
+        // First, so that what is forgotten goes also where the chain cannot be archived.
+        round.bytes += self.mirror.round(&self.objects, &self.chain)?;
         let mut ready = Vec::new();
         loop {
             let (mut failed, mut bytes) = (None, 0);

@@ -144,6 +144,10 @@ impl api::Host for Handle {
         })
     }
 
+    fn forgettable(&self) -> Option<&dyn api::ForgettableHost> {
+        Some(self)
+    }
+
     fn membership(&self, history: bool) -> Answer<'_, api::Membership> {
         let membership = responses::membership(&self.parts, history);
         Box::pin(async move { Ok(membership) })

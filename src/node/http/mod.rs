@@ -4,6 +4,7 @@
 
 pub(super) mod answers;
 mod ballots;
+mod forgettable;
 pub(super) mod group_proof;
 pub(super) mod host;
 pub(super) mod metrics;

@@ -10,6 +10,7 @@ use super::view_health;
 use crate::api;
 use crate::committee::MemberId;
 use crate::node::handle::{Handle, Parts};
+use crate::node::status::SharedStatus;
 use crate::node::sync::lag::Place;
 
 /// The member at this moment.
@@ -67,14 +68,19 @@ pub(crate) fn status(parts: &Parts, retained: api::Retained) -> api::Status {
 
 /// Why who reads here would not read what the others have; none where it would.
 pub(crate) fn behind(parts: &Parts) -> Option<String> {
-    let view = parts.shared_status.view();
+    behind_of(&parts.shared_status, parts.who.me)
+}
+
+/// As [`behind`], for a thread that has no handle.
+pub(crate) fn behind_of(shared_status: &SharedStatus, me: MemberId) -> Option<String> {
+    let view = shared_status.view();
     let place = Place {
-        me: parts.who.me,
+        me,
         view: &view,
-        applied: parts.shared_status.tip().header.height,
-        is_live: parts.shared_status.condition().0 == api::Condition::Live,
+        applied: shared_status.tip().header.height,
+        is_live: shared_status.condition().0 == api::Condition::Live,
     };
-    parts.shared_status.lag.behind(Instant::now(), &place)
+    shared_status.lag.behind(Instant::now(), &place)
 }
 
 /// Every condition of being ready.

@@ -1,12 +1,14 @@
 //! Operations that this member signs for its callers.
 //!
 //! Source: `src/api/openapi.json`. In: operations as JSON. Out: signed groups.
-//! Holds: one id has one sequence under one key, at every member that signs with that key.
+//! Holds: one id has one sequence under one key, at every member that signs with that key; no
+//! value for a forgettable space is signed.
 //! Elsewhere: who may ask for it (`api::submit`), which members share a key (`init`).
 
 use std::path::Path;
 
 use crate::api::{self, Refusal};
+use crate::application::records::wanted::{forgettable_space, plain_keys};
 use crate::blocks::{SignedGroup, Transaction};
 use crate::committee::Height;
 use crate::crypto::{Domain, Hasher, PublicKey, SecretKey};
@@ -28,6 +30,7 @@ pub(crate) fn sign(parts: &Parts, operation: &api::Operation) -> Result<SignedGr
     let bytes = bytes.map_err(|error| Refusal::Invalid {
         reason: error.reason,
     })?;
+    check_forgettable(parts, &bytes)?;
     let sequence = sequence(&secret.public(), operation.id.as_deref())?;
     let ahead = u64::from(parts.who.genesis.parameters.expiry_blocks_max);
     let ahead = EXPIRY_BLOCKS.min(ahead - ahead / 10).max(1);
@@ -38,6 +41,23 @@ pub(crate) fn sign(parts: &Parts, operation: &api::Operation) -> Result<SignedGr
     };
     let chain = parts.who.genesis.chain();
     Ok(SignedGroup::sign(&chain, secret, &[transaction]))
+}
+
+/// Refuses a value for a forgettable space: the ledger would refuse it too, in a block for ever.
+fn check_forgettable(parts: &Parts, operation: &[u8]) -> Result<(), Refusal> {
+    if parts.forgettable.is_none() {
+        return Ok(());
+    }
+    let (state, keys) = (parts.latest.get(), plain_keys(operation));
+    let Some(prefix) = keys.iter().find_map(|key| forgettable_space(&*state, key)) else {
+        return Ok(());
+    };
+    let (prefix, _) = api::Encoding::write(prefix);
+    let reason = format!(
+        "space {prefix} is forgettable, so its values must not be signed: use consortium submit, \
+         or put a stand-in and send the bytes with PUT /v1/forgettable"
+    );
+    Err(Refusal::Invalid { reason })
 }
 
 /// The last height of what is signed at `height` and may wait for `ahead` blocks.

@@ -11,6 +11,7 @@ use super::wakeup::WakingSender;
 use crate::application::{self, Application, Reader};
 use crate::committee::Height;
 use crate::consortium::{Command, Execute, Execution, Outcome};
+use crate::node::forgettable::Watch;
 use crate::node::messages::{ApplicationWork, CheckpointWork, TableNote, ToReplica};
 
 /// What filters of the log call this module, wherever it stands.
@@ -74,6 +75,8 @@ pub(crate) struct Executor {
     /// Bytes that a segment of a snapshot holds.
     pub(crate) segment_bytes: usize,
     pub(crate) latest: Arc<Latest>,
+    /// Where the application has forgettable values.
+    pub(crate) forgettable: Option<Watch>,
 }
 
 impl Executor {
@@ -117,6 +120,9 @@ impl Executor {
         self.latest.set(self.application.reader());
         if block.is_sealed {
             let changes = self.application.drain_changes();
+            if let Some(watch) = &mut self.forgettable {
+                watch.changed(&changes);
+            }
             let note = TableNote::Changes(block.height, changes);
             if self.write_behind.send(vec![note]).is_err() {
                 return false;
@@ -167,6 +173,7 @@ mod tests {
             checkpointer: to_checkpointer,
             segment_bytes: 1 << 16,
             latest: Arc::clone(&latest),
+            forgettable: None,
         };
         executor.run(&work);
         let roots = answers.try_iter().filter_map(|answer| {

@@ -11,9 +11,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::api::Retained;
+use crate::node::forgettable;
 
 /// What was measured this long ago is measured again.
 const AGE_MAX: Duration = Duration::from_secs(1);
+/// Forgettable values are a file each: their measure stands so many times as long as it took.
+const REST_FACTOR: u32 = 100;
 /// Bytes of a block of `stat`, whatever the file system's own are.
 const STAT_BLOCK_BYTES: u64 = 512;
 
@@ -28,6 +31,8 @@ struct Known {
 pub(crate) struct DiskUsage {
     data: PathBuf,
     known: Mutex<Known>,
+    /// Bytes of the forgettable values, and until when that is believed.
+    forgettable: Mutex<Option<(u64, Instant)>>,
 }
 
 impl DiskUsage {
@@ -36,12 +41,29 @@ impl DiskUsage {
         Self {
             data: data.into(),
             known: Mutex::default(),
+            forgettable: Mutex::default(),
         }
     }
 
     /// Bytes of everything below the data directory; what vanishes meanwhile is not counted.
     pub(crate) fn bytes(&self) -> u64 {
-        fs::symlink_metadata(&self.data).map_or(0, |found| taken(&self.data, &found))
+        let values = self.data.join(forgettable::FOLDER);
+        let measure = |path: &Path, but: &Path| {
+            fs::symlink_metadata(path).map_or(0, |found| taken(path, &found, but))
+        };
+        let mut known = self
+            .forgettable
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let start = Instant::now();
+        let (bytes, _) = *match known.filter(|(_, until)| start < *until) {
+            Some(fresh) => known.insert(fresh),
+            None => {
+                let bytes = measure(&values, &self.data);
+                known.insert((bytes, start + start.elapsed() * REST_FACTOR))
+            }
+        };
+        bytes + measure(&self.data, &values)
     }
 
     /// What was noted last.
@@ -78,15 +100,16 @@ impl DiskUsage {
     }
 }
 
-fn taken(path: &Path, found: &Metadata) -> u64 {
+fn taken(path: &Path, found: &Metadata, but: &Path) -> u64 {
     let own = found.blocks() * STAT_BLOCK_BYTES;
     if !found.is_dir() {
         return own;
     }
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
+    let entries = entries.filter(|entry| entry.path() != but);
     let below = entries.filter_map(|entry| {
         let found = entry.metadata().ok()?;
-        Some(taken(&entry.path(), &found))
+        Some(taken(&entry.path(), &found, but))
     });
     own + below.sum::<u64>()
 }

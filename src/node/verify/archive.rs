@@ -143,6 +143,7 @@ fn walk(
         read.map(|()| (walked, names, workers.join()))
     })?;
     progress(total, total);
+    super::forgettable::objects((objects, &chain), &listing.forgettable, findings)?;
     for name in &listing.foreign {
         let what = "no object of ours has this name: remove it, or put it elsewhere";
         findings.add(name.clone(), Place::Tip, what);

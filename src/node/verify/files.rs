@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use super::findings::{Findings, Place};
 use super::{VerifyError, keys};
 use crate::node::folder_access::FOLDERS;
+use crate::node::forgettable;
 use crate::node::store::scratch;
 use crate::storage::{Store, StoreError, StoreId};
 
@@ -71,7 +72,7 @@ impl Folder<'_> {
             let is_known = match folder {
                 // The system's, where the folder is a volume of its own.
                 _ if kind.is_dir() && name == "lost+found" => true,
-                "" if kind.is_dir() => FOLDERS.contains(&&name[..]),
+                "" if kind.is_dir() => FOLDERS.contains(&&name[..]) || name == forgettable::FOLDER,
                 "" => [STORE, LOCK].contains(&&name[..]),
                 "log" => is_log_name(&name) && kind.is_file(),
                 _ if kind.is_dir() => is_sled_name(&name),

@@ -13,6 +13,7 @@ mod checkpoints;
 mod compare;
 mod files;
 mod findings;
+mod forgettable;
 mod group;
 mod locate;
 mod receipt_tiles;
@@ -302,6 +303,7 @@ impl Look<'_> {
             is_running,
         };
         let store = folder.look(&mut findings)?;
+        forgettable::folder(self.data, &mut findings)?;
         let process = files::owner(self.data);
         if is_running {
             findings.note(format!(

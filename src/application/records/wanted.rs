@@ -1,0 +1,220 @@
+//! What the host of `records` needs to know to keep the bytes of forgettable values.
+//!
+//! Source: `docs/use/forgetting.md`. In: a reader, changes, operations. Out: keys and stand-ins.
+//! Holds: nothing here changes a state or is a rule of the chain; no step reads more rows than one
+//! key has, or one page. Elsewhere: the stand-in (`forgettable`), the bytes themselves (`node`).
+
+use std::collections::BTreeSet;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+use bytes::Bytes;
+
+use super::super::read::Cursor;
+use super::super::tree::{Tree, Walk, read_row, write_row};
+use super::super::{Change, Reader, kv};
+use super::forgettable::digest_in;
+use super::operation::{Condition, Operation};
+use super::rows::{self, ENTRY, Head, SPACE, Version};
+use super::space::Space;
+use crate::crypto::Digest;
+
+/// The first byte of the host's request for rows; then their count u8, the length u16 of the
+/// prefix that they share, and the lowest key.
+const ROWS: u8 = 0x1f;
+/// Rows that are read at once.
+const PAGE_ROWS: u8 = 64;
+
+/// The rows of `tree` that `request` asks for; none where it is another request.
+pub(super) fn answer(tree: &Tree, request: &[u8]) -> Option<Vec<u8>> {
+    let [ROWS, count, low, high, from @ ..] = request else {
+        return None;
+    };
+    let prefix = from.get(..u16::from_le_bytes([*low, *high]).into())?;
+    let (mut left, mut out) = (*count, Vec::new());
+    let scanned = Walk::of_tree(tree, usize::MAX).scan(from, |key, body| {
+        if left == 0 || !key.starts_with(prefix) {
+            return Ok(false);
+        }
+        write_row(&key, &body, &mut out);
+        left -= 1;
+        Ok(left > 0)
+    });
+    scanned.ok().map(|()| out)
+}
+
+/// At most `count` rows from the key `from` on that begin with its first `shared` bytes.
+fn read_rows(reader: &dyn Reader, from: &[u8], shared: usize, count: u8) -> Vec<(Bytes, Bytes)> {
+    let shared = u16::try_from(shared).unwrap_or(u16::MAX).to_le_bytes();
+    let request = [&[ROWS, count], &shared[..], from].concat();
+    let answer = Bytes::from(reader.query(&request).unwrap_or_default());
+    let mut cursor = Cursor(&answer);
+    let rows = std::iter::from_fn(|| read_row(&mut cursor).ok());
+    let rows = rows.map(|(key, body)| (answer.slice_ref(key), answer.slice_ref(body)));
+    rows.collect()
+}
+
+fn read_body(reader: &dyn Reader, row: &[u8]) -> Option<Bytes> {
+    let (key, body) = read_rows(reader, row, row.len(), 1).pop()?;
+    (key == row).then_some(body)
+}
+
+/// The prefix of the forgettable space that `key` is in.
+pub(crate) fn forgettable_space<'a>(reader: &dyn Reader, key: &'a [u8]) -> Option<&'a [u8]> {
+    for length in 1..=key.len() {
+        let (prefix, row) = (&key[..length], rows::row(SPACE, &key[..length]));
+        // Where no space begins like this, none begins with more of the key.
+        let (found, body) = read_rows(reader, &row, row.len(), 1).pop()?;
+        if found == row {
+            return is_forgettable(prefix, &body).then_some(prefix);
+        }
+    }
+    None
+}
+
+fn is_forgettable(prefix: &[u8], body: &[u8]) -> bool {
+    Space::from_body(prefix, body).is_ok_and(|space| space.rules.is_forgettable)
+}
+
+/// The keys for which `operation` names a value that is no stand-in, as a condition too.
+pub(crate) fn plain_keys(operation: &[u8]) -> Vec<Bytes> {
+    let is_plain = |value: &[u8]| digest_in(value).is_none();
+    if let Ok(Operation::Transact(transaction)) = Operation::from_bytes(operation) {
+        let conditions = transaction.conditions.into_iter();
+        let conditions = conditions.map(|(key, condition)| match condition {
+            Condition::Value(value) => (key, Some(value)),
+            Condition::Absent | Condition::Version(_) => (key, None),
+        });
+        let named = conditions.chain(transaction.changes);
+        let plain = named.filter(|(_, value)| value.as_deref().is_some_and(is_plain));
+        return plain.map(|(key, _)| key).collect();
+    }
+    match kv::Operation::from_bytes(operation) {
+        Ok(kv::Operation::Put { key, value }) if is_plain(value) => {
+            vec![Bytes::copy_from_slice(key)]
+        }
+        Ok(kv::Operation::CompareAndSet { key, old, new })
+            if is_plain(new) || old.is_some_and(is_plain) =>
+        {
+            vec![Bytes::copy_from_slice(key)]
+        }
+        Ok(_) | Err(_) => Vec::new(),
+    }
+}
+
+/// The prefixes of the forgettable spaces.
+#[derive(Debug, Default)]
+pub(crate) struct Prefixes(BTreeSet<Bytes>);
+
+impl Prefixes {
+    /// Those of the state of `reader`.
+    pub(crate) fn of(reader: &dyn Reader) -> Self {
+        let (mut prefixes, mut from) = (Self::default(), vec![SPACE]);
+        loop {
+            let rows = read_rows(reader, &from, 1, PAGE_ROWS);
+            let Some((last, _)) = rows.last() else {
+                return prefixes;
+            };
+            from = [last, &[0][..]].concat();
+            rows.iter().for_each(|(row, body)| prefixes.note(row, body));
+        }
+    }
+
+    /// The keys of forgettable spaces whose entries `changes` touch, which ascend by key.
+    pub(crate) fn touched(&mut self, changes: &[Change]) -> Vec<Bytes> {
+        let of_kind = |kind: u8| {
+            let first = changes.partition_point(|(row, _)| row.first() < Some(&kind));
+            let rest = changes[first..].iter();
+            rest.take_while(move |(row, _)| row.first() == Some(&kind))
+        };
+        for (row, body) in of_kind(SPACE) {
+            self.note(row, body.as_deref().unwrap_or_default());
+        }
+        if self.0.is_empty() {
+            return Vec::new();
+        }
+        let keys = of_kind(ENTRY).map(|(row, _)| &row[1..]);
+        let keys = keys.filter(|key| self.around(key).is_some());
+        keys.map(Bytes::copy_from_slice).collect()
+    }
+
+    /// The next few keys of these spaces from `from` on, deleted ones too; none at the end.
+    pub(crate) fn keys(&self, reader: &dyn Reader, from: &[u8]) -> Vec<Bytes> {
+        let later = self.0.range::<[u8], _>((Excluded(from), Unbounded));
+        let mut pages = self.around(from).into_iter().chain(later).map(|prefix| {
+            let row = rows::row(ENTRY, from.max(&prefix[..]));
+            read_rows(reader, &row, 1 + prefix.len(), PAGE_ROWS)
+        });
+        let rows = pages.find(|rows| !rows.is_empty()).unwrap_or_default();
+        let keys = rows.iter().map(|(row, _)| &row[1..]);
+        keys.map(Bytes::copy_from_slice).collect()
+    }
+
+    fn note(&mut self, row: &[u8], body: &[u8]) {
+        if is_forgettable(&row[1..], body) {
+            self.0.insert(Bytes::copy_from_slice(&row[1..]));
+        }
+    }
+
+    fn around(&self, key: &[u8]) -> Option<&Bytes> {
+        let mut below = self.0.range::<[u8], _>((Unbounded, Included(key)));
+        below.next_back().filter(|prefix| key.starts_with(prefix))
+    }
+}
+
+/// The versions of one key of a forgettable space.
+pub(crate) struct StandIns<'a> {
+    reader: &'a dyn Reader,
+    key: &'a [u8],
+    head: Head,
+}
+
+impl<'a> StandIns<'a> {
+    /// Those of `key`; none where it has no version, or is in no forgettable space.
+    pub(crate) fn of(reader: &'a dyn Reader, key: &'a [u8]) -> Option<Self> {
+        forgettable_space(reader, key)?;
+        let head = Head::from_body(&read_body(reader, &rows::row(ENTRY, key))?).ok()?;
+        Some(Self { reader, key, head })
+    }
+
+    /// The number below which every version is forgotten or dropped; it never falls.
+    pub(crate) fn floor(&self) -> u64 {
+        self.head.oldest.max(self.head.forgotten.saturating_add(1))
+    }
+
+    /// The number of the newest version.
+    pub(crate) fn newest(&self) -> u64 {
+        self.head.version.number
+    }
+
+    /// The salted digest of version `number`, where that is kept and no deletion.
+    pub(crate) fn digest(&self, number: u64) -> Option<Digest> {
+        if number == self.newest() {
+            return digest_in(self.head.version.value.as_deref()?);
+        }
+        let body = read_body(self.reader, &rows::earlier(self.key, number))?;
+        digest_in(&Version::read(&body, 0).ok()?.value?)
+    }
+
+    /// The number of the newest kept version that has `digest`, forgotten or not.
+    pub(crate) fn find(&self, digest: &Digest) -> Option<u64> {
+        let has_it = |version: &Version| {
+            let value = version.value.as_deref();
+            value.and_then(digest_in).as_ref() == Some(digest)
+        };
+        if has_it(&self.head.version) {
+            return Some(self.newest());
+        }
+        let mut next = self.newest() - 1;
+        while next >= self.head.oldest {
+            let from = rows::earlier(self.key, next);
+            let shared = from.len() - size_of::<u64>();
+            let rows = read_rows(self.reader, &from, shared, PAGE_ROWS);
+            let versions = rows.iter().map(|(_, body)| Version::read(body, 0));
+            if let Some(version) = versions.flatten().find(has_it) {
+                return Some(version.number);
+            }
+            next = next.saturating_sub(PAGE_ROWS.into());
+        }
+        None
+    }
+}

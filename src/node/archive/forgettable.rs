@@ -1,0 +1,141 @@
+//! Forgettable values in an archive: objects of their own, which go when they are forgotten.
+//!
+//! Source: `docs/use/forgetting.md`. In: a member's files. Out: objects with the same names.
+//! Holds: a value goes because a floor says so, never because a member lacks it; floors only rise,
+//! so a member that lags brings nothing back. Elsewhere: names and bytes (`forgettable::files`).
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::ArchiveError;
+use crate::crypto::Digest;
+use crate::node::forgettable::files::{FILE_BYTES_MAX, FOLDER, Files, Name, Place, Salted};
+use crate::storage::{Objects, ObjectsError};
+
+/// A look at all values is followed by a rest so many times as long.
+const REST_FACTOR: u32 = 10;
+
+/// Keeps the values of an archive as a member has them.
+pub(crate) struct Mirror {
+    files: Files,
+    rests_until: Instant,
+}
+
+impl Mirror {
+    pub(crate) fn new(files: Files) -> Self {
+        let rests_until = Instant::now();
+        Self { files, rests_until }
+    }
+
+    /// Removes what is forgotten and writes what is new, unless it rests; gives the bytes written.
+    pub(crate) fn round(&mut self, objects: &Objects, chain: &Digest) -> Result<u64, ArchiveError> {
+        let start = Instant::now();
+        if start < self.rests_until || !self.files.0.exists() {
+            return Ok(0);
+        }
+        let (mut held, mut bytes) = (listed(objects, chain)?, 0);
+        let mut writing = Duration::ZERO;
+        for place in self.files.places() {
+            if let Ok(place) = place.map_err(|source| self.unreadable(source))? {
+                let theirs = held.remove(&place).unwrap_or_default();
+                let ours = self.files.names(&place);
+                let ours = ours.map_err(|source| self.unreadable(source))?;
+                let began = Instant::now();
+                bytes += self.mirror((objects, chain), &place, (&ours, &theirs))?;
+                writing += began.elapsed();
+            }
+        }
+        for (place, theirs) in &held {
+            self.mirror((objects, chain), place, (&[], theirs))?;
+        }
+        self.rests_until = Instant::now() + start.elapsed().saturating_sub(writing) * REST_FACTOR;
+        Ok(bytes)
+    }
+
+    /// Does it for one key; `theirs` are in order.
+    fn mirror(
+        &self,
+        (objects, chain): (&Objects, &Digest),
+        place: &Place,
+        (ours, theirs): (&[Name], &[Name]),
+    ) -> Result<u64, ArchiveError> {
+        let floor = Name::floor(ours.iter().chain(theirs));
+        if floor > Name::floor(theirs) {
+            objects.create(&object(chain, place, Name::Floor(floor)), Bytes::new())?;
+        }
+        for name in theirs.iter().filter(|name| name.is_below(floor)) {
+            objects.erase(&object(chain, place, *name))?;
+        }
+        let mut written = 0;
+        for name in ours.iter().filter(|name| !name.is_below(floor)) {
+            if let Name::Value(number, digest) = *name
+                && theirs.binary_search(name).is_err()
+            {
+                let bytes = match self.files.read(place, (number, digest)) {
+                    Ok(Some(salted)) => salted.to_bytes(),
+                    Ok(None) => continue,
+                    // It keeps no other value from being erased; `verify --dir` names it.
+                    Err(error) if error.kind() == io::ErrorKind::InvalidData => continue,
+                    Err(source) => return Err(self.unreadable(source)),
+                };
+                let length = bytes.len() as u64;
+                written += length * u64::from(objects.create(&object(chain, place, *name), bytes)?);
+            }
+        }
+        Ok(written)
+    }
+
+    fn unreadable(&self, source: io::Error) -> ArchiveError {
+        let path = self.files.0.clone();
+        ObjectsError::Folder { path, source }.into()
+    }
+}
+
+/// The name of an object.
+pub(crate) fn object(chain: &Digest, place: &Place, name: Name) -> String {
+    format!("{chain}/{FOLDER}/{place}/{name}")
+}
+
+/// Reads what [`object`] wrote.
+pub(crate) fn parse(chain: &Digest, object: &str) -> Option<(Place, Name)> {
+    let rest = object.strip_prefix(&format!("{chain}/{FOLDER}/"))?;
+    let (place, name) = rest.rsplit_once('/')?;
+    let name = Name::parse(name).filter(|name| *name != Name::Work)?;
+    Some((Place::parse(place)?, name))
+}
+
+/// The values and floors that the archive has of `chain`, those of each key in order.
+pub(crate) fn listed(
+    objects: &Objects,
+    chain: &Digest,
+) -> Result<BTreeMap<Place, Vec<Name>>, ObjectsError> {
+    let mut held = BTreeMap::<Place, Vec<Name>>::new();
+    for listed in objects.list(&format!("{chain}/{FOLDER}"))? {
+        if let Some((place, name)) = parse(chain, &listed.name) {
+            held.entry(place).or_default().push(name);
+        }
+    }
+    held.values_mut().for_each(|names| names.sort_unstable());
+    Ok(held)
+}
+
+/// The value of a version, if it is there; the inner error says that the object is damaged.
+pub(crate) fn fetch(
+    objects: &Objects,
+    chain: &Digest,
+    place: &Place,
+    (number, digest): (u64, Digest),
+) -> Result<Result<Option<Salted>, &'static str>, ObjectsError> {
+    let name = object(chain, place, Name::Value(number, digest));
+    let found = match objects.get(&name, FILE_BYTES_MAX as u64) {
+        Ok(bytes) => Salted::checked(&bytes, place, &digest),
+        Err(ObjectsError::Missing { .. }) => return Ok(Ok(None)),
+        Err(ObjectsError::TooLong { .. }) => None,
+        Err(error) => return Err(error),
+    };
+    let damaged = "its bytes are not those of the digest in its name: remove it, and archive again";
+    Ok(found.map(Some).ok_or(damaged))
+}

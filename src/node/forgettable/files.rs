@@ -1,0 +1,309 @@
+//! Forgettable values as files: a folder for each key, a file for each value.
+//!
+//! Source: `docs/use/forgetting.md`. In: salted values, names. Out: the same, or nothing any more.
+//! Holds: a file that has a value's name is whole and durable; what goes is overwritten and synced
+//! first. Elsewhere: what may be here, and that one thread writes to a key (`holdings`).
+//!
+//! ```text
+//! 3f/3f…e1/7.9a…0c    version 7 and its salted digest: key length u16, key, salt, value
+//! 3f/3f…e1/5.floor    empty: versions below 5 are gone for good, also from archives
+//! 3f/3f…e1/work.tmp   a value that is being written or erased
+//! ```
+
+use std::fmt;
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use crate::application::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::application::records::{digest_in, stand_in};
+use crate::crypto::{Digest, Domain, Hasher};
+
+/// The folder in a data directory, and below a chain's name in an archive.
+pub(crate) const FOLDER: &str = "forgettable";
+/// Bytes of one file, at most.
+pub(crate) const FILE_BYTES_MAX: usize = 2 + KEY_BYTES_MAX + 32 + VALUE_BYTES_MAX;
+
+/// A value with all that its stand-in is made of.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Salted {
+    pub(crate) key: Bytes,
+    pub(crate) salt: [u8; 32],
+    pub(crate) value: Bytes,
+}
+
+impl Salted {
+    /// The digest in its stand-in.
+    pub(crate) fn digest(&self) -> Digest {
+        let stand_in = stand_in(&self.key, &self.salt, &self.value);
+        digest_in(&stand_in).expect("a stand-in holds a digest")
+    }
+
+    /// As it stands in a file, an object or a frame.
+    pub(crate) fn to_bytes(&self) -> Bytes {
+        let length = u16::try_from(self.key.len()).expect("a key is short");
+        let parts = [
+            &length.to_le_bytes()[..],
+            &self.key,
+            &self.salt,
+            &self.value,
+        ];
+        parts.concat().into()
+    }
+
+    /// Reads what [`Salted::to_bytes`] wrote, within the bounds of keys and values.
+    pub(crate) fn from_bytes(bytes: &Bytes) -> Option<Self> {
+        let (length, rest) = bytes.split_first_chunk()?;
+        let (key, rest) = rest.split_at_checked(u16::from_le_bytes(*length).into())?;
+        let (salt, value) = rest.split_first_chunk()?;
+        let fits = (1..=KEY_BYTES_MAX).contains(&key.len()) && value.len() <= VALUE_BYTES_MAX;
+        fits.then(|| Self {
+            key: bytes.slice_ref(key),
+            salt: *salt,
+            value: bytes.slice_ref(value),
+        })
+    }
+
+    /// As [`Salted::from_bytes`], if they are what their place and their name say.
+    pub(crate) fn checked(bytes: &Bytes, place: &Place, digest: &Digest) -> Option<Self> {
+        let is_it = |found: &Self| Place::of(&found.key) == *place && found.digest() == *digest;
+        Self::from_bytes(bytes).filter(is_it)
+    }
+}
+
+/// The folder of one key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Place(pub(crate) Digest);
+
+impl Place {
+    /// That of `key`.
+    pub(crate) fn of(key: &[u8]) -> Self {
+        let mut hasher = Hasher::new(Domain::Operation);
+        Self(hasher.update(b"forgettable key\0").update(key).finish())
+    }
+
+    /// Reads what it is shown as.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let place = Self(text.split_once('/')?.1.parse().ok()?);
+        (place.to_string() == text).then_some(place)
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:02x}/{}", self.0.0[0], self.0)
+    }
+}
+
+/// What a file in the folder of a key is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Name {
+    /// The value of a version, and its salted digest.
+    Value(u64, Digest),
+    /// Versions below this one are gone for good.
+    Floor(u64),
+    /// A value on its way in or out.
+    Work,
+}
+
+impl Name {
+    /// Reads what it is shown as.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let name = match text.split_once('.')? {
+            ("work", "tmp") => Self::Work,
+            (number, "floor") => Self::Floor(number.parse().ok()?),
+            (number, digest) => Self::Value(number.parse().ok()?, digest.parse().ok()?),
+        };
+        (name.to_string() == text).then_some(name)
+    }
+
+    /// The highest floor among `names`; 1 where there is none.
+    pub(crate) fn floor<'a>(names: impl IntoIterator<Item = &'a Self>) -> u64 {
+        let floors = names.into_iter().map(|name| match name {
+            Self::Floor(floor) => *floor,
+            Self::Value(..) | Self::Work => 1,
+        });
+        floors.max().unwrap_or(1)
+    }
+
+    /// Whether it is of no use where versions below `floor` are gone.
+    pub(crate) fn is_below(&self, floor: u64) -> bool {
+        match self {
+            Self::Value(number, _) | Self::Floor(number) => *number < floor,
+            Self::Work => true,
+        }
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Value(number, digest) => write!(f, "{number}.{digest}"),
+            Self::Floor(number) => write!(f, "{number}.floor"),
+            Self::Work => f.write_str("work.tmp"),
+        }
+    }
+}
+
+/// A folder of forgettable values; it is made with the first one.
+#[derive(Clone, Debug)]
+pub(crate) struct Files(pub(crate) PathBuf);
+
+impl Files {
+    /// Every place, read as its turn comes; the inner error is a name that is none of ours.
+    pub(crate) fn places(&self) -> impl Iterator<Item = io::Result<Result<Place, String>>> {
+        let below = |shard: String| match listed(&self.0.join(&shard)) {
+            Ok(names) => {
+                let texts = names.iter().map(|name| format!("{shard}/{name}"));
+                let places = texts.map(|text| Ok(Place::parse(&text).ok_or(text)));
+                places.collect()
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotADirectory => vec![Ok(Err(shard))],
+            Err(error) => vec![Err(error)],
+        };
+        let (shards, failed) = match listed(&self.0) {
+            Ok(shards) => (shards, None),
+            Err(error) => (Vec::new(), Some(Err(error))),
+        };
+        failed.into_iter().chain(shards.into_iter().flat_map(below))
+    }
+
+    /// What the files at `place` are called, ours or not.
+    pub(crate) fn texts(&self, place: &Place) -> io::Result<Vec<String>> {
+        listed(&self.folder(place))
+    }
+
+    /// Our files at `place`.
+    pub(crate) fn names(&self, place: &Place) -> io::Result<Vec<Name>> {
+        let texts = self.texts(place)?;
+        Ok(texts.iter().filter_map(|text| Name::parse(text)).collect())
+    }
+
+    /// Where a file is.
+    pub(crate) fn path(&self, place: &Place, name: Name) -> PathBuf {
+        self.folder(place).join(name.to_string())
+    }
+
+    /// The value of a version; none where it is not here, or went meanwhile.
+    ///
+    /// Errors: [`io::ErrorKind::InvalidData`] where the file is not what its name says.
+    pub(crate) fn read(
+        &self,
+        place: &Place,
+        (number, digest): (u64, Digest),
+    ) -> io::Result<Option<Salted>> {
+        let path = self.path(place, Name::Value(number, digest));
+        let Some(file) = unless_absent(File::open(&path))? else {
+            return Ok(None);
+        };
+        let mut bytes = Vec::new();
+        let mut bounded = file.take(FILE_BYTES_MAX as u64 + 1);
+        bounded.read_to_end(&mut bytes)?;
+        match Salted::checked(&bytes.into(), place, &digest) {
+            None if path.exists() => {
+                let what = "its bytes are not those of the digest in its name";
+                Err(io::Error::new(io::ErrorKind::InvalidData, what))
+            }
+            found => Ok(found),
+        }
+    }
+
+    /// Makes `salted` the durable value of version `number`.
+    pub(crate) fn write(&self, number: u64, salted: &Salted) -> io::Result<()> {
+        let place = Place::of(&salted.key);
+        let (folder, work) = (self.made(&place)?, self.path(&place, Name::Work));
+        wipe(&work)?;
+        let mut file = created(&work)?;
+        file.write_all(&salted.to_bytes())?;
+        file.sync_all()?;
+        let name = Name::Value(number, salted.digest());
+        fs::rename(work, self.path(&place, name))?;
+        sync(&folder)
+    }
+
+    /// Notes that versions below `floor` are gone, and erases those of `names` that are.
+    pub(crate) fn raise(&self, place: &Place, floor: u64, names: &[Name]) -> io::Result<()> {
+        let is_higher = floor > Name::floor(names);
+        if is_higher {
+            self.made(place)?;
+            created(&self.path(place, Name::Floor(floor)))?;
+        }
+        let mut gone = names.iter().filter(|name| name.is_below(floor)).peekable();
+        if !is_higher && gone.peek().is_none() {
+            return Ok(());
+        }
+        gone.try_for_each(|name| self.erase(place, *name))?;
+        sync(&self.folder(place))
+    }
+
+    /// Overwrites a file, syncs it and unlinks it.
+    pub(crate) fn erase(&self, place: &Place, name: Name) -> io::Result<()> {
+        let (path, work) = (self.path(place, name), self.path(place, Name::Work));
+        wipe(&work)?;
+        match name {
+            Name::Work => Ok(()),
+            Name::Floor(_) => unless_absent(fs::remove_file(path)).map(drop),
+            Name::Value(..) => {
+                // Under its own name, zeros would look like damage to whoever reads meanwhile.
+                unless_absent(fs::rename(path, &work))?;
+                wipe(&work)
+            }
+        }
+    }
+
+    fn folder(&self, place: &Place) -> PathBuf {
+        self.0.join(place.to_string())
+    }
+
+    /// The folder of `place`, which is there for good.
+    fn made(&self, place: &Place) -> io::Result<PathBuf> {
+        let folder = self.folder(place);
+        if !folder.is_dir() {
+            let mut builder = DirBuilder::new();
+            builder.recursive(true).mode(0o700).create(&folder)?;
+            // Another thread may have made those above, and not have synced them yet.
+            let above = folder.ancestors().skip(1).take(3);
+            let mut above = above.filter(|path| !path.as_os_str().is_empty());
+            above.try_for_each(sync)?;
+        }
+        Ok(folder)
+    }
+}
+
+/// The names in `folder`, in order; none where it is not there.
+fn listed(folder: &Path) -> io::Result<Vec<String>> {
+    let entries = unless_absent(fs::read_dir(folder))?.into_iter().flatten();
+    let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+    let mut names = names.collect::<io::Result<Vec<_>>>()?;
+    names.sort_unstable();
+    Ok(names)
+}
+
+fn created(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.write(true).create_new(true).mode(0o600).open(path)
+}
+
+fn wipe(path: &Path) -> io::Result<()> {
+    let Some(mut file) = unless_absent(OpenOptions::new().write(true).open(path))? else {
+        return Ok(());
+    };
+    let length = file.metadata()?.len();
+    io::copy(&mut io::repeat(0).take(length), &mut file)?;
+    file.sync_all()?;
+    fs::remove_file(path)
+}
+
+fn sync(folder: &Path) -> io::Result<()> {
+    File::open(folder)?.sync_all()
+}
+
+fn unless_absent<T>(done: io::Result<T>) -> io::Result<Option<T>> {
+    match done {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}

@@ -1,0 +1,117 @@
+//! What the thread `forgettable` is told: keys that blocks touched, and frames of members.
+//!
+//! In: changes from the executor, payloads from the network. Out: [`Mail`].
+//! Holds: nobody who tells waits; a key that finds no room has all keys looked at; no member takes
+//! another one's room. Elsewhere: what is done about it (`worker`).
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::frame::{Frame, MARK};
+use super::holdings::Holdings;
+use crate::application::Change;
+use crate::application::records::wanted::Prefixes;
+use crate::net::PeerId;
+use crate::node::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
+
+/// Keys that are settled before frames are looked at again.
+const KEYS_AT_ONCE: usize = 256;
+
+/// What waits.
+#[derive(Debug, Default)]
+pub(super) struct Mail {
+    /// In the order in which they came, each once.
+    pub(super) keys: VecDeque<Bytes>,
+    queued: BTreeSet<Bytes>,
+    /// Whether a key found no room.
+    pub(super) has_lost_keys: bool,
+    pub(super) frames: BTreeMap<PeerId, Vec<Frame>>,
+}
+
+/// The queue of the worker.
+#[derive(Debug, Default)]
+pub(crate) struct Inbox {
+    mail: Mutex<Mail>,
+    arrived: Condvar,
+}
+
+impl Inbox {
+    /// Takes `payload` in and says so, unless it is for the replica.
+    pub(crate) fn hear(&self, from: PeerId, payload: &Bytes) -> bool {
+        if !payload.starts_with(&MARK) {
+            return false;
+        }
+        let Some(frame) = Frame::from_bytes(payload) else {
+            return false; // It is counted against its sender with other frames that are none.
+        };
+        let mut mail = self.mail();
+        let frames = mail.frames.entry(from).or_default();
+        if frames.len() < FORGETTABLE_FRAMES_OF_ONE_MAX {
+            frames.push(frame);
+            self.arrived.notify_one();
+        }
+        true
+    }
+
+    /// Has `keys` settled.
+    pub(super) fn touch(&self, keys: impl IntoIterator<Item = Bytes>) {
+        let mut mail = self.mail();
+        for key in keys {
+            if mail.keys.len() >= FORGETTABLE_KEYS_MAX {
+                mail.has_lost_keys = true;
+            } else if mail.queued.insert(key.clone()) {
+                mail.keys.push_back(key);
+            }
+        }
+        self.arrived.notify_one();
+    }
+
+    /// Takes what waits, or what comes within `limit`; of keys the first few.
+    pub(super) fn next(&self, limit: Duration) -> Mail {
+        let is_empty = |mail: &mut Mail| mail.keys.is_empty() && mail.frames.is_empty();
+        let waited = self
+            .arrived
+            .wait_timeout_while(self.mail(), limit, is_empty);
+        let (mut mail, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let count = mail.keys.len().min(KEYS_AT_ONCE);
+        let keys: VecDeque<Bytes> = mail.keys.drain(..count).collect();
+        for key in &keys {
+            mail.queued.remove(key);
+        }
+        Mail {
+            keys,
+            queued: BTreeSet::new(),
+            has_lost_keys: std::mem::take(&mut mail.has_lost_keys),
+            frames: std::mem::take(&mut mail.frames),
+        }
+    }
+
+    fn mail(&self) -> MutexGuard<'_, Mail> {
+        self.mail.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Looks at what the executor changed.
+pub(crate) struct Watch {
+    prefixes: Prefixes,
+    holdings: Arc<Holdings>,
+}
+
+impl Watch {
+    /// Watches from the present state of `holdings` on.
+    pub(crate) fn new(holdings: Arc<Holdings>) -> Self {
+        let prefixes = Prefixes::of(&*holdings.state());
+        Self { prefixes, holdings }
+    }
+
+    /// Has the keys settled that `changes` touch; readers see those changes already.
+    pub(crate) fn changed(&mut self, changes: &[Change]) {
+        let keys = self.prefixes.touched(changes);
+        if !keys.is_empty() {
+            self.holdings.inbox.touch(keys);
+        }
+    }
+}

@@ -1,0 +1,337 @@
+//! Forgettable values beside a real application: what is taken, erased, sought and archived.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use rand::rngs::ChaCha8Rng;
+use rand::{RngExt, SeedableRng};
+
+use super::fetcher::{ANSWER_LIMIT, FIRST_PAUSE, Fetcher, Lacking, OPEN_MAX, SOUGHT_MAX};
+use super::files::{Files, Name, Place};
+use super::frame::{Frame, MARK};
+use super::{Found, Holdings, Salted, Watch};
+use crate::application::records::wanted::Prefixes;
+use crate::application::records::{Keep, Operation, Records, Rules, Who, stand_in};
+use crate::application::{Application, Block, Reader, Signer, Signers, kv};
+use crate::crypto::{Digest, PublicKey};
+use crate::node::archive::forgettable::{Mirror, listed};
+use crate::node::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
+use crate::storage::Objects;
+
+/// An application with the forgettable space `p/` and the plain one `q/`, and its holdings.
+struct Member {
+    folder: tempfile::TempDir,
+    application: Records,
+    state: Arc<Mutex<Arc<dyn Reader>>>,
+    holdings: Arc<Holdings>,
+    watch: Watch,
+}
+
+impl Member {
+    fn new(versions: u32) -> Self {
+        let (folder, application) = (tempfile::tempdir().expect("a folder"), Records::new());
+        let state = Arc::new(Mutex::new(application.reader()));
+        let seen = Arc::clone(&state);
+        let newest = move || Arc::clone(&seen.lock().expect("a state"));
+        let files = Files(folder.path().join("forgettable"));
+        let holdings = Arc::new(Holdings::new(files, Box::new(newest)));
+        let mut member = Self {
+            watch: Watch::new(Arc::clone(&holdings)),
+            folder,
+            application,
+            state,
+            holdings,
+        };
+        member.space("p/", versions, true);
+        member.space("q/", versions, false);
+        member
+    }
+
+    fn space(&mut self, prefix: &'static str, versions: u32, is_forgettable: bool) {
+        let rules = Rules {
+            writers: [Who::Everybody].into(),
+            keep: Keep {
+                versions,
+                seconds: 0,
+            },
+            is_forgettable,
+            ..Rules::default()
+        };
+        let operation = Operation::CreateSpace(prefix.into(), rules);
+        self.execute(&operation.to_bytes().expect("short"));
+    }
+
+    fn execute(&mut self, operation: &[u8]) {
+        let (height, member) = (self.application.height() + 1, Arc::<str>::from("alice"));
+        let block = Block {
+            height,
+            timestamp_us: height,
+            operations: &[operation],
+            sealed: true,
+        };
+        let (members, key) = (BTreeSet::from([member.clone()]), PublicKey(Digest::ZERO));
+        let signers = Signers::new(vec![Signer::Member { key, member }], members.into());
+        let executed = self.application.execute_signed(&block, &signers);
+        assert_eq!(executed.results[0].code, 0);
+        *self.state.lock().expect("a state") = self.application.reader();
+        self.watch.changed(&self.application.drain_changes());
+    }
+
+    fn put(&mut self, salted: &Salted) {
+        let (key, value) = (
+            &salted.key[..],
+            &stand_in(&salted.key, &salted.salt, &salted.value)[..],
+        );
+        self.execute(&kv::Operation::Put { key, value }.to_bytes().expect("short"));
+    }
+
+    fn put_and_take(&mut self, salted: &Salted) {
+        self.put(salted);
+        assert_eq!(self.take(salted), Found::Held(()));
+    }
+
+    fn forget(&mut self, key: &'static str) {
+        self.execute(&Operation::Forget(key.into()).to_bytes().expect("short"));
+    }
+
+    fn take(&self, salted: &Salted) -> Found<()> {
+        self.holdings.take(salted).expect("a disk")
+    }
+
+    fn read(&self, salted: &Salted) -> Found<Salted> {
+        let found = self.holdings.read(&salted.key, &salted.digest());
+        found.expect("a disk")
+    }
+
+    /// Settles what was touched; gives the numbers of versions that lack their bytes.
+    fn settle(&self) -> Vec<u64> {
+        let keys = self.holdings.inbox.next(Duration::ZERO).keys.into_iter();
+        let lacking = keys.flat_map(|key| self.holdings.settle(&key).expect("a disk"));
+        lacking.map(|(number, _)| number).collect()
+    }
+
+    fn files(&self) -> Files {
+        Files(self.folder.path().join("forgettable"))
+    }
+
+    fn names(&self, key: &str) -> BTreeSet<Name> {
+        let names = self.files().names(&Place::of(key.as_bytes()));
+        names.expect("a disk").into_iter().collect()
+    }
+}
+
+fn salted(key: impl Into<Bytes>, number: u8) -> Salted {
+    Salted {
+        key: key.into(),
+        salt: [number; 32],
+        value: format!("value {number}").into(),
+    }
+}
+
+#[test]
+fn only_the_bytes_of_a_stand_in_of_a_forgettable_space_are_taken() {
+    let (mut member, value) = (Member::new(0), salted("p/a", 1));
+    assert_eq!(member.take(&value), Found::Absent);
+    for elsewhere in [salted("q/a", 1), salted("r", 1)] {
+        member.put(&elsewhere);
+        assert_eq!(member.take(&elsewhere), Found::Absent);
+    }
+    member.put(&value);
+    assert_eq!(member.take(&salted("p/a", 2)), Found::Absent);
+    assert!(!member.files().0.exists(), "nothing was written");
+    assert_eq!(member.read(&value), Found::Lacking);
+    assert_eq!(member.settle(), [1]);
+    assert_eq!(member.take(&value), Found::Held(()));
+    assert_eq!(member.read(&value), Found::Held(value));
+}
+
+#[test]
+fn what_is_forgotten_is_overwritten_and_never_taken_again() {
+    let (mut member, values) = (Member::new(0), [1, 2].map(|it| salted("p/a", it)));
+    values.iter().for_each(|value| member.put_and_take(value));
+    let name = Name::Value(1, values[0].digest());
+    let link = member.folder.path().join("link");
+    fs::hard_link(member.files().path(&Place::of(b"p/a"), name), &link).expect("linked");
+    let delete = kv::Operation::Delete { key: b"p/a" };
+    member.execute(&delete.to_bytes().expect("short"));
+    assert_eq!((member.settle(), member.names("p/a").len()), (vec![], 2));
+    member.forget("p/a");
+    assert_eq!(member.read(&values[1]), Found::Forgotten, "before erasing");
+    assert!(member.settle().is_empty());
+    assert_eq!(member.take(&values[0]), Found::Forgotten);
+    assert_eq!(member.names("p/a"), [Name::Floor(4)].into());
+    let zeros = vec![0; values[0].to_bytes().len()];
+    assert_eq!(fs::read(link).expect("the same blocks"), zeros);
+    member.put_and_take(&salted("p/a", 3));
+}
+
+#[test]
+fn what_history_drops_is_erased_unless_a_later_version_has_the_same_stand_in() {
+    let (mut member, [one, two]) = (Member::new(2), [1, 2].map(|it| salted("p/a", it)));
+    member.put_and_take(&two);
+    member.put_and_take(&one);
+    member.put(&one);
+    member.put(&salted("p/a", 4));
+    assert_eq!(member.settle(), [4]);
+    let kept = [Name::Value(3, one.digest()), Name::Floor(3)];
+    assert_eq!(member.names("p/a"), kept.into());
+    assert_eq!(member.read(&two), Found::Absent);
+    assert_eq!(member.read(&one), Found::Held(one));
+}
+
+#[test]
+fn a_state_that_fell_back_erases_nothing_that_it_will_reach_again() {
+    let mut member = Member::new(0);
+    member.put_and_take(&salted("p/a", 1));
+    let earlier = member.application.reader();
+    member.put_and_take(&salted("p/a", 2));
+    *member.state.lock().expect("a state") = earlier;
+    assert_eq!((member.settle(), member.names("p/a").len()), (vec![], 2));
+}
+
+#[test]
+fn a_damaged_value_is_not_served_and_is_sought_again() {
+    let (mut member, value) = (Member::new(0), salted("p/a", 1));
+    member.put_and_take(&value);
+    assert!(member.settle().is_empty());
+    let name = Name::Value(1, value.digest());
+    let path = member.files().path(&Place::of(b"p/a"), name);
+    fs::write(path, salted("p/a", 2).to_bytes()).expect("written");
+    assert_eq!(member.read(&value), Found::Lacking);
+    assert_eq!(member.settle(), [1]);
+}
+
+#[test]
+fn a_look_at_all_keys_and_at_long_histories_misses_nothing() {
+    let mut member = Member::new(0);
+    member.space("a/", 0, true);
+    member.space("z/", 0, true);
+    let keys = (0..70).map(|number| format!("p/{number:02}"));
+    let keys: Vec<String> = keys.chain(["z/".into()]).collect();
+    for key in keys.iter().map(String::as_str).chain(["q/a", "y"]) {
+        member.put(&salted(key.to_owned(), 0));
+    }
+    (1..140).for_each(|number| member.put(&salted("z/", number)));
+    for number in 0..140 {
+        assert_eq!(member.read(&salted("z/", number)), Found::Lacking);
+    }
+    let (state, mut seen) = (member.holdings.state(), Vec::<Bytes>::new());
+    loop {
+        let from = seen.last().map(|last| [last, &[0][..]].concat());
+        match Prefixes::of(&*state).keys(&*state, &from.unwrap_or_default()) {
+            page if page.is_empty() => break,
+            page => seen.extend(page),
+        }
+    }
+    assert_eq!(seen, keys);
+}
+
+#[test]
+fn an_archive_loses_a_value_by_a_floor_alone_and_never_gets_it_back() {
+    let (objects, chain) = (Objects::in_memory(1).remove(0), Digest::ZERO);
+    let archive = |member: &Member| {
+        let round = Mirror::new(member.files()).round(&objects, &chain);
+        round.expect("archived");
+        let mut held = listed(&objects, &chain).expect("listed");
+        held.remove(&Place::of(b"p/a")).unwrap_or_default()
+    };
+    let ([mut ahead, mut lagging, mut new], value) = ([0; 3].map(Member::new), salted("p/a", 1));
+    ahead.put_and_take(&value);
+    lagging.put_and_take(&value);
+    new.put_and_take(&salted("p/b", 1));
+    assert_eq!(archive(&ahead), [Name::Value(1, value.digest())]);
+    assert_eq!(archive(&new), [Name::Value(1, value.digest())]);
+    ahead.forget("p/a");
+    ahead.settle();
+    assert_eq!(archive(&ahead), [Name::Floor(2)]);
+    assert_eq!(archive(&lagging), [Name::Floor(2)]);
+}
+
+#[test]
+fn the_inbox_is_bounded_and_says_that_it_lost_keys() {
+    let member = Member::new(0);
+    let (inbox, lack) = (&member.holdings.inbox, Frame::Lack(Digest::ZERO).to_bytes());
+    assert!(!inbox.hear(Digest::ZERO, &Bytes::from_static(&[1, 0, 0, 0])));
+    (0..1000).for_each(|_| assert!(inbox.hear(Digest::ZERO, &lack)));
+    assert!(inbox.hear(Digest([1; 32]), &lack));
+    inbox.touch((0..=FORGETTABLE_KEYS_MAX).map(|number| number.to_string().into()));
+    let mail = inbox.next(Duration::ZERO);
+    let counts: Vec<usize> = mail.frames.values().map(Vec::len).collect();
+    assert_eq!(counts, [FORGETTABLE_FRAMES_OF_ONE_MAX, 1]);
+    assert!(mail.has_lost_keys);
+}
+
+fn lacking(number: usize) -> Lacking {
+    let salted = salted(number.to_string(), 0);
+    Lacking {
+        digest: salted.digest(),
+        key: salted.key,
+        number: 1,
+    }
+}
+
+#[test]
+fn each_member_is_asked_in_turn_and_rounds_grow_apart_until_they_end() {
+    let (mut fetcher, start) = (Fetcher::default(), Instant::now());
+    let (peers, mut asked) = ([1, 2, 3].map(|it| Digest([it; 32])), Vec::new());
+    fetcher.seek(start, lacking(0));
+    for pauses in 0..1000 {
+        let now = start + FIRST_PAUSE * pauses;
+        let mut round = BTreeSet::new();
+        while let Some((peer, it)) = fetcher.questions(now, &peers, |_| true).pop() {
+            assert!(!fetcher.answered(now, &Digest::ZERO, &it.digest), "unasked");
+            assert!(fetcher.answered(now, &peer, &it.digest));
+            assert!(round.insert(peer));
+        }
+        asked.extend((round.len() == peers.len()).then_some(pauses));
+    }
+    assert_eq!(asked, [1, 3, 7, 15, 31, 63, 127]);
+    assert_eq!((fetcher.count(), fetcher.has_left_out), (0, true));
+}
+
+#[test]
+fn questions_and_sought_values_are_bounded_and_silence_frees_a_place() {
+    let (mut fetcher, now, peers) = (Fetcher::default(), Instant::now(), [Digest::ZERO]);
+    (0..=SOUGHT_MAX).for_each(|number| fetcher.seek(now, lacking(number)));
+    assert_eq!((fetcher.count(), fetcher.has_left_out), (SOUGHT_MAX, true));
+    let mut ask = |after| fetcher.questions(now + after, &peers, |_| true).len();
+    let counts = [FIRST_PAUSE, FIRST_PAUSE, FIRST_PAUSE + ANSWER_LIMIT].map(&mut ask);
+    assert_eq!(counts, [OPEN_MAX, 0, OPEN_MAX]);
+    let later = now + ANSWER_LIMIT * 10;
+    assert!(fetcher.questions(later, &peers, |_| false).is_empty());
+    assert_eq!(fetcher.count(), 0, "what came meanwhile is sought no more");
+}
+
+#[test]
+fn frames_and_names_have_one_form_and_nothing_else_is_read() {
+    for seed in 0..2000 {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let digest = Digest(rng.random());
+        let key: Vec<u8> = (0..rng.random_range(1..9)).map(|_| rng.random()).collect();
+        let frames = [
+            Frame::Want(digest, key.clone().into()),
+            Frame::Have(salted(key, rng.random())),
+            Frame::Lack(digest),
+        ];
+        for frame in frames {
+            let bytes = frame.to_bytes();
+            assert_eq!(Frame::from_bytes(&bytes), Some(frame), "seed {seed}");
+            let mut bytes = bytes[..rng.random_range(MARK.len() + 1..=bytes.len())].to_vec();
+            let at = rng.random_range(0..bytes.len());
+            bytes[at] ^= 1 << rng.random_range(0..8);
+            let bytes = Bytes::from(bytes);
+            let read = Frame::from_bytes(&bytes);
+            assert!(read.is_none_or(|it| it.to_bytes() == bytes), "seed {seed}");
+        }
+        for name in [Name::Value(rng.random(), digest), Name::Floor(seed)] {
+            assert_eq!(Name::parse(&name.to_string()), Some(name), "seed {seed}");
+            assert_eq!(Name::parse(&format!("0{name}")), None, "seed {seed}");
+        }
+        let place = Place(digest);
+        assert_eq!(Place::parse(&place.to_string()), Some(place), "seed {seed}");
+        assert_eq!(Place::parse(&format!("../{digest}")), None, "seed {seed}");
+    }
+}

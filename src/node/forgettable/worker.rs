@@ -1,0 +1,227 @@
+//! The thread `forgettable`: erases what is forgotten, fetches what lacks, answers members.
+//!
+//! Source: `docs/use/forgetting.md`. In: its inbox. Out: erased files, frames.
+//! Holds: every key is looked at after a start and after a key was lost, and that look waits for
+//! nobody; a member that lags fetches nothing, since it may not know what was forgotten; no member
+//! pulls more than its share. Elsewhere: one key (`holdings`), whom to ask (`fetcher`).
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::fetcher::{Fetcher, Lacking, SOUGHT_MAX};
+use super::files::Files;
+use super::frame::Frame;
+use super::holdings::{Found, Holdings};
+use super::successor;
+use crate::application::records::wanted::{Prefixes, StandIns};
+use crate::committee::MemberId;
+use crate::net::{Lane, Net, PeerId};
+use crate::node::http::readiness::behind_of;
+use crate::node::status::SharedStatus;
+
+/// Between two looks at the time, and at whether the member ends.
+const TICK: Duration = Duration::from_millis(100);
+/// Between two looks at all keys while values are lacking, or the disk fails.
+const SWEEP_EVERY: Duration = Duration::from_secs(300);
+/// Bytes that one member is given in a second; what it asks beyond them has no answer.
+const SERVED_BYTES_MAX: usize = 16 << 20;
+/// What an answer counts beside its bytes, so that small ones are not free.
+const ANSWER_CHARGE_BYTES: usize = 8 << 10;
+
+/// The thread, before it runs.
+pub(crate) struct Worker {
+    pub(crate) holdings: Arc<Holdings>,
+    pub(crate) net: Arc<Net>,
+    pub(crate) shared_status: Arc<SharedStatus>,
+    pub(crate) me: MemberId,
+    /// What `restore` left beside the genesis document of a successor.
+    pub(crate) carried: Option<Files>,
+}
+
+/// A look at all keys.
+struct Sweep {
+    prefixes: Prefixes,
+    from: Bytes,
+    /// Whether it is about erasing too, and so does not wait for room among the sought values.
+    is_urgent: bool,
+}
+
+struct Running {
+    worker: Worker,
+    fetcher: Fetcher,
+    sweep: Option<Sweep>,
+    /// When the last look at all keys ended; none where the next one need not wait.
+    swept: Option<Instant>,
+    /// Whether an urgent look has to follow the present one.
+    has_lost_keys: bool,
+    /// Whether the disk failed since the last look began.
+    has_failed: bool,
+    peers: Vec<PeerId>,
+    /// Bytes that members were given, since when.
+    served: (BTreeMap<PeerId, usize>, Instant),
+}
+
+impl Worker {
+    /// Works until the member ends.
+    pub(crate) fn run(self) {
+        if let Some(carried) = &self.carried
+            && let Err(error) = successor::take_over(carried, &self.holdings)
+        {
+            let folder = carried.0.display();
+            tracing::warn!(%error, %folder, "forgettable values stay where nothing erases them");
+        }
+        let mut running = Running {
+            worker: self,
+            fetcher: Fetcher::default(),
+            sweep: None,
+            swept: None,
+            has_lost_keys: true,
+            has_failed: false,
+            peers: Vec::new(),
+            served: (BTreeMap::new(), Instant::now()),
+        };
+        while !running.worker.shared_status.is_ending() {
+            running.step();
+        }
+    }
+}
+
+impl Running {
+    fn step(&mut self) {
+        let limit = match self.sweep_on() {
+            true => Duration::ZERO,
+            false => TICK,
+        };
+        let mail = self.worker.holdings.inbox.next(limit);
+        self.has_lost_keys |= mail.has_lost_keys;
+        mail.keys.iter().for_each(|key| self.settle(key));
+        for (from, frames) in mail.frames {
+            frames.into_iter().for_each(|frame| self.hear(from, frame));
+        }
+        self.ask();
+    }
+
+    /// Looks at the next few of all keys where that is due, and says whether it did.
+    fn sweep_on(&mut self) -> bool {
+        let is_late = self.swept.is_none_or(|at| at.elapsed() >= SWEEP_EVERY);
+        let is_urgent = self.has_lost_keys || self.has_failed && is_late;
+        let begins = match &self.sweep {
+            Some(sweep) => is_urgent && !sweep.is_urgent,
+            None => is_urgent || self.fetcher.has_left_out && is_late,
+        };
+        let holdings = &self.worker.holdings;
+        if begins {
+            (self.has_lost_keys, self.has_failed) = (false, false);
+            self.fetcher.has_left_out = false;
+            self.sweep = Some(Sweep {
+                prefixes: Prefixes::of(&*holdings.state()),
+                from: Bytes::new(),
+                is_urgent,
+            });
+        }
+        let has_room = self.fetcher.count() < SOUGHT_MAX / 2;
+        let Some(sweep) = self.sweep.as_mut().filter(|it| it.is_urgent || has_room) else {
+            return false;
+        };
+        let keys = sweep.prefixes.keys(&*holdings.state(), &sweep.from);
+        match keys.last() {
+            Some(last) => sweep.from = [last, &[0][..]].concat().into(),
+            None => {
+                // What an urgent look had no room for is sought by a patient one, at once.
+                let goes_on = sweep.is_urgent && self.fetcher.has_left_out && !self.has_failed;
+                (self.sweep, self.swept) = (None, (!goes_on).then(Instant::now));
+            }
+        }
+        keys.iter().for_each(|key| self.settle(key));
+        true
+    }
+
+    fn settle(&mut self, key: &Bytes) {
+        let (settled, now) = (self.worker.holdings.settle(key), Instant::now());
+        for (number, digest) in self.unless_failed(settled).unwrap_or_default() {
+            let lacking = Lacking {
+                key: key.clone(),
+                number,
+                digest,
+            };
+            self.fetcher.seek(now, lacking);
+        }
+    }
+
+    fn hear(&mut self, from: PeerId, frame: Frame) {
+        let now = Instant::now();
+        match frame {
+            Frame::Want(digest, key) => {
+                if self.served.1.elapsed() >= Duration::from_secs(1) {
+                    self.served = (BTreeMap::new(), now);
+                }
+                if self.served.0.get(&from) >= Some(&SERVED_BYTES_MAX) {
+                    return;
+                }
+                let found = self.worker.holdings.read(&key, &digest);
+                let answer = match self.unless_failed(found) {
+                    Some(Found::Held(salted)) => Frame::Have(salted).to_bytes(),
+                    Some(Found::Lacking | Found::Forgotten | Found::Absent) | None => {
+                        Frame::Lack(digest).to_bytes()
+                    }
+                };
+                *self.served.0.entry(from).or_default() += answer.len() + ANSWER_CHARGE_BYTES;
+                self.worker.net.send(from, Lane::Bulk, answer);
+            }
+            Frame::Have(salted) => {
+                // Other bytes have another digest, for which nobody asked.
+                let digest = salted.digest();
+                if self.fetcher.answered(now, &from, &digest) {
+                    let taken = self.worker.holdings.take(&salted);
+                    self.unless_failed(taken);
+                    self.fetcher.found(now, &digest);
+                }
+            }
+            Frame::Lack(digest) => {
+                self.fetcher.answered(now, &from, &digest);
+            }
+        }
+    }
+
+    fn ask(&mut self) {
+        let Worker { holdings, net, .. } = &self.worker;
+        if self.fetcher.count() == 0 && !self.fetcher.has_left_out {
+            return;
+        }
+        let peers = net.connected();
+        if peers.iter().any(|peer| !self.peers.contains(peer)) {
+            self.swept = None; // It may have what nobody else had.
+        }
+        self.peers = peers;
+        if behind_of(&self.worker.shared_status, self.worker.me).is_some() {
+            return;
+        }
+        let is_lacking = |it: &Lacking| {
+            let is_kept = |stand_ins: StandIns<'_>| it.number >= stand_ins.floor();
+            !holdings.has(&it.key, (it.number, it.digest))
+                && StandIns::of(&*holdings.state(), &it.key).is_some_and(is_kept)
+        };
+        let now = Instant::now();
+        for (peer, lacking) in self.fetcher.questions(now, &self.peers, is_lacking) {
+            let frame = Frame::Want(lacking.digest, lacking.key);
+            net.send(peer, Lane::Bulk, frame.to_bytes());
+        }
+    }
+
+    fn unless_failed<T>(&mut self, done: io::Result<T>) -> Option<T> {
+        if let Err(error) = &done
+            && !std::mem::replace(&mut self.has_failed, true)
+        {
+            tracing::error!(
+                %error,
+                "forgettable values cannot be kept or erased: mend data/forgettable or its disk; \
+                 it is tried again within five minutes"
+            );
+        }
+        done.ok()
+    }
+}

@@ -1,0 +1,58 @@
+//! A member's forgettable values as its HTTP server sees them.
+//!
+//! Source: `src/api/openapi.json`. In: decoded requests. Out: plain data, or a refusal.
+//! Holds: the disk is touched off the server's threads. Elsewhere: the values (`forgettable`).
+
+use std::io;
+
+use bytes::Bytes;
+
+use crate::api::{Answer, Encoding, ForgettableHost, ForgettableValue, Holding, Refusal};
+use crate::crypto::Digest;
+use crate::node::forgettable::{Found, Holdings, Salted};
+use crate::node::handle::{Handle, Parts};
+
+impl ForgettableHost for Handle {
+    fn keep(&self, key: Bytes, salt: [u8; 32], value: Bytes) -> Answer<'_, Holding<Digest>> {
+        let salted = Salted { key, salt, value };
+        self.look(move |parts| told(holdings(parts)?.take(&salted), |()| salted.digest()))
+    }
+
+    fn give(&self, key: Bytes, digest: Digest) -> Answer<'_, Holding<ForgettableValue>> {
+        self.look(move |parts| {
+            told(holdings(parts)?.read(&key, &digest), |salted| {
+                let (value, encoding) = Encoding::write(&salted.value);
+                ForgettableValue {
+                    salt: hex::encode(salted.salt),
+                    value,
+                    encoding,
+                }
+            })
+        })
+    }
+}
+
+fn holdings(parts: &Parts) -> Result<&Holdings, Refusal> {
+    let application = &parts.who.genesis.parameters.application;
+    let none = || Refusal::Invalid {
+        reason: format!("this ledger runs {application}: only records has forgettable values"),
+    };
+    parts.forgettable.as_deref().ok_or_else(none)
+}
+
+fn told<T, U>(
+    found: io::Result<Found<T>>,
+    shown: impl FnOnce(T) -> U,
+) -> Result<Holding<U>, Refusal> {
+    match found {
+        Ok(Found::Held(held)) => Ok(Holding::Held(shown(held))),
+        Ok(Found::Lacking) => Ok(Holding::Lacking),
+        Ok(Found::Forgotten) => Ok(Holding::Forgotten),
+        Ok(Found::Absent) => Ok(Holding::Absent),
+        Err(error) => {
+            tracing::error!(%error, "data/forgettable cannot be used");
+            let reason = "its forgettable values cannot be read or written".into();
+            Err(Refusal::Failed { reason })
+        }
+    }
+}

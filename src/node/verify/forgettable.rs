@@ -1,0 +1,73 @@
+//! Checks the forgettable values of a member or an archive, each against its digest.
+//!
+//! In: their folder, or their objects. Out: findings. Holds: one value is in memory at a time; one
+//! that is erased meanwhile is no fault. Elsewhere: names and bytes (`forgettable::files`).
+
+use std::io;
+use std::path::Path;
+
+use super::VerifyError;
+use super::findings::{Findings, Place::Tip};
+use crate::crypto::Digest;
+use crate::node::archive::forgettable::{fetch, object};
+use crate::node::forgettable::files::{FOLDER, Files, Name, Place};
+use crate::storage::{Objects, ObjectsError};
+
+const FOREIGN: &str = "no file of ours has this name";
+
+/// Checks those in the data directory `data`.
+pub(super) fn folder(data: &Path, findings: &mut Findings) -> Result<(), VerifyError> {
+    let files = Files(data.join(FOLDER));
+    if !files.0.is_dir() {
+        return Ok(());
+    }
+    let checked = files.places().try_for_each(|place| match place? {
+        Ok(place) => key(&files, &place, findings),
+        Err(name) => {
+            findings.add(format!("{FOLDER}/{name}"), Tip, FOREIGN);
+            Ok(())
+        }
+    });
+    let path = files.0;
+    checked.map_err(|source| VerifyError::Io { path, source })
+}
+
+fn key(files: &Files, place: &Place, findings: &mut Findings) -> io::Result<()> {
+    for text in files.texts(place)? {
+        let file = format!("{FOLDER}/{place}/{text}");
+        match Name::parse(&text) {
+            None => findings.add(file, Tip, FOREIGN),
+            Some(Name::Work) => findings.note(format!("{file} was left half made; it is not used")),
+            Some(name @ Name::Floor(_)) => {
+                let found = files.path(place, name).metadata();
+                if found.is_ok_and(|found| found.len() > 0) {
+                    findings.add(file, Tip, "byte 0: the file is not empty");
+                }
+            }
+            Some(Name::Value(number, digest)) => match files.read(place, (number, digest)) {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    let next = "remove it, and the next start fetches it from other members";
+                    findings.add(file, Tip, format!("{error}: {next}"));
+                }
+                other => drop(other?),
+            },
+        }
+    }
+    Ok(())
+}
+
+/// Checks the objects `listed` of `chain`.
+pub(super) fn objects(
+    (objects, chain): (&Objects, &Digest),
+    listed: &[(Place, Name)],
+    findings: &mut Findings,
+) -> Result<(), ObjectsError> {
+    for (place, name) in listed {
+        if let Name::Value(number, digest) = *name
+            && let Err(what) = fetch(objects, chain, place, (number, digest))?
+        {
+            findings.add(object(chain, place, *name), Tip, what);
+        }
+    }
+    Ok(())
+}
