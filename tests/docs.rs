@@ -54,6 +54,7 @@ pages! {
     use_http: "docs/use/http.md",
     use_records: "docs/use/records.md",
     use_proofs: "docs/use/proofs.md",
+    use_forgetting: "docs/use/forgetting.md",
     use_client: "docs/use/write-a-client.md",
     use_engines: "docs/use/choose-an-engine.md",
     operate_install: "docs/operate/install.md",

@@ -17,6 +17,7 @@ mod documents;
 mod engines;
 mod failure;
 mod faults;
+mod forgettable;
 mod founding;
 mod keys;
 mod lab;

@@ -35,6 +35,7 @@ pub(crate) async fn get(common: &Common, args: &GetArgs) -> Result<ExitCode, Fai
         false => present(&targets, key).await?,
         true => certified(&targets, key, args).await?,
     };
+    let value = super::forgettable::reveal(&targets, key, value).await?;
     let output = Output::new(common);
     if output.is_json() {
         let chance = chance::present(&targets).await;

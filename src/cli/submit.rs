@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::args::{Common, SubmitArgs, WaitFor};
 use super::chance;
 use super::failure::Failure;
+use super::forgettable;
 use super::output::{Output, pairs, say};
 use super::submit_line::operation_of_json;
 use super::submit_lines::{self, Sender};
@@ -79,13 +80,11 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         Some(_) => Wait::Durable,
         None => args.wait.into(),
     };
-    let submitted = match &args.id {
-        Some(id) => {
-            let keystore = Keystore::from_environment()?;
-            client.submit_named(&keystore, id, operation, wait).await?
-        }
-        None => client.submit(operation, wait).await?,
-    };
+    let keystore = args.id.as_ref().map(|_| Keystore::from_environment());
+    let keystore = keystore.transpose()?;
+    let spaces = forgettable::spaces_of(&client, &operation).await?;
+    let how = (&spaces[..], keystore.as_ref().zip(args.id.as_deref()));
+    let submitted = client.submit_salting(how, operation, wait).await?;
     if let Some(path) = &args.proof {
         let genesis = targets.genesis.as_ref();
         let proof = client.prove(&submitted, genesis, targets.limit).await?;
@@ -181,7 +180,7 @@ pub(super) fn row(submitted: &Submitted, chance: Option<Chance>) -> String {
     )
 }
 
-fn table(submitted: &Submitted) -> String {
+pub(super) fn table(submitted: &Submitted) -> String {
     let text = |value: Option<String>| value.unwrap_or_else(|| "-".into());
     pairs(&[
         ("client", submitted.client.to_string()),

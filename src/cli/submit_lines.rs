@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::os::fd::AsFd;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -17,10 +18,12 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, Split, Stdin};
 
 use super::args::Common;
 use super::failure::Failure;
+use super::forgettable::KnownSpaces;
 use super::output::{Output, say};
 use super::submit::{judge, row};
 use super::submit_line::operation_of_line;
 use crate::api::{Submitted, Wait};
+use crate::application::records::Space;
 use crate::blocks::{Chance, WithChance, saved_text};
 use crate::client::{Client, ClientError, Keystore};
 
@@ -40,18 +43,21 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
-    async fn send(&self, number: u64, operation: Bytes) -> Result<Submitted, ClientError> {
-        match &self.named {
-            None => self.client.submit(operation, self.wait).await,
-            Some((keystore, id)) => {
-                let id = format!("{id}:{number}");
-                let named = self
-                    .client
-                    .submit_named(keystore, &id, operation, self.wait);
-                named.await
-            }
-        }
+    async fn send(&self, line: Line, wait: Wait) -> (u64, Result<Submitted, ClientError>) {
+        let (keystore, id) = self.named.as_ref().map(|(keys, id)| (keys, id)).unzip();
+        let id = id.map(|id| format!("{id}:{}", line.number));
+        let how = (&line.spaces[..], keystore.zip(id.as_deref()));
+        let told = self.client.submit_salting(how, line.operation, wait).await;
+        (line.number, told)
     }
+}
+
+/// A line that was understood.
+struct Line {
+    number: u64,
+    operation: Bytes,
+    /// The forgettable spaces, as far as they concern it.
+    spaces: Arc<[Space]>,
 }
 
 /// Submits every line of standard input; one answer a line, in the lines' order.
@@ -60,7 +66,16 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
     let mut source = Source::open(&sender.application).await?;
     let mut under_way = FuturesOrdered::new();
     let (mut code, mut failure) = (ExitCode::SUCCESS, None);
+    let mut known = KnownSpaces::default();
+    // A line that goes alone waits for those before it, and those behind it wait for its answer.
+    let (mut waiting, mut is_alone) = (None, false);
     loop {
+        if under_way.is_empty() {
+            let line = waiting.take().filter(|_| failure.is_none());
+            is_alone = line.is_some();
+            under_way.extend(line.map(|line| sender.send(line, Wait::Durable)));
+        }
+        let has_room = !is_alone && waiting.is_none() && under_way.len() < UNDER_WAY_MAX;
         tokio::select! {
             biased;
             Some(told) = under_way.next(), if !under_way.is_empty() => {
@@ -84,12 +99,18 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
                     }
                 }
             }
-            line = source.next(&sender.application),
-                if failure.is_none() && under_way.len() < UNDER_WAY_MAX => {
+            line = source.next(&sender.application), if failure.is_none() && has_room => {
                 match line {
                     Ok(Some((number, operation))) => {
-                        let told = async move { (number, sender.send(number, operation).await) };
-                        under_way.push_back(told);
+                        let found = known.for_line(&sender.client, &operation).await;
+                        let line = |spaces| Line { number, operation, spaces };
+                        match found {
+                            Ok((spaces, true)) => waiting = Some(line(spaces)),
+                            Ok((spaces, false)) => {
+                                under_way.push_back(sender.send(line(spaces), sender.wait));
+                            }
+                            Err(error) => failure = Some(at_line(number, error)),
+                        }
                     }
                     Ok(None) if under_way.is_empty() => return Ok(code),
                     Ok(None) => {}

@@ -104,6 +104,15 @@ impl Line {
         self.send(&Method::POST, path, body).await
     }
 
+    /// `PUT` of bytes to `path` below the address.
+    pub(super) async fn put(
+        &self,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Response<Incoming>, AskError> {
+        self.send(&Method::PUT, path, body).await
+    }
+
     /// Sends a request, and again where the address has it on the same host.
     async fn send(
         &self,
@@ -140,7 +149,7 @@ impl Line {
         body: Bytes,
     ) -> Result<Response<Incoming>, AskError> {
         let mut request = Request::builder().method(method).uri(place);
-        if method == Method::POST {
+        if method != Method::GET {
             request = request.header(CONTENT_TYPE, "application/octet-stream");
         }
         let request = request.body(Full::new(body));

@@ -12,6 +12,7 @@ mod checked;
 mod connect;
 mod error;
 mod events;
+mod forgettable;
 mod hedge;
 mod keystore;
 mod ledger_height;
@@ -25,6 +26,7 @@ mod result_quorum;
 mod roots;
 mod route;
 mod rules;
+mod salting;
 mod session;
 mod tail;
 mod transport;
@@ -38,7 +40,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
 pub use self::backoff::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
@@ -46,6 +48,7 @@ use self::block_pace::BlockPace;
 pub use self::certified::CertifiedValue;
 pub use self::error::ClientError;
 pub use self::events::EventStream;
+pub use self::forgettable::Forgettable;
 use self::hedge::Hedge;
 pub use self::keystore::{ID_BYTES_MAX, IDS_MAX, Kept, Keystore, sequence_of};
 pub use self::members::Members;
@@ -54,6 +57,7 @@ use self::result_quorum::ResultQuorum;
 pub use self::roots::Roots;
 use self::route::{Known, Parcel, route};
 pub use self::rules::{Rules, Shown, check_proof};
+pub(crate) use self::salting::needs_salt;
 use self::session::{Job, Session};
 pub use self::tail::Tail;
 pub(crate) use self::transport::Surroundings;
@@ -105,6 +109,8 @@ pub(crate) struct Shared {
     known: Known,
     /// Asks members for what the ledger holds.
     hedge: Hedge,
+    /// A permit for each forgettable value that is on its way to members.
+    deliveries: Semaphore,
     bounds: Bounds,
     options: Options,
     height: AtomicU64,
@@ -146,6 +152,7 @@ impl Client {
             secret,
             known,
             hedge,
+            deliveries: Semaphore::new(forgettable::DELIVERIES_MAX),
             bounds: parameters.bounds(),
             options,
             height: AtomicU64::new(0),
@@ -265,16 +272,22 @@ impl Shared {
             .expect("no holder of this lock panics")
     }
 
+    /// Asks members for the height, unless it was seen a moment ago.
+    async fn refresh_height(&self) -> Result<(), ClientError> {
+        let seen = *self.height_at();
+        match seen.is_none_or(|seen| seen.elapsed() > HEIGHT_AGE) {
+            true => self.ask_height().await,
+            false => Ok(()),
+        }
+    }
+
     /// A transaction that expires a span from now.
     async fn transaction(
         &self,
         sequence: u64,
         operation: &Bytes,
     ) -> Result<Transaction, ClientError> {
-        let seen = *self.height_at();
-        if seen.is_none_or(|seen| seen.elapsed() > HEIGHT_AGE) {
-            self.ask_height().await?;
-        }
+        self.refresh_height().await?;
         Ok(Transaction {
             sequence,
             expiry: self.present().plus(self.expiry_blocks()),

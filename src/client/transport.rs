@@ -130,6 +130,12 @@ pub trait Transport: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(AskError::Malformed(reason.into()))))
     }
 
+    /// The members' doors, through which forgettable values go. A transport that has none carries
+    /// no such values.
+    fn doors(&self) -> &[Api] {
+        &[]
+    }
+
     /// The present height and the number of executed transactions, as one member says.
     fn status(&self, member: usize) -> Asked<'_, Status>;
 
@@ -386,7 +392,26 @@ impl Api {
         read(status, &body)
     }
 
-    async fn get<T: DeserializeOwned>(&self, path: &str, limit: Duration) -> Result<T, AskError> {
+    /// `PUT` of bytes to `path`.
+    pub(super) async fn put(
+        &self,
+        path: &str,
+        body: Bytes,
+        limit: Duration,
+    ) -> Result<(), AskError> {
+        let sent = async {
+            let response = self.line.put(path, body).await?;
+            Ok((response.status().as_u16(), bounded(response).await?))
+        };
+        let (status, body) = within(limit, sent).await?;
+        read(status, &body).map(|serde::de::IgnoredAny| ())
+    }
+
+    pub(super) async fn get<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        limit: Duration,
+    ) -> Result<T, AskError> {
         let (status, body) = self.fetch(path, limit).await?;
         read(status, &body)
     }
@@ -458,6 +483,10 @@ pub struct Doors(pub Vec<Api>);
 impl Transport for Doors {
     fn members_count(&self) -> usize {
         self.0.len()
+    }
+
+    fn doors(&self) -> &[Api] {
+        &self.0
     }
 
     fn submit(

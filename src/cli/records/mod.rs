@@ -18,6 +18,7 @@ pub(super) use self::read::get_at;
 use self::space::SpaceVerb;
 use super::args::Common;
 use super::failure::Failure;
+use super::forgettable::{self, ForgetArgs};
 use crate::application::records::{LIMIT_MAX, Moment, Query, Range};
 
 /// Verbs that need a ledger of `records`.
@@ -73,6 +74,9 @@ pub(crate) enum RecordsVerb {
         #[command(flatten)]
         how: Reading,
     },
+    /// Has every value erased that a key of a forgettable space has held; by the space's owner.
+    #[command(after_help = "Example:  consortium forget people/17 --as alice")]
+    Forget(ForgetArgs),
 }
 
 /// What every read of pages understands.
@@ -119,6 +123,7 @@ pub(super) fn key_of(word: &str, is_hex: bool) -> Result<Bytes, Failure> {
 
 pub(crate) async fn run(common: &Common, verb: &RecordsVerb) -> Result<ExitCode, Failure> {
     match verb {
+        RecordsVerb::Forget(args) => forgettable::forget(common, args).await,
         RecordsVerb::Space(verb) => space::run(common, verb).await,
         RecordsVerb::List {
             prefix,

@@ -190,7 +190,9 @@ pub(crate) async fn get_at(
     if output.is_json() {
         reader.print(common, &page, String::new()).await?;
     } else if let Some(value) = value {
-        output.value(value)?;
+        let (targets, held) = (&reader.targets, value.clone());
+        output
+            .value(&crate::cli::forgettable::bytes_of(targets, (&key, page.height), held).await?)?;
     }
     let what = match entry.map(Entry::state) {
         Some("not_kept") => "is kept no longer as it was",

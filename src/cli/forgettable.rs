@@ -1,0 +1,172 @@
+//! `forget`, and what `submit` and `get` do about forgettable spaces.
+//!
+//! Source: `docs/use/forgetting.md`. In: words, operations, stand-ins. Out: results, values.
+//! Holds: the spaces are looked up before a value is signed; where that fails nothing is sent.
+//! Elsewhere: salting, bringing and checking the bytes (`client`).
+
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use clap::Args;
+
+use super::args::Common;
+use super::chance;
+use super::failure::Failure;
+use super::output::{Output, say};
+use super::records::{key_of, show};
+use super::signing::Signing;
+use super::submit::{judge, table};
+use super::target::Targets;
+use crate::api::{Encoding, Value};
+use crate::application::kv;
+use crate::application::records::wanted::plain_keys;
+use crate::application::records::{Condition, Operation, Space, digest_in};
+use crate::blocks::WithChance;
+use crate::client::{AskError, Client, Options, needs_salt};
+use crate::committee::Height;
+
+/// After this `submit -` looks the spaces up again.
+const SPACES_AGE: Duration = Duration::from_secs(10);
+
+/// `forget`.
+#[derive(Debug, Args)]
+pub(crate) struct ForgetArgs {
+    /// A key of a forgettable space.
+    #[arg(id = "entry", value_name = "KEY")]
+    key: String,
+    /// The key is given in hex digits.
+    #[arg(long)]
+    hex: bool,
+    #[command(flatten)]
+    signing: Signing,
+}
+
+pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<ExitCode, Failure> {
+    let (key, targets) = (key_of(&args.key, args.hex)?, Targets::find(common)?);
+    let options = Options {
+        limit: targets.limit,
+        ..Options::default()
+    };
+    let secret = args.signing.secret(common)?;
+    let client = targets.client_of(secret, options).await?;
+    let submitted = client.forget(&key).await?;
+    let chance = chance::present(&targets).await;
+    Output::new(common).document(&WithChance::new(&submitted, chance), |_| {
+        chance::below(table(&submitted), chance)
+    })?;
+    say(
+        match submitted.result.as_ref().is_some_and(|it| it.code == 0) {
+            true => {
+                "members erase its values now, those that are away when they are back, an archive \
+             when consortium archive runs next"
+            }
+            false => "the owner of a forgettable space forgets a key of it: consortium space show",
+        },
+    );
+    Ok(judge(&submitted))
+}
+
+/// The forgettable spaces that `operation` may have values for.
+pub(super) async fn spaces_of(client: &Client, operation: &[u8]) -> Result<Vec<Space>, Failure> {
+    let shared = |one: Bytes, other: Bytes| {
+        one.slice(..one.iter().zip(&other).take_while(|(a, b)| a == b).count())
+    };
+    match plain_keys(operation).into_iter().reduce(shared) {
+        Some(prefix) => Ok(client.forgettable_spaces(prefix).await?),
+        None => Ok(Vec::new()),
+    }
+}
+
+/// The forgettable spaces of a ledger, while lines are submitted.
+#[derive(Default)]
+pub(super) struct KnownSpaces(Option<(Arc<[Space]>, Instant)>);
+
+impl KnownSpaces {
+    /// Those for the next line, and whether no other line may be under way beside it: it makes a
+    /// space, or what it expects has to be read first.
+    pub(super) async fn for_line(
+        &mut self,
+        client: &Client,
+        operation: &[u8],
+    ) -> Result<(Arc<[Space]>, bool), Failure> {
+        if matches!(
+            Operation::from_bytes(operation),
+            Ok(Operation::CreateSpace(..))
+        ) {
+            self.0 = None;
+            return Ok((Arc::default(), true));
+        }
+        let spaces = match self.0.take() {
+            Some((spaces, at)) if at.elapsed() < SPACES_AGE => (spaces, at),
+            _ if plain_keys(operation).is_empty() => return Ok((Arc::default(), false)),
+            // A ledger that is in trouble for a moment ends no long run.
+            Some((known, _)) => {
+                let found = client.forgettable_spaces(Bytes::new()).await;
+                (found.map_or(known, Arc::from), Instant::now())
+            }
+            None => (
+                client.forgettable_spaces(Bytes::new()).await?.into(),
+                Instant::now(),
+            ),
+        };
+        let (spaces, _) = self.0.insert(spaces);
+        let is_alone = needs_salt(spaces, operation) && expects_value(operation);
+        Ok((Arc::clone(spaces), is_alone))
+    }
+}
+
+fn expects_value(operation: &[u8]) -> bool {
+    if let Ok(Operation::Transact(transaction)) = Operation::from_bytes(operation) {
+        let mut conditions = transaction.conditions.iter();
+        return conditions.any(|(_, condition)| matches!(condition, Condition::Value(_)));
+    }
+    let read = kv::Operation::from_bytes(operation);
+    matches!(read, Ok(kv::Operation::CompareAndSet { old: Some(_), .. }))
+}
+
+/// `value` with the bytes in the place of a stand-in.
+pub(super) async fn reveal(targets: &Targets, key: &[u8], value: Value) -> Result<Value, Failure> {
+    let held = value.value.as_ref();
+    let Some(held) = held.filter(|text| digest_in(text.as_bytes()).is_some()) else {
+        return Ok(value);
+    };
+    let bytes = bytes_of(targets, (key, value.height), held.clone().into()).await?;
+    let (text, encoding) = Encoding::write(&bytes);
+    Ok(Value {
+        value: Some(text),
+        encoding,
+        ..value
+    })
+}
+
+/// The value of `key`, which holds `held` at `height`: that, unless it is a stand-in.
+pub(super) async fn bytes_of(
+    targets: &Targets,
+    (key, height): (&[u8], Height),
+    held: Bytes,
+) -> Result<Bytes, Failure> {
+    if digest_in(&held).is_none() {
+        return Ok(held);
+    }
+    let (members, rules) = (targets.asks(), targets.rules().await?);
+    let spaces = members.forgettable_spaces((Bytes::copy_from_slice(key), height), &rules);
+    let spaces = spaces.await.map_err(|heard| targets.in_vain(&heard))?;
+    if !spaces.iter().any(|space| key.starts_with(&space.prefix)) {
+        return Ok(held);
+    }
+    let shown = show::text(key);
+    match members.forgettable(key, &held).await {
+        Ok(Some(value)) => Ok(value),
+        Ok(None) => Err(Failure::refused(
+            format!("the value of {shown} was forgotten"),
+            "consortium history KEY shows what stays of it",
+        )),
+        Err(AskError::Problem(problem)) if problem.status == 404 => Err(Failure::refused(
+            format!("no member that was asked has the value of {shown} yet"),
+            "ask again, or ask more members; where its writer was cut off, it puts the value again",
+        )),
+        Err(heard) => Err(targets.in_vain(&heard)),
+    }
+}

@@ -1,0 +1,199 @@
+//! Turns an operation that names values of forgettable spaces into one that names stand-ins.
+//!
+//! Source: `docs/use/forgetting.md`. In: an operation, the forgettable spaces. Out: what is signed.
+//! Holds: no such value is signed, not as a condition either; a salt is drawn at random unless the
+//! same words must lead to it again, and is never stored here.
+//! Elsewhere: bringing the bytes to members (`forgettable`).
+
+use bytes::Bytes;
+use rand::TryRng;
+use rand::rngs::SysRng;
+
+use super::forgettable::invalid;
+use super::{Client, ClientError, Keystore};
+use crate::api::{Submitted, Wait};
+use crate::application::kv;
+use crate::application::records::wanted::plain_keys;
+use crate::application::records::{Condition, Mode, Operation, Space, digest_in, stand_in};
+use crate::crypto::{Domain, Hasher};
+
+/// A value, and what stands in for it.
+pub(super) struct Salted {
+    pub(super) key: Bytes,
+    pub(super) salt: [u8; 32],
+    pub(super) value: Bytes,
+    pub(super) stand_in: Bytes,
+    /// Whether its key is written only once.
+    pub(super) is_once: bool,
+}
+
+/// One operation while it is rewritten.
+struct Salting<'a> {
+    client: &'a Client,
+    spaces: &'a [Space],
+    id: Option<&'a str>,
+    values: Vec<Salted>,
+}
+
+impl Client {
+    /// Submits `operation`, under an id where one is `named`. Where it has values for one of the
+    /// forgettable `spaces`, their stand-ins are signed and the bytes are brought to members.
+    pub(crate) async fn submit_salting(
+        &self,
+        (spaces, named): (&[Space], Option<(&Keystore, &str)>),
+        operation: Bytes,
+        wait: Wait,
+    ) -> Result<Submitted, ClientError> {
+        if !needs_salt(spaces, &operation) {
+            return self.submit_as(named, operation, wait).await;
+        }
+        let mut salting = Salting {
+            client: self,
+            spaces,
+            id: named.map(|(_, id)| id),
+            values: Vec::new(),
+        };
+        let salted = salting.operation(&operation).await?;
+        assert!(!needs_salt(spaces, &salted), "no such value is signed");
+        self.submit_with(named, salted.into(), &salting.values)
+            .await
+    }
+
+    pub(super) async fn submit_as(
+        &self,
+        named: Option<(&Keystore, &str)>,
+        operation: Bytes,
+        wait: Wait,
+    ) -> Result<Submitted, ClientError> {
+        match named {
+            Some((keystore, id)) => self.submit_named(keystore, id, operation, wait).await,
+            None => self.submit(operation, wait).await,
+        }
+    }
+
+    /// Salts `value`. Under an id, and where `space` gives no second try, the salt follows from our
+    /// secret, so that whoever repeats the call can bring the bytes of the first one.
+    pub(super) fn salt(
+        &self,
+        (space, id): (&Space, Option<&str>),
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Salted, ClientError> {
+        let (is_once, mut salt) = (space.rules.mode == Mode::Once, [0; 32]);
+        match is_once.then_some("").or(id) {
+            Some(id) => {
+                let mut hasher = Hasher::new(Domain::Operation);
+                hasher.update(b"salt\0").update(self.shared.secret.seed());
+                hasher.update(self.shared.rules.chain().as_bytes());
+                for part in [id.as_bytes(), key, value] {
+                    let length = part.len() as u64;
+                    hasher.update(&length.to_le_bytes()).update(part);
+                }
+                salt = hasher.finish().0;
+            }
+            None => {
+                let drawn = SysRng.try_fill_bytes(&mut salt);
+                drawn.map_err(|error| ClientError::Home {
+                    path: "random numbers".into(),
+                    reason: error.to_string(),
+                })?;
+            }
+        }
+        Ok(Salted {
+            key: Bytes::copy_from_slice(key),
+            salt,
+            value: Bytes::copy_from_slice(value),
+            stand_in: stand_in(key, &salt, value),
+            is_once,
+        })
+    }
+}
+
+impl<'a> Salting<'a> {
+    async fn operation(&mut self, operation: &[u8]) -> Result<Vec<u8>, ClientError> {
+        if let Ok(Operation::Transact(mut transaction)) = Operation::from_bytes(operation) {
+            for (key, value) in &mut transaction.changes {
+                if let Some(value) = value {
+                    *value = self.written(key, value)?;
+                }
+            }
+            for (key, condition) in &mut transaction.conditions {
+                if let Condition::Value(value) = condition {
+                    *value = self.expected(key, value).await?;
+                }
+            }
+            return Operation::Transact(transaction).to_bytes().map_err(invalid);
+        }
+        let bytes = match kv::Operation::from_bytes(operation).map_err(invalid)? {
+            kv::Operation::Put { key, value } => {
+                let value = &self.written(key, value)?;
+                kv::Operation::Put { key, value }.to_bytes()
+            }
+            kv::Operation::CompareAndSet { key, old, new } => {
+                let new = &self.written(key, new)?;
+                let old = match old {
+                    Some(old) => Some(self.expected(key, old).await?),
+                    None => None,
+                };
+                let old = old.as_deref();
+                kv::Operation::CompareAndSet { key, old, new }.to_bytes()
+            }
+            other @ (kv::Operation::Get { .. }
+            | kv::Operation::Delete { .. }
+            | kv::Operation::Raw { .. }) => other.to_bytes(),
+        };
+        bytes.map_err(invalid)
+    }
+
+    /// What is signed for `value` as the new one of `key`.
+    fn written(&mut self, key: &[u8], value: &[u8]) -> Result<Bytes, ClientError> {
+        let Some(space) = self.space(key, value) else {
+            return Ok(Bytes::copy_from_slice(value));
+        };
+        let salted = self.client.salt((space, self.id), key, value)?;
+        let stand_in = salted.stand_in.clone();
+        self.values.push(salted);
+        Ok(stand_in)
+    }
+
+    /// What is signed for `value` as the present one of `key`: the ledger's stand-in where it is of
+    /// these bytes, else one that nothing equals.
+    async fn expected(&self, key: &[u8], value: &[u8]) -> Result<Bytes, ClientError> {
+        let (client, key) = (self.client, Bytes::copy_from_slice(key));
+        let Some(space) = self.space(&key, value) else {
+            return Ok(Bytes::copy_from_slice(value));
+        };
+        let (versions, _) = client.versions(&key, client.shared.present()).await?;
+        // Asked again under its id, it has to be the operation that it was before it executed.
+        let is_ours = |held: &Bytes| self.values.iter().any(|ours| ours.stand_in == *held);
+        let ours = { versions.iter() }.position(|it| it.value.as_ref().is_some_and(is_ours));
+        let before = versions.get(ours.map_or(0, |index| index + 1));
+        let held = before.and_then(|version| version.value.clone());
+        if let Some(held) = held.filter(|held| digest_in(held).is_some()) {
+            let present = client.members()?.forgettable(&key, &held).await;
+            if present.map_err(|heard| client.failed(heard))?.as_deref() == Some(value) {
+                return Ok(held);
+            }
+        }
+        let other = [b"expected\0", &key[..]].concat();
+        Ok(client.salt((space, self.id), &other, value)?.stand_in)
+    }
+
+    /// The forgettable space of `key`, unless `value` is a stand-in already.
+    fn space(&self, key: &[u8], value: &[u8]) -> Option<&'a Space> {
+        space_of(self.spaces, key).filter(|_| digest_in(value).is_none())
+    }
+}
+
+/// Whether `operation` names a value for one of the forgettable `spaces`.
+pub(crate) fn needs_salt(spaces: &[Space], operation: &[u8]) -> bool {
+    let is_in_one = |key: &Bytes| space_of(spaces, key).is_some();
+    !spaces.is_empty() && plain_keys(operation).iter().any(is_in_one)
+}
+
+/// The space of `key` among `spaces`, which ascend by prefix and do not overlap.
+fn space_of<'a>(spaces: &'a [Space], key: &[u8]) -> Option<&'a Space> {
+    let below = spaces.partition_point(|space| space.prefix[..] <= *key);
+    let space = spaces[..below].last();
+    space.filter(|space| key.starts_with(&space.prefix))
+}
