@@ -141,8 +141,9 @@ impl Archiver {
     /// Errors: [`ArchiveError`]; another archiver has to be opened then.
     pub fn round(&mut self, progress: &mut dyn FnMut(u64, u64)) -> Result<Round, ArchiveError> {
         let mut round = Round::default();
-        // First, so that what is forgotten goes also where the chain cannot be archived.
-        round.bytes += self.mirror.round(&self.objects, &self.chain)?;
+        // Neither fails for the other: what is forgotten goes where the chain has a gap, and the
+        // chain goes on where nothing may be deleted.
+        let mirrored = self.mirror.round(&self.objects, &self.chain);
         let mut ready = Vec::new();
         loop {
             let (mut failed, mut bytes) = (None, 0);
@@ -169,6 +170,7 @@ impl Archiver {
             }
         }
         self.tail(&mut round)?;
+        round.bytes += mirrored?;
         round.extents_height = self.height;
         round.height = self
             .height
