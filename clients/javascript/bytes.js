@@ -1,0 +1,173 @@
+// Bytes as the ledger writes them: little-endian numbers, parts behind their lengths, hex, JSON.
+//
+// Source: docs/reference/formats.md, "Conventions". Holds: no number is rounded and no text is
+// repaired on its way; what does not fit is refused.
+
+import { need } from "./errors.js";
+
+/** @typedef {string | Uint8Array} Data Bytes, or text that stands for its UTF-8. */
+
+const ENCODER = new TextEncoder();
+const DECODER = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+const DIGITS = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
+
+/** The bytes of `data`. @param {Data} data @returns {Uint8Array} */
+export function bytes(data) {
+  if (data instanceof Uint8Array) return data;
+  if (typeof data !== "string") throw new TypeError("give a string or a Uint8Array");
+  if (/\p{Surrogate}/u.test(data)) throw new TypeError("half a surrogate pair has no UTF-8");
+  return ENCODER.encode(data);
+}
+
+/** The text of `data`; null where it is null or no UTF-8. @param {Uint8Array | null} data */
+export function text(data) {
+  try {
+    return data && DECODER.decode(data);
+  } catch {
+    return null;
+  }
+}
+
+/** Lower-case hex digits. @param {Uint8Array} data */
+export function hex(data) {
+  let digits = "";
+  for (const byte of data) digits += DIGITS[byte];
+  return digits;
+}
+
+/** The bytes of lower-case hex digits. @param {string} digits @param {number} [length] */
+export function unhex(digits, length) {
+  const isHex = typeof digits === "string" && digits.length % 2 === 0 && !/[^0-9a-f]/.test(digits);
+  need(isHex, "something that is not lower-case hex");
+  need(length === undefined || digits.length === 2 * length, "a key or digest of another length");
+  const digit = (/** @type {number} */ at) => (digits.charCodeAt(at) - 9) % 39;
+  return new Uint8Array(digits.length / 2).map((_, i) => 16 * digit(2 * i) + digit(2 * i + 1));
+}
+
+/** One after the other. @param {ArrayLike<number>[]} parts */
+export function join(parts) {
+  const all = new Uint8Array(parts.reduce((sum, part) => sum + part.length, 0));
+  let at = 0;
+  for (const part of parts) {
+    all.set(part, at);
+    at += part.length;
+  }
+  return all;
+}
+
+/**
+ * Below, at or above zero as `a` sorts before, with or after `b`.
+ * @param {Uint8Array} a
+ * @param {Uint8Array} b
+ */
+export function compare(a, b) {
+  for (let i = 0; i < a.length && i < b.length; i++) if (a[i] !== b[i]) return a[i] - b[i];
+  return a.length - b.length;
+}
+
+/** @param {Uint8Array} a @param {Uint8Array} b */
+export const same = (a, b) => compare(a, b) === 0;
+
+/** @param {Uint8Array} data @param {Uint8Array} prefix */
+export const startsWith = (data, prefix) => same(data.subarray(0, prefix.length), prefix);
+
+/**
+ * `number` in so many `bits`, little-endian.
+ * @param {number} bits
+ * @param {number | bigint} number
+ */
+export function uint(bits, number) {
+  const isWhole = typeof number === "bigint" || Number.isSafeInteger(number);
+  if (!isWhole || BigInt.asUintN(bits, BigInt(number)) !== BigInt(number)) {
+    throw new RangeError(`${number} is no whole number of ${bits} bits`);
+  }
+  return new Uint8Array(bits / 8).map((_, i) => Number((BigInt(number) >> BigInt(8 * i)) & 255n));
+}
+
+/** The number of little-endian bytes. @param {Uint8Array} data */
+export const littleEndian = (data) =>
+  data.reduceRight((sum, byte) => (sum << 8n) | BigInt(byte), 0n);
+
+/** `data` behind its length. @param {Data} data */
+export function part(data, bits = 32) {
+  const all = bytes(data);
+  return join([uint(bits, all.length), all]);
+}
+
+/** Reads an encoding from the front; whatever is wrong with it is a `ProofError`. */
+export class Reader {
+  /** @param {Uint8Array} data */
+  constructor(data) {
+    this.rest = data;
+  }
+
+  /** @param {number} length */
+  take(length) {
+    need(length <= this.rest.length, "bytes that are cut off");
+    const taken = this.rest.subarray(0, length);
+    this.rest = this.rest.subarray(length);
+    return taken;
+  }
+
+  /** A number that needs all of its 64 bits. */
+  big() {
+    return littleEndian(this.take(8));
+  }
+
+  /** @param {number} bits */
+  uint(bits) {
+    const number = this.take(bits / 8).reduceRight((sum, byte) => sum * 256 + byte, 0);
+    need(Number.isSafeInteger(number), "a number beyond 2^53");
+    return number;
+  }
+
+  flag() {
+    const byte = this.uint(8);
+    need(byte < 2, "a flag that is neither 0 nor 1");
+    return byte === 1;
+  }
+
+  /** A digest or a key, in hex. */
+  digest() {
+    return hex(this.take(32));
+  }
+
+  part(bits = 32) {
+    return this.take(this.uint(bits));
+  }
+
+  text(bits = 32) {
+    const found = text(this.part(bits));
+    need(found !== null, "a name that is no UTF-8");
+    return found;
+  }
+
+  /** Items behind their count. @template T @param {number} bits @param {() => T} item */
+  list(bits, item) {
+    const items = [];
+    for (let left = this.uint(bits); left > 0; left--) items.push(item());
+    return items;
+  }
+
+  end() {
+    need(this.rest.length === 0, "bytes that are left over");
+  }
+}
+
+/**
+ * As `JSON.parse`, but a whole number beyond 2^53 comes as the string of its digits.
+ * @param {string} json
+ * @returns {any}
+ */
+export function parseExactly(json) {
+  const exact = (/** @type {string} */ token) =>
+    /^[1-9]\d+$/.test(token) && !Number.isSafeInteger(Number(token)) ? `"${token}"` : token;
+  return JSON.parse(json.replace(/"[^"\\]*(?:\\.[^"\\]*)*"?|[-\d][-+.\deE]*/gs, exact));
+}
+
+/** `2026-12-25T18:14:27.000000Z`, as members write times. @param {number} microseconds */
+export function timeOf(microseconds) {
+  const fraction = microseconds % 1e6;
+  const second = new Date((microseconds - fraction) / 1000).toISOString().slice(0, 19);
+  return `${second}.${String(fraction).padStart(6, "0")}Z`;
+}

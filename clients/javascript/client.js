@@ -1,0 +1,393 @@
+// Writes to a ledger and reads it; what it gives out came out of a proof, events excepted.
+//
+// Source: docs/use/write-a-client.md. Holds: one write is one signed group, whoever is asked and
+// however often; no read is of an older state than one that this client has seen.
+
+import {
+  bytes,
+  hex,
+  join,
+  littleEndian,
+  part,
+  Reader,
+  same,
+  text,
+  timeOf,
+  uint,
+  unhex,
+} from "./bytes.js";
+import { LedgerError, need } from "./errors.js";
+import { follow } from "./events.js";
+import { fetchValue, handOver } from "./forgettable.js";
+import { statement } from "./genesis.js";
+import { hash } from "./hashes.js";
+import { Members } from "./members.js";
+import * as operations from "./operations.js";
+import { Verifier } from "./proofs.js";
+import { momentOf, pathOf, rangeOf, writeQuery } from "./queries.js";
+import { faultsOf } from "./views.js";
+
+/** @import { Data } from "./bytes.js" */
+/** @import { Key } from "./key.js" */
+/** @import { Proved, ProvedPage } from "./proofs.js" */
+/** @import { Query, When } from "./queries.js" */
+/** @typedef {{id?: string}} Once With an id a write executes once, however often it is made. */
+/** @typedef {{from?: Data, limit?: number}} Paging The lowest key, and the items of one page. */
+
+const EXPIRY_BLOCKS = 5000;
+const ID_BYTES_MAX = 128;
+/** The codes of `records` whose result says why, in words. */
+const [WORDS_FROM, WORDS_TO] = [6, 13];
+
+export class Client {
+  #members;
+  #key;
+  /** The newest certified block that was seen. */
+  #seen;
+
+  /** Take `connect`. @param {Members} members @param {Verifier} verifier @param {Key} [key] */
+  constructor(members, verifier, key) {
+    this.#members = members;
+    this.#key = key;
+    this.#seen = { height: 0, seats: verifier.genesis.founders.length };
+    /** Checks proofs of this ledger. */
+    this.verifier = verifier;
+  }
+
+  /**
+   * Give `genesis` or `chain`: it is all that the client trusts.
+   * @param {object} options
+   * @param {string | string[]} options.members Their HTTP addresses.
+   * @param {string | Uint8Array} [options.genesis] The content of `genesis.json`.
+   * @param {string} [options.chain] Its digest; the document then comes from a member.
+   * @param {Key} [options.key] Signs; reading needs none.
+   * @param {number} [options.timeoutMs] How long members are asked for one thing.
+   */
+  static async connect({ members: addresses, genesis, chain, key, timeoutMs = 30000 }) {
+    const members = new Members(addresses, timeoutMs);
+    if (genesis !== undefined) return new Client(members, new Verifier(genesis, chain), key);
+    if (!/^[0-9a-f]{64}$/.test(chain ?? "")) {
+      throw new TypeError("give the text of genesis.json as genesis, or its digest as chain");
+    }
+    const verifier = await members.any(async (ask) => {
+      return new Verifier((await ask("v1/genesis")).text, chain);
+    });
+    return new Client(members, verifier, key);
+  }
+
+  /**
+   * This key's consent to sign as `member`/`name`. It holds no secret; the member types it in
+   * `consortium client add NAME CONSENT`.
+   * @param {string} member @param {string} name
+   */
+  async consent(member, name) {
+    const key = this.#ownKey();
+    const said = statement("client", this.verifier.genesis.chain, [part(member), part(name)]);
+    return `${key.public}:${hex(await key.sign(said))}`;
+  }
+
+  /** @param {Data} key @param {Data} value @param {Once} [once] */
+  async put(key, value, once) {
+    return this.submit(operations.put(key, value), once);
+  }
+
+  /** Throws `absent` where nothing is there. @param {Data} key @param {Once} [once] */
+  async delete(key, once) {
+    return this.submit(operations.del(key), once);
+  }
+
+  /**
+   * Sets `key` where it holds `old`, or is absent for null; else throws `mismatch`.
+   * @param {Data} key
+   * @param {Data | null} old
+   * @param {Data} value
+   * @param {Once} [once]
+   */
+  async compareAndSet(key, old, value, once) {
+    return this.submit(operations.cas(key, old, value), once);
+  }
+
+  /**
+   * Makes all changes or none; throws `unmet` where a condition does not hold.
+   * @param {operations.Transaction} transaction
+   * @param {Once} [once]
+   */
+  async transact(transaction, once) {
+    return this.submit(operations.transact(transaction), once);
+  }
+
+  /**
+   * The key must be a member's, or one that a member lists; it then owns the space.
+   * @param {Data} prefix
+   * @param {operations.Rules} rules
+   * @param {Once} [once]
+   */
+  async createSpace(prefix, rules, once) {
+    return this.submit(operations.createSpace(prefix, rules), once);
+  }
+
+  /** @param {Data} prefix @param {operations.SpaceChange} change @param {Once} [once] */
+  async changeSpace(prefix, change, once) {
+    return this.submit(operations.changeSpace(prefix, change), once);
+  }
+
+  /**
+   * Puts a salted digest into a forgettable space, and gives the value to the members.
+   * @param {Data} key @param {Data} value
+   * @param {Once & {salt?: Uint8Array}} [options] An id needs the same 32 random bytes each time.
+   */
+  async putForgettable(key, value, { id, salt } = {}) {
+    if (id !== undefined && !salt) {
+      throw new TypeError("with an id give a salt of 32 random bytes, and the same one each time");
+    }
+    salt ??= crypto.getRandomValues(new Uint8Array(32));
+    // Before the digest is in the ledger, where it would stand for nothing.
+    operations.put(key, value);
+    const proved = await this.put(key, operations.standIn(key, salt, value), { id });
+    const given = { key: bytes(key), salt, value: bytes(value) };
+    return { ...proved, holders: await handOver(this.#members, this.#convincing(), given) };
+  }
+
+  /** Has every value erased that `key` has held so far. @param {Data} key @param {Once} [once] */
+  async forget(key, once) {
+    return this.submit(operations.forget(key), once);
+  }
+
+  /**
+   * Signs and sends an operation of any application.
+   * @param {Uint8Array} operation
+   * @param {Once} [once]
+   */
+  async submit(operation, once) {
+    return this.send(await this.sign(operation, once));
+  }
+
+  /**
+   * The bytes that `send` takes. Kept, they can be sent again for ever and execute once; an id
+   * alone holds until the transaction expires, after 5,000 blocks.
+   * @param {Uint8Array} operation @param {Once} [once]
+   */
+  async sign(operation, { id } = {}) {
+    const key = this.#ownKey();
+    const { chain, expiryBlocksMax } = this.verifier.genesis;
+    const client = unhex(key.public);
+    const sequence = sequenceOf(client, id);
+    const height = await this.#members.any(async (ask) => {
+      const { json } = await ask("v1/status");
+      need(json.chain === chain, "a member of another ledger");
+      if (!Number.isSafeInteger(json.height)) throw behind();
+      return Math.max(json.height, this.#seen.height);
+    });
+    const ahead = Math.min(EXPIRY_BLOCKS, Math.ceil(0.9 * expiryBlocksMax));
+    const group = join([
+      uint(64, 1),
+      uint(64, sequence),
+      uint(64, height + ahead),
+      part(operation, 64),
+    ]);
+    const signature = await key.sign(statement("group", chain, [client, hash("group", group)]));
+    return join([client, part(group, 64), signature]);
+  }
+
+  /**
+   * Sends what `sign` gave until a member proves what became of it. Where it changed nothing, a
+   * `LedgerError` has the outcome's word as `code`, and the proof as `proved`.
+   * @param {Uint8Array<ArrayBuffer>} signed
+   */
+  async send(signed) {
+    const reader = new Reader(signed);
+    const [client, group] = [reader.digest(), new Reader(reader.part(64))];
+    const [count, sequence] = [group.uint(64), group.big(), group.big()];
+    if (count !== 1) throw new RangeError("send takes what sign gave: one transaction");
+    const operation = group.part(64);
+    const headers = { "content-type": "application/octet-stream" };
+    const proved = await this.#members.any(async (ask) => {
+      await ask("v1/transactions?wait=durable", { method: "POST", headers, body: signed });
+      return this.#transaction(ask, client, sequence);
+    }, this.#convincing());
+    if (!same(proved.operation, operation)) {
+      throw new LedgerError("conflict", "another operation has this id", "Take a new id.");
+    }
+    if (proved.code === 0) return proved;
+    const hasWords = proved.code >= WORDS_FROM && proved.code <= WORDS_TO;
+    const reason = (hasWords && text(proved.result)) || "nothing changed";
+    const help = "It stands in its block as refused; a further try needs a new id.";
+    throw Object.assign(new LedgerError(proved.codeName, `${proved.codeName}: ${reason}`, help), {
+      proved,
+    });
+  }
+
+  /**
+   * What became of a transaction, such as that of an event.
+   * @param {{client: string, clientSequence: bigint}} name
+   */
+  async transaction({ client, clientSequence }) {
+    return this.#members.any((ask) =>
+      this.#transaction(ask, hex(unhex(client, 32)), BigInt(clientSequence)),
+    );
+  }
+
+  /**
+   * The value of `key`, null where it is absent; also where the ledger runs `kv`.
+   * @param {Data} key
+   */
+  async get(key) {
+    operations.keyPart(key);
+    const path = `v1/kv?certified=true&encoding=hex&key=${hex(bytes(key))}`;
+    const floor = this.#seen.height;
+    return this.#members.any(async (ask) => {
+      return this.#fresh(this.verifier.value((await ask(path)).json.proof, key), floor);
+    });
+  }
+
+  /**
+   * What `key` holds or held, with version, time and signer; `entry` is null where it had none.
+   * @param {Data} key
+   * @param {{at?: When}} [options]
+   */
+  async record(key, { at } = {}) {
+    const page = await this.#page({ name: "record", key: bytes(key), at: momentOf(at) });
+    return { entry: page.entries.at(0) ?? null, certified: page.certified, proof: page.proof };
+  }
+
+  /**
+   * The bytes behind an entry of a forgettable space; throws `forgotten` where they are erased.
+   * @param {{key: Uint8Array, value: Uint8Array | null, state?: string}} entry
+   */
+  async reveal({ key, value, state }) {
+    if (!value || !operations.digestIn(value)) throw new TypeError("this is no forgettable value");
+    if (state === "forgotten") {
+      throw new LedgerError("forgotten", "its owner had this value erased", "Its digest stays.");
+    }
+    return this.#members.any((ask) => fetchValue(ask, key, value));
+  }
+
+  /**
+   * The entries under `prefix` by ascending key, in pages of one state.
+   * @param {Data} prefix
+   * @param {Paging & {at?: When}} [options]
+   */
+  list(prefix, options = {}) {
+    return this.#pages({ name: "list", ...rangeOf(prefix, options), at: momentOf(options.at) });
+  }
+
+  /**
+   * The versions of `key` from the newest, or the version `from`, down.
+   * @param {Data} key
+   * @param {{from?: number, limit?: number}} [options]
+   */
+  history(key, { from, limit = 100 } = {}) {
+    return this.#pages({ name: "history", key: bytes(key), from: from ?? null, limit });
+  }
+
+  /**
+   * The keys under `prefix` whose versions at two moments differ.
+   * @param {Data} prefix
+   * @param {Paging & {since: When, until?: When}} options
+   */
+  diff(prefix, options) {
+    const [since, until] = [momentOf(options.since), momentOf(options.until)];
+    if (!since) throw new TypeError("a difference needs since: a height or a time");
+    return this.#pages({ name: "diff", ...rangeOf(prefix, options), since, until });
+  }
+
+  /** The spaces that have keys of `prefix`. @param {Data} [prefix] @param {Paging} [options] */
+  spaces(prefix = "", options = {}) {
+    return this.#pages({ name: "spaces", ...rangeOf(prefix, options) });
+  }
+
+  /**
+   * Executed transactions in order, through restarts of members; each is one member's word.
+   * @param {import("./events.js").Following} [following]
+   */
+  events(following = {}) {
+    return follow(this.#members.urls, following);
+  }
+
+  /** @param {import("./members.js").Ask} ask @param {string} client @param {bigint} sequence */
+  async #transaction(ask, client, sequence) {
+    const { json } = await ask(`v1/transactions/${client}/${sequence}?proof=true`);
+    return this.#fresh(this.verifier.transaction(json.proof, client, sequence), 0);
+  }
+
+  /** @param {Query} query @returns {AsyncGenerator<ProvedPage>} */
+  async *#pages(query) {
+    let page = await this.#page(query);
+    const first = page.certified;
+    yield page;
+    while (page.next !== null) {
+      const next = /** @type {Query} */ ({ ...page.query, from: page.next });
+      page = await this.#page(next, page.certified.height).catch((error) => {
+        if (error.code !== "pruned" || next.name === "spaces") throw error;
+        return this.#page(lookingBack(next, first));
+      });
+      const entries = [...page.entries, ...page.differences.map(({ after }) => after)];
+      if (page.certified.height > first.height && entries.some((it) => it?.state === "not_kept")) {
+        const message = `the state of height ${first.height} is kept no longer`;
+        throw new LedgerError("pruned", message, "Begin again at the first page.");
+      }
+      yield page;
+    }
+  }
+
+  /** @param {Query} query @param {number} [state] */
+  async #page(query, state) {
+    // Refuses what is out of bounds before anybody is asked.
+    writeQuery(query);
+    const floor = state ?? this.#seen.height;
+    return this.#members.any(async (ask) => {
+      const page = this.verifier.page((await ask(pathOf(query, state))).json.proof, query);
+      need(state === undefined || page.certified.height === state, "a page of another state");
+      return this.#fresh(page, floor);
+    });
+  }
+
+  /** @template {Proved} T @param {T} proved @param {number} floor */
+  #fresh(proved, floor) {
+    if (proved.certified.height < floor) throw behind();
+    if (proved.certified.height > this.#seen.height) this.#seen = proved.certified;
+    return proved;
+  }
+
+  #ownKey() {
+    if (!this.#key) throw new TypeError("to sign, give Client.connect a key");
+    return this.#key;
+  }
+
+  /** So many members have a correct one among them, or are all that this client knows. */
+  #convincing() {
+    return Math.min(faultsOf(this.#seen.seats) + 1, this.#members.urls.length);
+  }
+}
+
+/**
+ * What a later state is asked so that it answers as `state` would have.
+ * @param {Query} query
+ * @param {import("./proofs.js").Certified} state
+ * @returns {Query}
+ */
+function lookingBack(query, { height, time }) {
+  const then = (/** @type {import("./queries.js").Moment} */ moment) =>
+    moment && ("height" in moment || timeOf(moment.microseconds) < time) ? moment : { height };
+  if (query.name === "list") return { ...query, at: then(query.at) };
+  if (query.name === "diff")
+    return { ...query, since: then(query.since), until: then(query.until) };
+  // Versions do not move.
+  return query;
+}
+
+function behind() {
+  return new LedgerError("behind", "this member lacks blocks that others have", "Ask another one.");
+}
+
+/**
+ * The sequence that stands for `id`, as on the command line.
+ * @param {Uint8Array} client
+ * @param {string} [id]
+ */
+function sequenceOf(client, id) {
+  if (id === undefined) return littleEndian(crypto.getRandomValues(new Uint8Array(8)));
+  if (bytes(id).length > ID_BYTES_MAX)
+    throw new RangeError(`an id has at most ${ID_BYTES_MAX} bytes`);
+  return littleEndian(hash("operation", bytes("id\0"), client, bytes(id)).subarray(0, 8));
+}

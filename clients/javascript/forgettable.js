@@ -1,0 +1,62 @@
+// The bytes of forgettable values, which travel beside the ledger.
+//
+// Source: docs/use/forgetting.md. Holds: bytes are given out only where they lead to the salted
+// digest that the ledger holds.
+
+import { bytes, hex, join, same, unhex } from "./bytes.js";
+import { LedgerError, need } from "./errors.js";
+import { backoffMs, isRefusal, pause, request } from "./members.js";
+import { digestIn, standIn } from "./operations.js";
+
+/** How long the other members are waited for, once enough have the bytes. */
+const GRACE_MS = 2000;
+
+/** @param {Uint8Array} key */
+const pathOf = (key) => `v1/forgettable?encoding=hex&key=${hex(key)}`;
+
+/**
+ * Gives a value to every member, and says how many have it: `needed` at least.
+ * @param {import("./members.js").Members} members @param {number} needed
+ * @param {{key: Uint8Array, salt: Uint8Array, value: Uint8Array}} given
+ */
+export async function handOver({ urls, timeoutMs }, needed, { key, salt, value }) {
+  const over = new AbortController();
+  const { signal } = over;
+  const headers = { "content-type": "application/octet-stream" };
+  const init = { method: "PUT", headers, body: join([salt, value]), signal };
+  const timers = [setTimeout(() => over.abort(), timeoutMs)];
+  let [holders, cause] = [0, /** @type {unknown} */ (undefined)];
+  const give = async (/** @type {URL} */ url) => {
+    for (let round = 0; !signal.aborted; round++) {
+      try {
+        await request(new URL(pathOf(key), url), init);
+        if (++holders === needed) timers.push(setTimeout(() => over.abort(), GRACE_MS));
+        return;
+      } catch (error) {
+        if (!signal.aborted) cause = error;
+        // Absent is what a member says that has not executed the put yet.
+        if (isRefusal(error) && error.code !== "absent") return;
+        await pause(backoffMs(round), signal);
+      }
+    }
+  };
+  await Promise.all(urls.map(give));
+  timers.forEach(clearTimeout);
+  if (holders >= needed) return holders;
+  const message = `the digest is written, but the value is at ${holders} of ${needed} members`;
+  const help = "Put it again; with the same id and salt that makes no second version.";
+  throw new LedgerError("not_held", message, help, { cause });
+}
+
+/**
+ * The value that `standing` stands for under `key`, from one member.
+ * @param {import("./members.js").Ask} ask @param {Uint8Array} key @param {Uint8Array} standing
+ */
+export async function fetchValue(ask, key, standing) {
+  const { json } = await ask(`${pathOf(key)}&digest=${digestIn(standing)}`);
+  const isText = typeof json.value === "string" && !/\p{Surrogate}/u.test(json.value);
+  need(isText, "a forgettable value in another form");
+  const value = json.encoding === "hex" ? unhex(json.value) : bytes(json.value);
+  need(same(standIn(key, unhex(json.salt, 32), value), standing), "bytes of another digest");
+  return value;
+}

@@ -1,0 +1,7 @@
+// A client of a consortium ledger: writes with a key of its own, and believes what is proved.
+
+export { hex, text, unhex } from "./bytes.js";
+export { Client } from "./client.js";
+export { LedgerError, ProofError } from "./errors.js";
+export { Key } from "./key.js";
+export { Verifier } from "./proofs.js";

@@ -1,0 +1,56 @@
+// A client's key. The platform's Ed25519 signs: no secret meets arithmetic that is written here.
+//
+// Source: Web Cryptography, Ed25519; RFC 8410 for the form in which it takes a seed.
+
+import { hex, join, unhex } from "./bytes.js";
+
+/** What stands before a seed in PKCS #8. */
+const PKCS8 = "302e020100300506032b657004220420";
+const HEAD = "consortium client key 1";
+
+export class Key {
+  #secret;
+
+  /** Take `fromText` or `generate`. @param {CryptoKey} secret @param {string} publicKey */
+  constructor(secret, publicKey) {
+    this.#secret = secret;
+    /** The public key in hex: what the ledger calls the client. */
+    this.public = publicKey;
+  }
+
+  /** A new key; `toText` keeps it. */
+  static generate() {
+    const seed = crypto.getRandomValues(new Uint8Array(32));
+    return Key.fromText(`${HEAD}\nsecret ${hex(seed)}\n`);
+  }
+
+  /** The key of a file `NAME.key`, as the command line keeps them. @param {string} file */
+  static async fromText(file) {
+    const [, digits] = new RegExp(`^${HEAD}\\s+secret ([0-9a-f]{64})\\s*$`).exec(file) ?? [];
+    if (!digits) throw new TypeError(`the text of a key file begins with "${HEAD}"`);
+    if (!globalThis.crypto?.subtle) {
+      throw new TypeError("signing needs Node 20, or a page at https:// or on loopback");
+    }
+    const seed = join([unhex(PKCS8), unhex(digits)]);
+    const secret = await crypto.subtle.importKey("pkcs8", seed, "Ed25519", true, ["sign"]);
+    const { x } = await crypto.subtle.exportKey("jwk", secret);
+    return new Key(secret, hexOf(x));
+  }
+
+  /** The text of its file. It is the secret: let nobody else read it. */
+  async toText() {
+    const { d } = await crypto.subtle.exportKey("jwk", this.#secret);
+    return `${HEAD}\nsecret ${hexOf(d)}\n`;
+  }
+
+  /** @param {Uint8Array<ArrayBuffer>} message */
+  async sign(message) {
+    return new Uint8Array(await crypto.subtle.sign("Ed25519", this.#secret, message));
+  }
+}
+
+/** The hex of base64url. */
+function hexOf(base64url = "") {
+  const binary = atob(base64url.replaceAll("-", "+").replaceAll("_", "/"));
+  return hex(Uint8Array.from(binary, (character) => character.charCodeAt(0)));
+}

@@ -1,0 +1,237 @@
+// Checks proof files against the genesis document, without asking anybody.
+//
+// Source: docs/reference/formats.md, "Proof files". Holds: what is given out was read from bytes
+// that the certificate binds; whatever is wrong with a file is a `ProofError`.
+
+import { bytes, hex, Reader, same, timeOf, uint, unhex } from "./bytes.js";
+import { isSigned } from "./ed25519.js";
+import { need, ProofError } from "./errors.js";
+import { readGenesis, statement } from "./genesis.js";
+import { hash } from "./hashes.js";
+import { codeName, hasKeys } from "./operations.js";
+import { writeQuery } from "./queries.js";
+import { checkAnswer } from "./records.js";
+import { logRoot, mapValue } from "./trees.js";
+import { certifiers, foundingView, nextView } from "./views.js";
+
+/** @import { View } from "./views.js" */
+/** @typedef {string | object} Proof The text of a file, or `proof` of a member's answer. */
+/**
+ * @typedef {object} Certified The block that a proof ends in.
+ * @property {number} height
+ * @property {string} time
+ * @property {string} digest
+ * @property {number} view
+ * @property {number} sequence That of the first event after it.
+ * @property {string[]} signers The names of the members who certified it.
+ * @property {number} seats How many could have.
+ */
+/** @typedef {{certified: Certified, proof: string}} Proved `proof` is the text of its file. */
+/**
+ * @typedef {Proved & {kind: "transaction", client: string, clientSequence: bigint, sequence:
+ *   number, height: number, operation: Uint8Array, code: number, codeName: string, result:
+ *   Uint8Array} } ProvedTransaction
+ */
+/** @typedef {Proved & {kind: "value", key: Uint8Array, value: Uint8Array | null}} ProvedValue */
+/** @typedef {Proved & {kind: "page"} & import("./records.js").Answer} ProvedPage */
+
+const [TRANSACTION, STATE] = ["consortium transaction 1", "consortium state 1"];
+const PROOF_BYTES_MAX = 64 << 20;
+/** Steps that are remembered as checked, at most; when full, they are checked anew. */
+const STEPS_MAX = 65536;
+
+/** Checks the proofs of one ledger. */
+export class Verifier {
+  #founding;
+  /**
+   * The view that each step made, and the block that it followed.
+   * @type {Map<string, {after: string, view: View}>}
+   */
+  #steps = new Map();
+
+  /**
+   * @param {string | Uint8Array} genesis The content of `genesis.json`.
+   * @param {string} [chain] The digest that it must have, where it came from somebody else.
+   */
+  constructor(genesis, chain) {
+    const json = new TextDecoder().decode(bytes(genesis));
+    /** What the document says. */
+    this.genesis = refusing("no genesis document", () => readGenesis(json));
+    const isThat = chain === undefined || chain === this.genesis.chain;
+    need(isThat, `the genesis document of another ledger, ${this.genesis.chain}`);
+    this.#founding = foundingView(this.genesis);
+  }
+
+  /**
+   * What `proof` proves: a transaction, the value of a key, or a page of records. See that it is
+   * about what you asked, or take the three methods below.
+   * @param {Proof} proof @returns {ProvedTransaction | ProvedValue | ProvedPage}
+   */
+  check(proof) {
+    return refusing("no proof", () => {
+      const file = fileOf(proof);
+      const { header, certificate, views = [], ...rest } = JSON.parse(file);
+      need(header.chain === this.genesis.chain, "a proof of another ledger");
+      need(views.length === header.view, "steps to another view");
+      const view = this.walk(views);
+      const certified = {
+        height: header.height,
+        time: timeOf(header.timestamp_us),
+        digest: certificate.ballot.digest,
+        view: view.number,
+        sequence: header.receipts.size,
+        signers: certifiers(view, header, certificate),
+        seats: view.seats.length,
+      };
+      const { application } = this.genesis;
+      const shown = rest.proof === STATE ? stateIn : transactionIn;
+      return { ...shown(rest, header, application), certified, proof: file };
+    });
+  }
+
+  /** @param {Proof} proof @param {string} client @param {bigint} clientSequence */
+  transaction(proof, client, clientSequence) {
+    const proved = this.check(proof);
+    need(proved.kind === "transaction", "a proof of something else than a transaction");
+    const isThat = proved.client === client && proved.clientSequence === clientSequence;
+    need(isThat, "a proof of another transaction");
+    return proved;
+  }
+
+  /** @param {Proof} proof @param {import("./bytes.js").Data} key */
+  value(proof, key) {
+    const proved = this.check(proof);
+    need(proved.kind === "value" && same(proved.key, bytes(key)), "a proof of another key");
+    return proved;
+  }
+
+  /** @param {Proof} proof @param {import("./queries.js").Query} query */
+  page(proof, query) {
+    const proved = this.check(proof);
+    need(proved.kind === "page", "a proof of something else than a page");
+    need(same(writeQuery(proved.query), writeQuery(query)), "the answer to another question");
+    // A height that lies ahead would be answered with the present, and later otherwise.
+    for (const field of Object.values(query)) {
+      const isAhead =
+        field instanceof Object && "height" in field && field.height > proved.certified.height;
+      need(!isAhead, "an answer from before the height that was asked for");
+    }
+    return proved;
+  }
+
+  /**
+   * The view that `steps` lead to from the founders; each is checked once.
+   * @param {string[]} steps
+   */
+  walk(steps) {
+    if (this.#steps.size >= STEPS_MAX) this.#steps.clear();
+    return steps.reduce((view, step) => {
+      const [known, after] = [this.#steps.get(step), view.opened.digest];
+      if (known?.after === after) return known.view;
+      const next = nextView(view, step);
+      this.#steps.set(step, { after, view: next });
+      return next;
+    }, this.#founding);
+  }
+}
+
+/**
+ * What `read` gives; a field that is missing or of another type fails as a proof does.
+ * @template T
+ * @param {string} what
+ * @param {() => T} read
+ */
+function refusing(what, read) {
+  try {
+    return read();
+  } catch (cause) {
+    if (cause instanceof ProofError) throw cause;
+    throw new ProofError(`${what}: ${/** @type {Error} */ (cause).message}`, { cause });
+  }
+}
+
+/** The one form that a proof has as a file; a file in another is refused. @param {any} given */
+function fileOf(given) {
+  const isFile = typeof given === "string";
+  need(!isFile || given.length <= PROOF_BYTES_MAX, "a file that is too long");
+  const proof = isFile ? JSON.parse(given) : given;
+  need([TRANSACTION, STATE].includes(proof.proof), "a proof of a kind that is not known here");
+  /** @type {(from: any, names: string) => any} */
+  const pick = (from, names) => Object.fromEntries(names.split(" ").map((it) => [it, from[it]]));
+  const { header, certificate } = proof;
+  const form = {
+    proof: proof.proof,
+    header: {
+      ...pick(header, "version chain height view previous body"),
+      receipts: pick(header.receipts, "size root"),
+      ...pick(header, "state timestamp_us"),
+      checkpoint: pick(header.checkpoint, "height digest"),
+      reconfiguration: pick(header.reconfiguration, "height digest"),
+    },
+    certificate: {
+      ballot: pick(certificate.ballot, "kind view regency height digest"),
+      signers: certificate.signers,
+      signatures: [...certificate.signatures],
+    },
+    views: proof.views?.length ? [...proof.views] : undefined,
+    ...(proof.proof === STATE
+      ? pick(proof, "key map")
+      : {
+          ...pick(proof, "receipt path"),
+          group: pick(proof.group, "client bytes signature"),
+          outcome: pick(proof.outcome, "code bytes"),
+        }),
+    // Nothing signs these, and nothing is given out of them.
+    ...(proof.chance && {
+      finality: "probabilistic",
+      chance: pick(proof.chance, "error_bits members"),
+    }),
+  };
+  const file = `${JSON.stringify(form, null, 2)}\n`;
+  need(!isFile || given === file, "a file that is not as the ledger writes it");
+  return file;
+}
+
+/** @param {any} proof @param {import("./genesis.js").Header} header @param {string} application */
+function transactionIn({ receipt: written, path, group, outcome }, header, application) {
+  const receipt = unhex(written, 125);
+  const reader = new Reader(receipt);
+  need(reader.uint(8) === 1, "a receipt of another format");
+  const [sequence, height] = [reader.uint(64), reader.uint(64)];
+  const [client, clientSequence] = [reader.digest(), reader.big()];
+  const [groupDigest, index, outcomeDigest] = [reader.take(32), reader.uint(32), reader.take(32)];
+  const siblings = path.map((/** @type {string} */ digest) => unhex(digest, 32));
+  const root = logRoot(receipt, sequence, header.receipts.size, siblings);
+  need(root === header.receipts.root, "a receipt that is not in the certified log");
+  need(height <= header.height, "a receipt of a later block");
+
+  const sent = new Reader(unhex(group.bytes));
+  need(group.client === client && same(hash("group", sent.rest), groupDigest), "another group");
+  const said = statement("group", header.chain, [unhex(client), groupDigest]);
+  need(isSigned(unhex(client), unhex(group.signature), said), "a client's signature that fails");
+  const all = sent.list(64, () => ({ name: sent.big(), expiry: sent.big(), does: sent.part(64) }));
+  need(all[index]?.name === clientSequence, "a receipt of another transaction");
+
+  const [code, result] = [outcome.code, unhex(outcome.bytes)];
+  need(hex(hash("outcome", uint(16, code), result)) === hex(outcomeDigest), "another outcome");
+  const told = { operation: all[index].does, code, codeName: codeName(application, code), result };
+  return {
+    kind: /** @type {const} */ ("transaction"),
+    client,
+    clientSequence,
+    sequence,
+    height,
+    ...told,
+  };
+}
+
+/** @param {any} proof @param {import("./genesis.js").Header} header @param {string} application */
+function stateIn(proof, { state }, application) {
+  need(state !== null && hasKeys(application), "a state that is not one of kv or records");
+  const [key, way] = [unhex(proof.key), unhex(proof.map)];
+  if (key.length > 0) {
+    return { kind: /** @type {const} */ ("value"), key, value: mapValue(state, key, way) };
+  }
+  need(application === "records", "a page of a ledger that has none");
+  return { kind: /** @type {const} */ ("page"), ...checkAnswer(state, way) };
+}

@@ -1,0 +1,123 @@
+// What can be asked of `records`: as the bytes that a proof names, and as an address.
+//
+// Source: docs/reference/records.md. Holds: one query has one encoding, so two are the same where
+// their bytes are. Elsewhere: the reads that answer it (records.js).
+
+import { bytes, hex, join, part, Reader, timeOf, uint } from "./bytes.js";
+import { need } from "./errors.js";
+import { keyPart } from "./operations.js";
+
+/** @typedef {{height: number} | {microseconds: number} | null} Moment Null is the present. */
+/** @typedef {number | Date | string} When A height, or a time: `2026-12-25T18:30:00Z`. */
+/** @typedef {{prefix: Uint8Array, from: Uint8Array, limit: number}} Range */
+/**
+ * @typedef {{name: "record", key: Uint8Array, at: Moment}
+ *   | {name: "history", key: Uint8Array, from: number | null, limit: number}
+ *   | {name: "list", at: Moment} & Range
+ *   | {name: "diff", since: Moment, until: Moment} & Range
+ *   | {name: "spaces"} & Range} Query
+ */
+
+/** By their first bytes, from 0x20 on. */
+const NAMES = /** @type {const} */ (["record", "list", "history", "diff", "spaces"]);
+const FIRST = 0x20;
+const LIMIT_MAX = 1000;
+const TIME =
+  /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(?:(:\d\d)(?:\.(\d{1,6}))?)?(Z|[+-]\d\d:\d\d)?)?$/;
+
+/** A time without an offset is UTC. @param {When | undefined} when @returns {Moment} */
+export function momentOf(when) {
+  if (when === undefined) return null;
+  if (typeof when === "number") return { height: when };
+  const written = when instanceof Date ? when.toISOString() : when;
+  const [, day, minute = "00:00", second = ":00", fraction = "", zone = "Z"] =
+    TIME.exec(written) ?? [];
+  const milliseconds = Date.parse(`${day}T${minute}${second}${zone}`);
+  // `Date` takes the 30th of February for a day in March.
+  if (!(milliseconds >= 0) || !new Date(day).toISOString().startsWith(day)) {
+    throw new RangeError("give a height as a number, or a time such as 2026-12-25T18:30:00Z");
+  }
+  return { microseconds: 1000 * milliseconds + Number(fraction.padEnd(6, "0")) };
+}
+
+/** @param {Query} query */
+export function writeQuery(query) {
+  const tag = [FIRST + NAMES.indexOf(query.name)];
+  if (query.name === "record") return join([tag, keyPart(query.key), writeMoment(query.at)]);
+  if (!(query.limit >= 1 && query.limit <= LIMIT_MAX)) {
+    throw new RangeError(`a page has 1 to ${LIMIT_MAX} items`);
+  }
+  const limit = uint(16, query.limit);
+  if (query.name === "history") {
+    const from = query.from === null ? [0] : join([[1], uint(64, query.from)]);
+    return join([tag, keyPart(query.key), from, limit]);
+  }
+  const fields = [tag, part(query.prefix), part(query.from), limit];
+  if (query.name === "list") fields.push(writeMoment(query.at));
+  if (query.name === "diff") fields.push(writeMoment(query.since), writeMoment(query.until));
+  return join(fields);
+}
+
+/** @param {Uint8Array} data @returns {Query} */
+export function readQuery(data) {
+  const reader = new Reader(data);
+  const name = NAMES[reader.uint(8) - FIRST];
+  need(name, "a query of another kind");
+  const range = () => ({ prefix: reader.part(), from: reader.part(), limit: reader.uint(16) });
+  const moment = () => readMoment(reader);
+  const from = () => (reader.flag() ? reader.uint(64) : null);
+  const fields = {
+    record: () => ({ key: reader.part(), at: moment() }),
+    list: () => ({ ...range(), at: moment() }),
+    history: () => ({ key: reader.part(), from: from(), limit: reader.uint(16) }),
+    diff: () => ({ ...range(), since: moment(), until: moment() }),
+    spaces: range,
+  };
+  const query = /** @type {Query} */ ({ name, ...fields[name]() });
+  reader.end();
+  // Refuses what is out of its bounds.
+  writeQuery(query);
+  need(query.name !== "diff" || query.since, "a difference since no moment");
+  return query;
+}
+
+/**
+ * Where a member proves it, in the state of this height or its newest.
+ * @param {Query} query
+ * @param {number} [state]
+ */
+export function pathOf({ name, ...fields }, state) {
+  const parameters = new URLSearchParams({ encoding: "hex", certified: "true" });
+  for (const [field, value] of Object.entries({ ...fields, state })) {
+    if (value instanceof Uint8Array) parameters.set(field, hex(value));
+    else if (typeof value === "number") parameters.set(field, String(value));
+    else if (value && "height" in value) parameters.set(field, String(value.height));
+    else if (value) parameters.set(field, timeOf(value.microseconds));
+  }
+  return `v1/${name}?${parameters}`;
+}
+
+/**
+ * The first page of a prefix, or the one that begins at `from`.
+ * @param {import("./bytes.js").Data} prefix
+ * @param {{from?: import("./bytes.js").Data, limit?: number}} options
+ * @returns {Range}
+ */
+export function rangeOf(prefix, { from = "", limit = 100 }) {
+  return { prefix: bytes(prefix), from: bytes(from), limit };
+}
+
+/** @param {Moment} moment */
+function writeMoment(moment) {
+  if (!moment) return [0];
+  if ("height" in moment) return join([[1], uint(64, moment.height)]);
+  return join([[2], uint(64, moment.microseconds)]);
+}
+
+/** @param {Reader} reader @returns {Moment} */
+function readMoment(reader) {
+  const kind = reader.uint(8);
+  need(kind <= 2, "a moment of another kind");
+  if (kind === 0) return null;
+  return kind === 1 ? { height: reader.uint(64) } : { microseconds: reader.uint(64) };
+}

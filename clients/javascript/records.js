@@ -1,0 +1,221 @@
+// The reads that answer each query of `records`, made again on the pages of its proof.
+//
+// Source: docs/reference/records.md. Holds: a proof holds no answer, so it cannot lie about one; a
+// page has every item from its beginning up to where it says that the next one begins.
+
+import { bytes, compare, hex, join, Reader, same, startsWith, timeOf, uint } from "./bytes.js";
+import { need, ProofError } from "./errors.js";
+import { hash } from "./hashes.js";
+import { readRules } from "./operations.js";
+import { readQuery } from "./queries.js";
+import { mapValue, Walk } from "./trees.js";
+
+/** @import { Moment, Query, Range } from "./queries.js" */
+/**
+ * @typedef {object} Version What one change made of a key.
+ * @property {Uint8Array} key
+ * @property {"present" | "deleted" | "forgotten"} state
+ * @property {Uint8Array | null} value In a forgettable space, its salted digest.
+ * @property {number} version Counts the changes of the key, from 1.
+ * @property {number} height
+ * @property {string} time Of its block, in UTC.
+ * @property {string} client The key that signed; zeros for a vote of the members.
+ * @property {string | null} signer What that key was called then: `alice`, `alice/billing`.
+ */
+/** @typedef {Version | {key: Uint8Array, state: "not_kept", value: null, version: null}} Entry */
+/** @typedef {{key: Uint8Array, before: Entry | null, after: Entry | null}} Difference */
+/**
+ * @typedef {{prefix: Uint8Array, owner: string} & Required<import("./operations.js").Rules>} Space
+ */
+/**
+ * @typedef {object} Answer One page. Of its lists the one that belongs to the query is filled.
+ * @property {Query} query
+ * @property {Entry[]} entries
+ * @property {Difference[]} differences
+ * @property {Space[]} spaces
+ * @property {Uint8Array | number | null} next The `from` of the next page; null on the last.
+ */
+/** @typedef {{oldest: number, forgotten: number, newest: Version}} Head */
+
+const [ENTRY, EARLIER, SUCCEEDED, SPACE] = ["e", "h", "m", "s"].map(bytes);
+
+/**
+ * What the state of `root` answers to the query in `proof`.
+ * @param {string} root
+ * @param {Uint8Array} proof
+ * @returns {Answer}
+ */
+export function checkAnswer(root, proof) {
+  const reader = new Reader(proof);
+  const [version, digest, asked] = [reader.uint(8), reader.take(32), reader.part()];
+  need(version === 2 && same(digest, hash("map", [7], asked)), "an answer in another form");
+  const [query, tree] = [readQuery(asked), mapValue(root, bytes(""), reader.part())];
+  need(tree?.length === 32, "a state that holds no records");
+  const pages = [];
+  while (reader.rest.length > 0) pages.push(reader.part());
+  const walk = new Walk(hex(tree), pages);
+  /** @type {Answer} */
+  const page = { query, entries: [], differences: [], spaces: [], next: null };
+  page.next = answer(walk, page);
+  walk.end();
+  return page;
+}
+
+/** Fills `page`, and gives where the next one begins. @param {Walk} walk @param {Answer} page */
+function answer(walk, { query, entries, differences, spaces }) {
+  switch (query.name) {
+    case "record": {
+      const [entryAt, body] = [past(walk, [query.at]), walk.get(join([ENTRY, query.key]))];
+      const entry = body && entryAt(readHead(query.key, body), query.at);
+      if (entry) entries.push(entry);
+      return null;
+    }
+    case "list": {
+      const entryAt = past(walk, [query.at]);
+      return eachRow(walk, ENTRY, query, (key, body) => {
+        const entry = entryAt(readHead(key, body), query.at);
+        if (entry && entry.state !== "deleted") entries.push(entry);
+        return entries.length;
+      });
+    }
+    case "diff": {
+      const entryAt = past(walk, [query.since, query.until]);
+      return eachRow(walk, ENTRY, query, (key, body) => {
+        const head = readHead(key, body);
+        const [before, after] = [entryAt(head, query.since), entryAt(head, query.until)];
+        // Two versions that are kept no longer may have been different ones.
+        const differs = before?.version !== after?.version || before?.state === "not_kept";
+        if (differs) differences.push({ key, before, after });
+        return differences.length;
+      });
+    }
+    case "spaces":
+      for (let length = 1; length < query.prefix.length; length++) {
+        const shorter = query.prefix.subarray(0, length);
+        const body = walk.get(join([SPACE, shorter]));
+        if (!body) continue;
+        // Spaces do not overlap, so there is no other.
+        spaces.push(readSpace(shorter, body));
+        return null;
+      }
+      return eachRow(walk, SPACE, query, (prefix, body) => spaces.push(readSpace(prefix, body)));
+    case "history":
+      return history(walk, query, entries);
+  }
+}
+
+/**
+ * Gives `each` the rows of `kind` in a range, until it has as many items as the limit.
+ * @param {Walk} walk @param {Uint8Array} kind @param {Range} range
+ * @param {(key: Uint8Array, body: Uint8Array) => number} each
+ */
+function eachRow(walk, kind, { prefix, from, limit }, each) {
+  const wanted = join([kind, prefix]);
+  let [last, count] = [/** @type {Uint8Array | null} */ (null), 0];
+  try {
+    for (const row of walk.scan(join([kind, compare(from, prefix) > 0 ? from : prefix]))) {
+      if (!startsWith(row.key, wanted)) break;
+      const key = row.key.subarray(1);
+      if (count >= limit) return key;
+      count = each(key, row.body);
+      last = key;
+    }
+    return null;
+  } catch (error) {
+    // Where the proof has no more pages the answer ends, after one row at least.
+    if (!(error instanceof ProofError) || !last) throw error;
+    return join([last, [0]]);
+  }
+}
+
+/** @param {Walk} walk @param {Query & {name: "history"}} query @param {Entry[]} found */
+function history(walk, { key, from, limit }, found) {
+  const body = walk.get(join([ENTRY, key]));
+  if (!body) return null;
+  const { oldest, forgotten, newest } = readHead(key, body);
+  let next = Math.min(from ?? newest.version, newest.version);
+  const lowest = Math.max(oldest, next - limit + 1);
+  if (next === newest.version) {
+    found.push(newest);
+    next--;
+  }
+  if (next >= lowest) {
+    try {
+      for (const row of walk.scan(earlier(key, next))) {
+        need(same(row.key, earlier(key, next)), "a version that is missing");
+        found.push(readVersion(key, new Reader(row.body), forgotten));
+        if (--next < lowest) break;
+      }
+    } catch (error) {
+      if (!(error instanceof ProofError)) throw error;
+    }
+    need(found.length > 0, "a page that is needed is missing");
+  }
+  return next >= oldest ? next : null;
+}
+
+/**
+ * Finds the newest version of a key at a moment; null where it had none yet.
+ * @param {Walk} walk @param {Moment[]} moments Those that will be asked for.
+ * @returns {(head: Head, moment: Moment) => Entry | null}
+ */
+function past(walk, moments) {
+  const row = moments.some((moment) => moment && "height" in moment) && walk.get(SUCCEEDED);
+  // Versions before this time are a predecessor's, and so older than every height here.
+  const succeeded = timeOf(row ? new Reader(row).uint(64) : 0);
+  return ({ oldest, forgotten, newest }, moment) => {
+    // Times are written so that their text sorts as they do.
+    const wasThere = (/** @type {Version} */ { height, time }) =>
+      !moment ||
+      ("height" in moment
+        ? height <= moment.height || time < succeeded
+        : time <= timeOf(moment.microseconds));
+    if (wasThere(newest)) return newest;
+    const key = newest.key;
+    /** @type {Entry | null} */
+    let found = oldest > 1 ? { key, state: "not_kept", value: null, version: null } : null;
+    // The first version that was not there is from `low` to `high`.
+    for (let [low, high] = [oldest, newest.version]; low < high; ) {
+      const middle = low + Math.floor((high - low) / 2);
+      const body = walk.get(earlier(key, middle));
+      need(body, "a version that is missing");
+      const version = readVersion(key, new Reader(body), forgotten);
+      if (wasThere(version)) [low, found] = [middle + 1, version];
+      else high = middle;
+    }
+    return found;
+  };
+}
+
+/** The row of a version that was replaced. @param {Uint8Array} key @param {number} version */
+function earlier(key, version) {
+  const inverted = uint(64, version).map((byte) => ~byte);
+  return join([EARLIER, uint(16, key.length).reverse(), key, inverted.reverse()]);
+}
+
+/** @param {Uint8Array} key @param {Uint8Array} body @returns {Head} */
+function readHead(key, body) {
+  const reader = new Reader(body);
+  const [oldest, forgotten] = [reader.uint(64), reader.uint(64), reader.flag()];
+  const newest = readVersion(key, reader, forgotten);
+  need(oldest >= 1 && oldest <= newest.version, "an oldest version that the key never had");
+  return { oldest, forgotten, newest };
+}
+
+/** @param {Uint8Array} key @param {Reader} reader @param {number} forgotten @returns {Version} */
+function readVersion(key, reader, forgotten) {
+  const [version, height, time] = [reader.uint(64), reader.uint(64), timeOf(reader.uint(64))];
+  const [client, signer] = [reader.digest(), reader.text(8) || null];
+  const value = reader.flag() ? reader.rest : null;
+  if (!value) reader.end();
+  const state = !value ? "deleted" : version <= forgotten ? "forgotten" : "present";
+  return { key, state, value, version, height, time, client, signer };
+}
+
+/** @param {Uint8Array} prefix @param {Uint8Array} body @returns {Space} */
+function readSpace(prefix, body) {
+  const reader = new Reader(body);
+  const space = { prefix, owner: reader.text(), ...readRules(reader) };
+  reader.end();
+  return space;
+}

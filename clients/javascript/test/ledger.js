@@ -1,0 +1,351 @@
+// The client against four real members, some of which lie through a proxy, and one is killed.
+
+import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { after, before, test } from "node:test";
+
+import { bytes, hex, text } from "../bytes.js";
+import { Client, Key, ProofError, Verifier } from "../index.js";
+import { put } from "../operations.js";
+import { all, chance, changed, changing, Front, Ledger, until } from "./support.js";
+
+let ledger, client, billing, front;
+
+before(async () => {
+  ledger = await Ledger.start("--names", "alice,bob,carol,dave");
+  [client, billing] = [await ledger.client(), await ledger.named(0, "billing")];
+  front = await Front.before(ledger.apis[0], { prefix: "/below" });
+});
+
+after(async () => {
+  front?.stop();
+  await ledger?.stop();
+});
+
+const textAt = async (key, by = client) => text((await by.get(key)).value);
+const entriesOf = async (pages) => (await all(pages)).flatMap(({ entries }) => entries);
+const pairs = (entries) => entries.map(({ key, value }) => `${text(key)}=${text(value)}`);
+
+/** Has the program check a proof that the client gave. */
+async function verify({ proof }) {
+  writeFileSync(join(ledger.folder, "proof"), proof);
+  await ledger.run("verify", "--genesis", "ledger/genesis.json", "--proof", "proof");
+}
+
+/** A client that asks the proxy first, which meddles from then on. */
+async function meddled(meddle, others = []) {
+  Object.assign(front, { meddle, seen: [] });
+  return ledger.client({ members: [front.url, ...others] });
+}
+
+test("puts, compares, deletes; the program accepts its proofs", async () => {
+  await verify(await client.put("a", "1"));
+  await assert.rejects(client.compareAndSet("a", "0", "2"), { code: "mismatch" });
+  await assert.rejects(client.compareAndSet("a", null, "2"), { code: "mismatch" });
+  await client.compareAndSet("a", "1", "");
+  assert.equal(await textAt("a"), "");
+  await verify(await client.get("a"));
+  await client.delete("a");
+  assert.equal((await client.get("a")).value, null);
+  await assert.rejects(client.delete("a"), { code: "absent" });
+  await ledger.run("--dir", "ledger", "submit", "--proof", "theirs", "put", "b", "2");
+  assert.deepEqual(client.verifier.check(ledger.read("theirs")).operation, put("b", "2"));
+});
+
+test("keys and values are any bytes", async () => {
+  const every = Uint8Array.from({ length: 256 }, (_, byte) => byte);
+  const keys = [
+    every,
+    new Uint8Array(1024).fill(255),
+    Uint8Array.of(0),
+    bytes("\uFEFF../a b+%/?#&\n"),
+  ];
+  // Around the ends of BLAKE3's chunks: the members hash them too.
+  const lengths = [1023, 1024, 2048, 100000];
+  for (const [i, key] of keys.entries()) {
+    const value = new Uint8Array(randomBytes(lengths[i]));
+    await client.put(key, value);
+    assert.deepEqual((await client.get(key)).value, value);
+    assert.deepEqual((await entriesOf(client.history(key)))[0].value, value);
+    assert.deepEqual((await entriesOf(client.list(key, { limit: 1 })))[0].key, key);
+  }
+});
+
+test("a transaction makes all changes or none", async () => {
+  await client.put("t/a", "1");
+  const changes = [
+    { key: "t/a", value: null },
+    { key: "t/b", value: "2" },
+  ];
+  await assert.rejects(client.transact({ if: [{ key: "t/a", version: 2 }], do: changes }), {
+    code: "unmet",
+  });
+  const conditions = [
+    { key: "t/a", version: 1 },
+    { key: "t/a", value: "1" },
+    { key: "t/b", value: null },
+  ];
+  await client.transact({ if: conditions, do: changes });
+  assert.deepEqual(pairs(await entriesOf(client.list("t/"))), ["t/b=2"]);
+});
+
+test("a space keeps others out, and says whose it is", async () => {
+  await assert.rejects(client.createSpace("in/", { writers: ["alice"] }), { code: "denied" });
+  await billing.createSpace("in/", { writers: ["bob", "alice/billing"], keepVersions: 5 });
+  await billing.put("in/1", "paid");
+  const refusal = await client.put("in/1", "void").catch((error) => error);
+  assert.match(refusal.message, /^denied: space in\/ of alice\/billing/);
+  await verify(refusal.proved);
+  await billing.changeSpace("in/", { removeWriters: ["bob"], mode: "once", keepVersions: 0 });
+  await assert.rejects(billing.put("in/1", "void"), { code: "fixed" });
+  const [{ spaces }] = await all(billing.spaces("in/1"));
+  const rules = {
+    writers: ["alice/billing"],
+    mode: "once",
+    keepVersions: 0,
+    keepSeconds: 0,
+    forgettable: false,
+  };
+  assert.deepEqual(spaces, [{ prefix: bytes("in/"), owner: "alice/billing", ...rules }]);
+  assert.equal((await billing.record("in/1")).entry.signer, "alice/billing");
+});
+
+test("history, the past and differences are what members read themselves", async () => {
+  const heights = [];
+  for (let i = 1; i <= 12; i++) heights.push((await client.put("h", String(i))).height);
+  const pages = await all(client.history("h", { limit: 4 }));
+  const versions = pages.flatMap(({ entries }) => entries);
+  assert.deepEqual(
+    versions.map(({ version }) => version),
+    [12, 11, 10, 9, 8, 7, 6, 5, 4, 3],
+  );
+  await verify(pages[1]);
+  const theirs = await (await fetch(`${ledger.apis[0]}/v1/history?key=h&from=8&limit=1`)).json();
+  const { key_encoding: _, encoding: __, ...entry } = theirs.entries[0];
+  assert.deepEqual({ ...versions[4], key: "h", value: "8" }, entry);
+  assert.equal(text((await client.record("h", { at: heights[5] })).entry.value), "6");
+  assert.equal(text((await client.record("h", { at: versions[3].time })).entry.value), "9");
+  assert.equal((await client.record("h", { at: heights[0] })).entry.state, "not_kept");
+  assert.equal((await client.record("t/b", { at: 0 })).entry, null);
+  const [{ differences }] = await all(client.diff("", { since: heights[7], until: heights[9] }));
+  assert.deepEqual(
+    differences.map(({ before, after }) => pairs([before, after])),
+    [["h=8", "h=10"]],
+  );
+  await assert.rejects(client.record("h", { at: 1e9 }), { code: "invalid" });
+});
+
+test("the pages of a list are of one state, also once no member holds it", async () => {
+  const keys = Array.from({ length: 900 }, (_, i) => `l/${String(i).padStart(3, "0")}`);
+  await client.transact({ do: keys.map((key) => ({ key, value: "old".repeat(30) })) });
+  const gone = { status: 410, body: '{"code": "pruned", "message": "", "help": ""}' };
+  const forgetful = await meddled((path, forward) => (path.includes("state=") ? gone : forward()));
+  await until("the first member", () => textAt(keys[0], forgetful));
+  const lists = [client, forgetful].map((reader) => reader.list("l/", { limit: 250 }));
+  const firsts = await Promise.all(lists.map(async (list) => (await list.next()).value));
+  const changes = [
+    { key: "l/500", value: null },
+    { key: "l/600", value: "new" },
+    { key: "l/7", value: "new" },
+  ];
+  await client.transact({ do: changes });
+  await until("the first member", () => textAt("l/7", forgetful));
+  for (const [i, list] of lists.entries()) {
+    const entries = [...firsts[i].entries, ...(await entriesOf(list))];
+    assert.deepEqual(
+      pairs(entries),
+      keys.map((key) => `${key}=${"old".repeat(30)}`),
+    );
+  }
+});
+
+test("a page that outgrows its proof ends early, and nothing is left out", async () => {
+  const keys = Array.from({ length: 12 }, (_, i) => `big/${i.toString(16)}`);
+  await Promise.all(keys.map((key) => client.put(key, "x".repeat(120000))));
+  const pages = await all(client.list("big/"));
+  assert.ok(pages.length > 1);
+  assert.deepEqual(
+    pages.flatMap(({ entries }) => entries.map(({ key }) => text(key))),
+    keys,
+  );
+});
+
+test("no changed byte of a page passes", async () => {
+  const { value: page } = await client.list("l/", { limit: 40 }).next();
+  const draw = chance(4);
+  for (let round = 0; round < 60; round++) {
+    const at = draw(round % 2 ? page.proof.length : 2500);
+    assert.throws(() => client.verifier.check(changed(page.proof, at)), ProofError, `at ${at}`);
+  }
+  const padded = JSON.parse(page.proof);
+  padded.map += "0100000005";
+  assert.throws(() => client.verifier.check(padded), /not needed/);
+});
+
+test("a member that lies is found out, and another is asked", async () => {
+  const old = await (await fetch(`${ledger.apis[0]}/v1/kv?key=b&certified=true`)).text();
+  await client.put("b", "true");
+  await client.put("c", "other");
+  const lies = [
+    changing((body) => body.replaceAll(hex(bytes("true")), hex(bytes("lies")))),
+    (path, forward) => forward(path.replace("key=62", "key=63")),
+    changing(() => '{"value": "lies"}'),
+  ];
+  await until("the first member", async () => textAt("c", await meddled(null)));
+  for (const lie of lies) {
+    await assert.rejects((await meddled(lie)).get("b"), ProofError);
+    await assert.rejects((await meddled(lie)).record("b"), ProofError);
+    const two = await meddled(lie, [ledger.apis[0]]);
+    assert.equal(await textAt("b", two), "true");
+  }
+  const skipping = await meddled((path, forward) =>
+    forward(path.replace("from=&", "from=6c2f35&")),
+  );
+  await assert.rejects(skipping.list("l/").next(), /another question/);
+  const lagging = await meddled(
+    (path, forward) => (path.includes("key=62") ? { status: 200, body: old } : forward()),
+    [ledger.apis[0]],
+  );
+  await lagging.get("c");
+  assert.equal(await textAt("b", lagging), "true");
+});
+
+test("one member's refusal of a write does not stand", async () => {
+  const no = { status: 409, body: '{"code": "conflict", "message": "", "help": ""}' };
+  const writer = await meddled(
+    (path, forward) => (path.includes("wait=") ? no : forward()),
+    ledger.apis.slice(1),
+  );
+  assert.equal((await writer.put("r", "1")).code, 0);
+});
+
+test("an answer that is lost makes the same bytes go out again, which execute once", async () => {
+  let losses = 2;
+  const writer = await meddled(async (path, forward) => {
+    const told = await forward();
+    return path.includes("wait=") && losses-- > 0 ? null : told;
+  });
+  await writer.put("once", "1");
+  const sent = front.seen.filter(({ method }) => method === "POST").map(({ body }) => hex(body));
+  assert.ok(sent.length >= 3);
+  assert.equal(new Set(sent).size, 1);
+  assert.equal((await writer.record("once")).entry.version, 1);
+});
+
+test("an id means the same here and on the command line", async () => {
+  await ledger.run("--dir", "ledger", "submit", "--id", "order-17", "put", "order", "paid");
+  const same = await ledger.client({ key: await Key.fromText(ledger.read("home/default.key")) });
+  const { height } = await same.put("order", "paid", { id: "order-17" });
+  const { entry } = await same.record("order");
+  assert.deepEqual([entry.version, entry.height], [1, height]);
+  await assert.rejects(same.put("order", "void", { id: "order-17" }), { code: "conflict" });
+});
+
+test("a forgettable value is read until its owner has it erased", async () => {
+  await billing.createSpace("people/", { writers: ["alice"], forgettable: true });
+  const options = { id: "ann", salt: randomBytes(32) };
+  assert.ok((await billing.putForgettable("people/1", "Ann", options)).holders >= 2);
+  await billing.putForgettable("people/1", "Ann", options);
+  const { entry, proof } = await billing.record("people/1");
+  assert.deepEqual([entry.version, text(await client.reveal(entry))], [1, "Ann"]);
+  const liar = await meddled(changing((body) => body.replace("Ann", "Eve")));
+  await until(
+    "the first member",
+    async () =>
+      (
+        await fetch(
+          `${ledger.apis[0]}/v1/forgettable?key=people/1&digest=${text(entry.value).slice(12)}`,
+        )
+      ).ok,
+  );
+  await assert.rejects(liar.reveal(entry), ProofError);
+  await billing.forget("people/1");
+  await assert.rejects(billing.reveal((await billing.record("people/1")).entry), {
+    code: "forgotten",
+  });
+  await until("the erasure", () =>
+    client.reveal(entry).then(
+      () => false,
+      ({ code }) => code === "forgotten",
+    ),
+  );
+  await verify({ proof });
+});
+
+test("events are chosen by prefix and by signer, and lead to proofs", async () => {
+  const first = async (following) => {
+    for await (const event of client.events(following)) return event;
+  };
+  const event = await first({ prefix: "t/b" });
+  assert.ok(event.operation.transact && Date.parse(event.time) > 0);
+  assert.equal((await client.transaction(event)).sequence, event.sequence);
+  assert.equal((await first({ signer: "alice/billing" })).operation.create_space.prefix, "in/");
+  await assert.rejects(first({ signer: "" }), { code: "malformed" });
+  assert.deepEqual(
+    await all(client.events({ prefix: "none", signal: AbortSignal.timeout(200) })),
+    [],
+  );
+});
+
+test("only the genesis document of the given digest is taken from a member", async () => {
+  const members = ledger.apis;
+  assert.equal(
+    await textAt("order", await Client.connect({ members, chain: ledger.chain })),
+    "paid",
+  );
+  await assert.rejects(Client.connect({ members, chain: "00".repeat(32) }), ProofError);
+  await assert.rejects(Client.connect({ members }), TypeError);
+});
+
+test("writes and events go on while a member is killed and comes back", async () => {
+  const from = (await client.get("a")).certified.sequence;
+  const stop = new AbortController();
+  const readers = [await ledger.client(), await ledger.client({ members: ledger.apis[0] })];
+  const seen = readers.map(() => []);
+  const reading = readers.map(async (reader, i) => {
+    for await (const { sequence } of reader.events({ from, signal: stop.signal }))
+      seen[i].push(sequence);
+  });
+  try {
+    const writer = await ledger.client();
+    await writer.put("k", "before");
+    await until("the first event", () => seen.every(({ length }) => length > 0));
+    await ledger.kill(0);
+    const alone = await ledger.client({ members: ledger.apis[0], timeoutMs: 300 });
+    await assert.rejects(alone.get("k"), { code: "timed_out", message: /does not answer/ });
+    await writer.put("k", "meanwhile");
+    await ledger.restart(0);
+    const { sequence } = await writer.put("k", "after");
+    await until("the last event", () => seen.every((sequences) => sequences.includes(sequence)));
+    for (const sequences of seen)
+      assert.deepEqual(
+        sequences,
+        sequences.map((_, i) => from + i),
+      );
+  } finally {
+    stop.abort();
+    await Promise.all(reading);
+  }
+});
+
+test("proofs hold after views have rotated", async () => {
+  for (const view of [1, 2]) {
+    await until("a rotation", () =>
+      ledger.run("key", "rotate", "--dir", ledger.members[1].dir).then(
+        () => true,
+        () => false,
+      ),
+    );
+    await until(
+      `view ${view}`,
+      async () => (await client.put("v", String(view))).certified.view >= view,
+    );
+  }
+  const proofs = [await client.put("v", "last"), await client.get("v"), await client.record("v")];
+  for (const proved of proofs) {
+    assert.ok(new Verifier(ledger.genesis).check(proved.proof).certified.view >= 2);
+    await verify(proved);
+  }
+});

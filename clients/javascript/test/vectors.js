@@ -1,0 +1,200 @@
+// The checking, against the vectors of tests/golden and against the platform. No member runs.
+
+import assert from "node:assert/strict";
+import { createHash, randomBytes } from "node:crypto";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+
+import { bytes, hex, join, parseExactly, Reader, text, uint, unhex } from "../bytes.js";
+import { isSigned } from "../ed25519.js";
+import { headerDigest } from "../genesis.js";
+import { hash, sha256, sha512 } from "../hashes.js";
+import { Key, ProofError, Verifier } from "../index.js";
+import * as operations from "../operations.js";
+import { momentOf, readQuery, writeQuery } from "../queries.js";
+import { certifiers, readHeader } from "../views.js";
+import { chance, changed } from "./support.js";
+
+const golden = (name) =>
+  readFileSync(new URL(`../../../tests/golden/${name}`, import.meta.url), "utf8");
+const rows = (name) =>
+  golden(name)
+    .split("\n")
+    .filter((line) => /^\w/.test(line))
+    .map((line) => line.split(" "));
+const vectors = Object.fromEntries(rows("vectors.txt"));
+
+test("SHA-2 is the platform's around the ends of its blocks", () => {
+  for (const length of [0, 1, 55, 56, 63, 64, 65, 111, 112, 119, 120, 127, 128, 129, 240, 1000]) {
+    const data = randomBytes(length);
+    assert.equal(hex(sha256(data)), createHash("sha256").update(data).digest("hex"));
+    assert.equal(hex(sha512(data)), createHash("sha512").update(data).digest("hex"));
+  }
+});
+
+test("digests are the frozen ones", () => {
+  assert.equal(hex(hash("group", unhex(vectors["encoded.transactions"]))), vectors["digest.group"]);
+  assert.equal(hex(hash("batch", unhex(vectors["encoded.batch"]))), vectors["digest.batch"]);
+  for (const name of ["header", "header.stateless"]) {
+    const header = readHeader(new Reader(unhex(vectors[`encoded.${name}`])));
+    assert.equal(headerDigest(header), vectors[`digest.${name}`]);
+  }
+  const { genesis } = new Verifier(golden("genesis.json"));
+  assert.equal(genesis.chain, vectors.chain);
+  assert.equal(genesis.block.digest, vectors["digest.header.genesis"]);
+});
+
+test("the chain id is of what a document says, with all 64 bits", () => {
+  const chainOf = (json) => new Verifier(json).genesis.chain;
+  const document = JSON.parse(golden("genesis.json"));
+  delete document.parameters.window;
+  assert.equal(chainOf(`\uFEFF${JSON.stringify(document)}`), vectors.chain);
+  const risking = (digits) =>
+    chainOf(golden("genesis.json").replace(/("one_in": )\d+/, `$1${digits}`));
+  assert.notEqual(risking("18446744073709551614"), risking("18446744073709551615"));
+  assert.notEqual(chainOf(JSON.stringify({ ...document, version: 2 })), vectors.chain);
+  for (const wrong of ["", "null", "{}", JSON.stringify({ ...document, version: 3 })]) {
+    assert.throws(() => new Verifier(wrong), ProofError);
+  }
+  assert.throws(() => new Verifier(golden("genesis.json"), "00".repeat(32)), /another ledger/);
+});
+
+test("signatures hold where ZIP-215 says so", () => {
+  const cases = rows("taming.txt");
+  assert.equal(cases.length, 12);
+  for (const [message, key, signature, verdict] of cases) {
+    assert.equal(
+      isSigned(unhex(key), unhex(signature), unhex(message)),
+      verdict === "holds",
+      signature,
+    );
+  }
+});
+
+test("what the platform signs holds, and with any part changed it does not", async () => {
+  const draw = chance(1);
+  for (let round = 0; round < 12; round++) {
+    const key = await Key.fromText(await (await Key.generate()).toText());
+    const message = randomBytes(1 + draw(300));
+    const parts = [unhex(key.public), await key.sign(message), message];
+    assert.ok(isSigned(...parts));
+    parts[round % 3][draw(parts[round % 3].length)] ^= 1 << draw(8);
+    assert.ok(!isSigned(...parts));
+  }
+  await assert.rejects(Key.fromText("secret 00"), TypeError);
+});
+
+test("a frozen proof holds, and no changed one does", () => {
+  const verifier = new Verifier(golden("proof-genesis.json"));
+  const proved = verifier.check(golden("transaction.proof.json"));
+  assert.deepEqual(
+    [text(proved.operation), proved.clientSequence, proved.height],
+    ["put b 2", 9n, 8],
+  );
+  assert.throws(() => verifier.transaction(proved.proof, proved.client, 7n), /another transaction/);
+  assert.throws(() => verifier.value(proved.proof, "b"), ProofError);
+  assert.throws(() => new Verifier(golden("genesis.json")).check(proved.proof), /another ledger/);
+  const draw = chance(2);
+  const file = proved.proof;
+  for (let round = 0; round < 100; round++) {
+    const at = draw(file.length);
+    assert.throws(() => verifier.check(changed(file, at)), ProofError, `at ${at}`);
+  }
+  assert.throws(() => verifier.check(JSON.stringify(JSON.parse(file))), /not as the ledger writes/);
+});
+
+test("frozen steps lead to their view, and no changed one does", () => {
+  const verifier = new Verifier(golden("proof-genesis.json"));
+  const { views, header, certificate } = JSON.parse(golden("view-2.proof.json"));
+  assert.equal(certifiers(verifier.walk(views), header, certificate).length, 3);
+  assert.throws(
+    () => certifiers(verifier.walk(views.slice(0, 1)), header, certificate),
+    /another view/,
+  );
+  const draw = chance(5);
+  for (let round = 0; round < 100; round++) {
+    const at = draw(views[1].length);
+    assert.throws(() => verifier.walk([views[0], changed(views[1], at)]), ProofError, `at ${at}`);
+  }
+});
+
+test("a certificate needs a quorum of different seats, and a view each step to it", () => {
+  const verifier = new Verifier(golden("proof-genesis.json"));
+  const refused = (name, change, why) => {
+    const proof = JSON.parse(golden(name));
+    change(proof);
+    assert.throws(() => verifier.check(proof), why);
+  };
+  const certificate = (change, why) =>
+    refused("transaction.proof.json", (it) => change(it.certificate), why);
+  certificate(
+    (it) => Object.assign(it, { signers: "03", signatures: it.signatures.slice(0, 2) }),
+    /too few/,
+  );
+  certificate((it) => it.signatures.fill(it.signatures[0]), /does not hold/);
+  certificate((it) => Object.assign(it, { signers: "13" }), /does not hold/);
+  refused("transaction.proof.json", (it) => Object.assign(it.header, { height: "9" }), ProofError);
+  refused("view-2.proof.json", (it) => it.views.pop(), /another view/);
+  refused("view-2.proof.json", (it) => it.views.reverse(), /left out/);
+});
+
+test("JSON keeps every digit, and strings as they are", () => {
+  const json =
+    '{"a": 18446744073709551615, "b": "\\" 18446744073709551615", "c": [9007199254740991, -1e30]}';
+  const read = {
+    a: "18446744073709551615",
+    b: '" 18446744073709551615',
+    c: [2 ** 53 - 1, -1e30],
+  };
+  assert.deepEqual(parseExactly(json), read);
+  assert.equal(parseExactly(`"${"ab".repeat(4 << 20)}"`).length, 8 << 20);
+});
+
+test("operations and queries read back, and damaged ones are read or refused", () => {
+  const draw = chance(3);
+  const some = () => Uint8Array.from({ length: 1 + draw(20) }, () => draw(256));
+  for (let round = 0; round < 500; round++) {
+    const [key, value, limit] = [some(), some(), 1 + draw(1000)];
+    const steps = {
+      if: [
+        { key, value: null },
+        { key, value },
+      ],
+      do: [{ key, value }],
+    };
+    const written = operations.transact(steps);
+    assert.deepEqual(operations.readOperation(written), { name: "transact", ...steps });
+    assert.equal(operations.readOperation(written.subarray(0, draw(written.length))), null);
+    assert.equal(operations.readOperation(join([operations.put(key, value), [0]])), null);
+    const query = {
+      name: "diff",
+      prefix: key,
+      from: value,
+      limit,
+      since: { height: round },
+      until: null,
+    };
+    const asked = writeQuery(query);
+    assert.deepEqual(readQuery(asked), query);
+    asked[draw(asked.length)] = draw(256);
+    try {
+      assert.deepEqual(writeQuery(readQuery(asked)), asked);
+    } catch (error) {
+      assert.ok(error instanceof ProofError || error instanceof RangeError, error);
+    }
+  }
+});
+
+test("what does not fit is refused, not repaired", () => {
+  assert.throws(() => bytes("\ud800"), TypeError);
+  assert.throws(() => operations.put("", "x"), /1 to 1024/);
+  assert.throws(() => operations.put("k", undefined), TypeError);
+  assert.throws(() => operations.transact({ do: [{ key: "k" }] }), TypeError);
+  assert.throws(() => operations.createSpace("a/", { writers: ["alice"], once: true }), /once/);
+  for (const number of [-1, 1.5, 2 ** 53, 2n ** 64n, "1"])
+    assert.throws(() => uint(64, number), RangeError);
+  for (const when of ["yesterday", "17", "2026-02-30", "1969-12-31"])
+    assert.throws(() => momentOf(when), RangeError);
+  assert.deepEqual(momentOf("1970-01-01T01:00:01.000002+01:00"), { microseconds: 1000002 });
+  assert.equal(text(bytes("\uFEFFa")), "\uFEFFa");
+});

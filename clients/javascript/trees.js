@@ -1,0 +1,139 @@
+// The ways from a root to what it holds: the log of receipts, the map, the ordered tree.
+//
+// Source: RFC 9162, 2.1.3.2; docs/reference/formats.md, "Key-value machine";
+// docs/reference/records.md. Holds: nothing is given out that does not lead to the root.
+
+import { compare, hex, join, Reader, same } from "./bytes.js";
+import { need, ProofError } from "./errors.js";
+import { hash, sha256 } from "./hashes.js";
+
+/** @typedef {{key: Uint8Array, body: Uint8Array}} Row */
+/** @typedef {{digest: string, isLeaf: boolean, rows: Row[], below: (Page | null)[]}} Page */
+
+const [LEAF, INNER] = [5, 6];
+const LEVELS_MAX = 32;
+
+/**
+ * The root of a log of `size` receipts that has `receipt` at `place`.
+ * @param {Uint8Array} receipt @param {number} place @param {number} size @param {Uint8Array[]} path
+ */
+export function logRoot(receipt, place, size, path) {
+  need(place < size, "a receipt beyond the log");
+  let [node, at, last] = [sha256(join([[0], receipt])), BigInt(place), BigInt(size - 1)];
+  for (const sibling of path) {
+    need(last > 0n, "a path that is too long");
+    const isRight = at % 2n === 1n || at === last;
+    node = sha256(join(isRight ? [[1], sibling, node] : [[1], node, sibling]));
+    while (isRight && at % 2n === 0n && at > 0n) [at, last] = [at / 2n, last / 2n];
+    [at, last] = [at / 2n, last / 2n];
+  }
+  need(last === 0n, "a path that is too short");
+  return hex(node);
+}
+
+/**
+ * The value of `key` in the map of `root`; null where it is absent.
+ * @param {string} root @param {Uint8Array} key @param {Uint8Array} way
+ */
+export function mapValue(root, key, way) {
+  const [reader, path] = [new Reader(way), hash("map", [4], key)];
+  const [version, kind] = reader.take(2);
+  need(version === 1 && kind <= 2, "a path of another format");
+  const value = kind === 1 ? reader.part() : null;
+  need(value || same(reader.take(32), path), "a path of another key");
+  let node = value ? hash("map", [1], path, hash("map", [3], value)) : hash("map", [0]);
+  if (kind === 2) {
+    const other = reader.take(32);
+    need(!same(other, path), "a key that is there is said to be absent");
+    node = hash("map", [1], other, reader.take(32));
+  }
+  const step = () => ({ bit: reader.uint(8), sibling: reader.take(32) });
+  const steps = kind === 0 ? [] : reader.list(16, step);
+  reader.end();
+  let below = 256;
+  for (const { bit, sibling } of steps.reverse()) {
+    need(bit < below, "a path whose bits do not increase");
+    const isHigh = (path[bit >> 3] >> (7 - (bit & 7))) & 1;
+    node = hash("map", [2, bit], ...(isHigh ? [sibling, node] : [node, sibling]));
+    below = bit;
+  }
+  need(hex(node) === root, "a path to another state");
+  return value;
+}
+
+/** Reads as much of an ordered tree as some of its pages hold, and notes which were opened. */
+export class Walk {
+  /** @type {string[]} */
+  #given;
+  /** @type {Set<string>} */
+  #opened = new Set();
+  #root;
+
+  /** @param {string} root @param {Uint8Array[]} pages */
+  constructor(root, pages) {
+    const read = pages.map(readPage);
+    this.#given = read.map(({ digest }) => digest);
+    this.#root = link(root, new Map(read.map((page) => [page.digest, page])), LEVELS_MAX);
+  }
+
+  /** The body of the row of `key`. @param {Uint8Array} key */
+  get(key) {
+    let page = this.#open(this.#root);
+    while (!page.isLeaf) page = this.#open(page.below[childOf(page, key)]);
+    return page.rows.find((row) => same(row.key, key))?.body ?? null;
+  }
+
+  /**
+   * The rows from the key `from` on; throws where the next page is not there.
+   * @param {Uint8Array} from @returns {Generator<Row>}
+   */
+  *scan(from, node = this.#root) {
+    const page = this.#open(node);
+    if (page.isLeaf) yield* page.rows.filter((row) => compare(row.key, from) >= 0);
+    for (const child of page.below.slice(childOf(page, from))) yield* this.scan(from, child);
+  }
+
+  /** Refuses pages that no read opened: every byte of a proof counts. */
+  end() {
+    const isExact = [...this.#opened].sort().join() === this.#given.join();
+    need(isExact, "a page that is not needed, or pages in another order");
+  }
+
+  /** @param {Page | null | undefined} page */
+  #open(page) {
+    if (!page) throw new ProofError("a page that is needed is missing");
+    this.#opened.add(page.digest);
+    return page;
+  }
+}
+
+/** @param {Uint8Array} data @returns {Page} */
+function readPage(data) {
+  const reader = new Reader(data);
+  const rows = [];
+  const kind = reader.uint(8);
+  need(kind === LEAF || kind === INNER, "a page of another kind");
+  while (reader.rest.length > 0) rows.push({ key: reader.part(16), body: reader.part(32) });
+  return { digest: hex(hash("map", data)), isLeaf: kind === LEAF, rows, below: [] };
+}
+
+/**
+ * The page of `digest` with those below it. Each is taken out of `pages`, so that made-up ones
+ * cannot name each other into a tree of any size; an empty leaf may repeat.
+ * @param {string} digest @param {Map<string, Page>} pages @param {number} levels
+ * @returns {Page | null}
+ */
+function link(digest, pages, levels) {
+  const page = pages.get(digest);
+  if (!page || levels === 0) return null;
+  if (!page.isLeaf || page.rows.length > 0) pages.delete(digest);
+  if (!page.isLeaf) page.below = page.rows.map(({ body }) => link(hex(body), pages, levels - 1));
+  return page;
+}
+
+/** Which child of an inner page may hold `key`. @param {Page} page @param {Uint8Array} key */
+function childOf({ rows }, key) {
+  let child = 0;
+  while (child + 1 < rows.length && compare(rows[child + 1].key, key) <= 0) child++;
+  return child;
+}

@@ -1,0 +1,161 @@
+// Who may certify: leads from the founders to the committee of any view, and checks certificates.
+//
+// Source: docs/reference/formats.md, "Certificates" and "View chain".
+// Holds: a view comes about only by a step that a quorum of the view before it certified.
+
+import { hex, join, part, Reader, uint, unhex } from "./bytes.js";
+import { isSigned } from "./ed25519.js";
+import { need } from "./errors.js";
+import { headerDigest, statement } from "./genesis.js";
+import { hash } from "./hashes.js";
+
+/** @import { Genesis, Header, Link } from "./genesis.js" */
+/** @typedef {{id: string, name: string, key: string | null}} Seat */
+/** @typedef {{number: number, chain: string, seats: Seat[], opened: Link}} View */
+/**
+ * @typedef {{ballot: {kind: string, view: number, regency: number, height: number, digest: string},
+ *   signers: string, signatures: string[]}} Certificate
+ */
+
+const KINDS = ["propose", "write", "accept", "persist"];
+const KEY_PROOF_BYTES = 160;
+
+/** How many of so many seats may fail. @param {number} seats */
+export const faultsOf = (seats) => Math.floor((seats - 1) / 3);
+
+/** @param {string} identity */
+const memberId = (identity) => hex(hash("member", unhex(identity)));
+
+/** View 0. @param {Genesis} genesis @returns {View} */
+export function foundingView({ chain, founders, block }) {
+  const seats = founders.map(({ name, identity, key }) => ({ id: memberId(identity), name, key }));
+  return { number: 0, chain, seats, opened: block };
+}
+
+/**
+ * The names of those who certified `header`, if they are a quorum of `view`.
+ * @param {View} view @param {Header} header @param {Certificate} certificate
+ */
+export function certifiers(view, header, { ballot, signers, signatures }) {
+  const { chain, number, seats } = view;
+  need(header.chain === chain && header.version === 1, "a block of another ledger");
+  need(header.view === number && header.height > view.opened.height, "a block of another view");
+  const digest = headerDigest(header);
+  need(ballot.kind === "persist" && ballot.regency === 0, "a certificate of other votes");
+  const isOfHeader = ballot.view === number && ballot.height === header.height;
+  need(isOfHeader && ballot.digest === digest, "a certificate of another block");
+  const bitmap = unhex(signers);
+  need(bitmap.length <= 32 && bitmap.at(-1) !== 0, "signers in another form");
+  const places = Array.from({ length: 8 * bitmap.length }, (_, place) => place);
+  const signed = places.filter((place) => (bitmap[place >> 3] >> (place & 7)) & 1);
+  need(signed.length === signatures.length, "signatures that no seat gave");
+  need(2 * signed.length > seats.length + faultsOf(seats.length), "too few signatures");
+  const numbers = [number, 0, header.height].map((field) => uint(64, field));
+  const said = statement("persist", chain, [...numbers, unhex(digest)]);
+  return signed.map((place, i) => {
+    const key = seats[place]?.key;
+    need(key && isSigned(unhex(key), unhex(signatures[i]), said), "a signature that does not hold");
+    return seats[place].name;
+  });
+}
+
+/**
+ * The view that `step` makes after `view`.
+ * @param {View} view
+ * @param {string} step
+ * @returns {View}
+ */
+export function nextView(view, step) {
+  const reader = new Reader(unhex(step));
+  const [header, body] = [readHeader(reader), readBody(reader)];
+  const certificate = readCertificate(reader);
+  reader.end();
+  const { chain, opened } = view;
+  const last = header.reconfiguration;
+  need(body.makes === view.number + 1, "a view that is left out");
+  need(last.height === opened.height && last.digest === opened.digest, "a step of another view");
+  need(header.body === body.root, "a committee that its block does not name");
+  certifiers(view, header, certificate);
+
+  const faults = faultsOf(body.seats.length);
+  const carried = body.seats.filter(({ fresh }) => !fresh);
+  const old = carried.filter(({ id }) => view.seats.some((seat) => seat.id === id));
+  need(
+    new Set(body.seats.map(({ id }) => id)).size === body.seats.length,
+    "a member with two seats",
+  );
+  need(carried.length <= faults, "a view with too few fresh keys");
+  need(old.length <= faultsOf(view.seats.length), "a view with too many old keys");
+  const seats = body.seats.map(({ id, fresh }) => {
+    const member = body.members.get(id);
+    need(member, "a seat of nobody");
+    if (!fresh) return { id, name: member.name, key: member.key };
+    const [identity, key] = [unhex(member.identity), fresh.subarray(0, 32)];
+    const about = [uint(64, body.makes), body.assemble, identity, key];
+    const isHeld = isSigned(key, fresh.subarray(32, 96), statement("possess", chain, about));
+    const isOwn = isSigned(identity, fresh.subarray(96), statement("certify", chain, about));
+    need(isHeld && isOwn, "a fresh key that is not its member's");
+    return { id, name: member.name, key: hex(key) };
+  });
+  const opening = { height: header.height, digest: certificate.ballot.digest };
+  return { number: body.makes, chain, seats, opened: opening };
+}
+
+/** @param {Reader} reader @returns {Header} */
+export function readHeader(reader) {
+  const link = () => ({ height: reader.uint(64), digest: reader.digest() });
+  return {
+    version: reader.uint(8),
+    chain: reader.digest(),
+    height: reader.uint(64),
+    view: reader.uint(64),
+    previous: reader.digest(),
+    body: reader.digest(),
+    receipts: { size: reader.uint(64), root: reader.digest() },
+    state: reader.flag() ? reader.digest() : null,
+    timestamp_us: reader.uint(64),
+    checkpoint: link(),
+    reconfiguration: link(),
+  };
+}
+
+/** A body of kind 3, and its root. @param {Reader} reader */
+function readBody(reader) {
+  const [makes, height, assemble] = [reader.uint(64), reader.take(8), reader.take(32)];
+  const listed = reader.list(64, () => {
+    const [identity, name, address] = [reader.digest(), reader.text(64), reader.part(64)];
+    const [weight, proof] = [reader.uint(32), reader.take(KEY_PROOF_BYTES)];
+    const hashed = [unhex(identity), part(name, 64), part(address, 64), uint(64, weight), proof];
+    return { identity, name, key: hex(proof.subarray(0, 32)), hashed: join(hashed) };
+  });
+  const members = new Map(listed.map((member) => [memberId(member.identity), member]));
+  need(members.size === listed.length, "a member that is listed twice");
+  const before = reader.rest;
+  const seats = reader.list(64, () => {
+    return { id: reader.digest(), fresh: reader.flag() ? reader.take(KEY_PROOF_BYTES) : null };
+  });
+  const seated = before.subarray(0, before.length - reader.rest.length);
+  const threshold = reader.flag() ? [[1], part(reader.part(64), 64)] : [[0], uint(64, 0)];
+  const list = [uint(64, listed.length), join(listed.map(({ hashed }) => hashed))];
+  const root = hash(
+    "body",
+    [1, 3],
+    uint(64, makes),
+    height,
+    assemble,
+    ...list,
+    seated,
+    ...threshold,
+  );
+  return { makes, assemble, members, seats, root: hex(root) };
+}
+
+/** @param {Reader} reader @returns {Certificate} */
+function readCertificate(reader) {
+  const [kind, view, regency] = [KINDS[reader.uint(32)], reader.uint(64), reader.uint(64)];
+  return {
+    ballot: { kind, view, regency, height: reader.uint(64), digest: reader.digest() },
+    signers: hex(reader.part(64)),
+    signatures: reader.list(64, () => hex(reader.take(64))),
+  };
+}
