@@ -1,22 +1,71 @@
 //! The page that shows the ledger in a browser, and the genesis document that it checks against.
 //!
-//! In: a request. Out: files that are part of the program.
+//! Source: Content Security Policy Level 3; Trusted Types. In: a request.
+//! Out: files that are part of the program. Holds: a browser runs these files and nothing else,
+//! turns no text into markup, and asks no other host.
+//! Elsewhere: the views (`page/`), the checking of proofs (`clients/javascript`).
+
+use std::sync::LazyLock;
 
 use axum::extract::State;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{
+    CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
+};
 use axum::response::{IntoResponse, Response};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 
 use super::extract::{Ask, Named};
 use super::problem::{Problem, Refusal};
 use super::reads::NoQuery;
 use super::routes::Door;
+use crate::crypto::sha256;
 
-pub(super) async fn index() -> Problem {
-    Problem::unknown_path("/")
+const INDEX: &str = include_str!("page/index.html");
+
+/// Files with their names, folder by folder.
+macro_rules! files {
+    ($($folder:literal: $($name:literal)*;)*) => {
+        &[$($(($name, include_str!(concat!($folder, $name))),)*)*]
+    };
 }
 
-pub(super) async fn file(Named(name): Named<String>) -> Problem {
-    Problem::unknown_path(&name)
+/// What is served below `/page/`: the page's own, and those of the client that it imports.
+const FILES: &[(&str, &str)] = files! {
+    "page/":
+        "page.css" "app.js" "blocks.js" "dom.js" "entries.js" "member.js" "overview.js"
+        "places.js" "search.js" "shown.js" "transaction.js" "trust.js";
+    "../../clients/javascript/":
+        "bytes.js" "ed25519.js" "errors.js" "forgettable.js" "genesis.js" "hashes.js"
+        "members.js" "operations.js" "proofs.js" "queries.js" "records.js" "trees.js" "views.js";
+};
+
+/// The one script inside [`INDEX`], which finds the others, is allowed by its digest.
+static POLICY: LazyLock<String> = LazyLock::new(|| {
+    let script = INDEX.split_once("<script type=\"module\">");
+    let script = script.and_then(|(_, rest)| rest.split_once("</script>"));
+    let (script, _) = script.expect("the page has a script");
+    // A browser reads the ends of lines as line feeds, however the file was checked out.
+    let digest = sha256(&[script.replace("\r\n", "\n").as_bytes()]);
+    format!(
+        "default-src 'none'; script-src 'self' 'sha256-{}'; style-src 'self'; img-src data:; \
+         connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+         require-trusted-types-for 'script'; trusted-types 'none'",
+        STANDARD.encode(digest.as_bytes())
+    )
+});
+
+pub(super) async fn index() -> Response {
+    served("text/html; charset=utf-8", INDEX)
+}
+
+pub(super) async fn file(Named(name): Named<String>) -> Result<Response, Problem> {
+    let found = FILES.iter().find(|(known, _)| *known == name);
+    let (_, text) = found.ok_or_else(|| Problem::unknown_path(&format!("/page/{name}")))?;
+    Ok(match name.ends_with(".css") {
+        true => served("text/css; charset=utf-8", text),
+        false => served("text/javascript; charset=utf-8", text),
+    })
 }
 
 pub(super) async fn genesis(
@@ -26,4 +75,14 @@ pub(super) async fn genesis(
     let what = "the genesis document".into();
     let genesis = door.host.genesis().ok_or(Refusal::NotFound { what })?;
     Ok(([(CONTENT_TYPE, "application/json")], genesis.to_json()).into_response())
+}
+
+fn served(media: &'static str, text: &'static str) -> Response {
+    let headers = [
+        (CONTENT_TYPE, media),
+        (CONTENT_SECURITY_POLICY, POLICY.as_str()),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (REFERRER_POLICY, "no-referrer"),
+    ];
+    (headers, text).into_response()
 }

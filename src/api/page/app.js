@@ -1,0 +1,187 @@
+// The frame of the page, and which view stands in it.
+//
+// Holds: a view is shown whole or not at all; none is shown of a member whose ledger is another
+// than the reader named; a view that follows the ledger leaves focus and selection where they are.
+
+import { block, blocks } from "./blocks.js";
+import { asking, button, el, facts, heading, link, nodes, note } from "./dom.js";
+import { key, keys, spaces } from "./entries.js";
+import { LedgerError, ProofError } from "./errors.js";
+import { Member } from "./member.js";
+import { pause } from "./members.js";
+import { about, overview } from "./overview.js";
+import { here, to } from "./places.js";
+import { client, search } from "./search.js";
+import { digest, words } from "./shown.js";
+import { transaction } from "./transaction.js";
+import { trustBar, trustedChain } from "./trust.js";
+
+/** @import { Content } from "./dom.js" */
+/** @import { Place } from "./places.js" */
+/** @typedef {(member: Member, place: Place) => Promise<Content[]>} View */
+
+/** @type {Map<string, View>} */
+const VIEWS = new Map(
+  Object.entries({ "": overview, blocks, block, transaction, key, keys, spaces, search, client }),
+);
+const MENU = { Overview: "", Keys: "keys", Spaces: "spaces", Blocks: "blocks" };
+/** Between two looks of the overview, or at a member that does not answer. */
+const AGAIN_MS = 3000;
+
+const menu = Object.entries(MENU).map(([name, view]) => link(to(view), name));
+const [bar, shown] = [
+  el("section", { id: "trust", "aria-label": "What you trust" }),
+  el("div", { id: "view" }),
+];
+const main = el("main", {}, bar, shown);
+/** Ends what the view before still does. */
+let visit = new AbortController();
+
+export function start() {
+  const name = "Key, prefix, client, height or digest";
+  const field = { type: "search", id: "search", "aria-label": name, placeholder: name };
+  const form = asking(field, "Search", (typed) => {
+    if (!typed) return;
+    const before = location.hash;
+    location.assign(to("search", typed.replace(/\p{Surrogate}/gu, "\uFFFD")));
+    if (location.hash === before) show(true);
+  });
+  form.setAttribute("role", "search");
+  const skip = button("Skip to the content", () => shown.querySelector("h1")?.focus());
+  skip.className = "skip";
+  const brand = el("a", { href: to(""), class: "brand" }, "consortium");
+  const origin = "This page comes from one member, and asks no other. ";
+  document.body.append(
+    skip,
+    el("header", {}, el("div", {}, brand, el("nav", {}, menu), form)),
+    main,
+    el("footer", {}, origin, link(to("about"), "What is checked, and what is not")),
+  );
+  addEventListener("hashchange", () => show(true));
+  addEventListener("keydown", (event) => {
+    const isTyping = event.target instanceof HTMLInputElement || event.ctrlKey || event.metaKey;
+    if (event.key !== "/" || isTyping) return;
+    event.preventDefault();
+    form.querySelector("input")?.select();
+  });
+  askForTrust();
+  show(false);
+}
+
+function askForTrust() {
+  const changed = () => {
+    askForTrust();
+    // A verdict under the digest before must not stand while the view is asked for again.
+    shown.replaceChildren();
+    bar.querySelector("input")?.focus();
+    show(trustedChain() !== null);
+  };
+  bar.replaceChildren(trustBar(changed));
+}
+
+/** Shows the view of the address, again and again where it goes on. @param {boolean} takesFocus */
+async function show(takesFocus) {
+  visit.abort();
+  visit = new AbortController();
+  const [{ signal }, place] = [visit, here()];
+  for (const item of menu) {
+    item.ariaCurrent = item.getAttribute("href") === to(place.view) ? "page" : null;
+  }
+  main.ariaBusy = "true";
+  for (let isFirst = true; !signal.aborted; isFirst = false) {
+    const { content, goesOn } = await look(place, signal).catch(trouble);
+    if (signal.aborted) return;
+    if (isFirst) shown.replaceChildren(...nodes(content));
+    else renew(nodes(content));
+    const title = shown.querySelector("h1");
+    document.title = `${title?.innerText.replace("\n", " ").slice(0, 80)} · consortium`;
+    main.ariaBusy = "false";
+    if (isFirst && takesFocus) {
+      title?.focus({ preventScroll: true });
+      scrollTo(0, 0);
+    }
+    if (!goesOn) return;
+    do await pause(AGAIN_MS, signal);
+    while (document.hidden && !signal.aborted);
+  }
+}
+
+/** Replaces the parts that changed. @param {(Node | string)[]} fresh */
+function renew(fresh) {
+  const focused = shown.contains(document.activeElement) ? document.activeElement : null;
+  const old = [...shown.childNodes];
+  if (old.length !== fresh.length) shown.replaceChildren(...fresh);
+  else {
+    for (const [i, node] of fresh.entries()) {
+      if (typeof node === "string" || !old[i].isEqualNode(node)) old[i].replaceWith(node);
+    }
+  }
+  if (!focused || focused.isConnected) return;
+  const twin = [...shown.querySelectorAll("a")].find((it) => it.isEqualNode(focused));
+  (twin ?? shown.querySelector("h1"))?.focus({ preventScroll: true });
+}
+
+/**
+ * @param {Place} place
+ * @param {AbortSignal} signal
+ * @returns {Promise<{content: Content[], goesOn?: boolean}>}
+ */
+async function look(place, signal) {
+  if (place.view === "about") return { content: about() };
+  const view = VIEWS.get(place.view);
+  if (!view) return { content: [heading("", "No such page"), link(to(""), "To the overview")] };
+  const { status, member } = await Member.meet(signal);
+  if (!member) {
+    const { stage, seconds_left: left } = status.bootstrap;
+    const how = [words(status.name), " is at the stage ", el("code", {}, words(stage))];
+    const wait = `${left ? `, with about ${left} s left of it` : ""}. This page goes on by itself.`;
+    return {
+      content: [heading("", "This member is starting"), note("open", "Not yet:", how, wait)],
+      goesOn: true,
+    };
+  }
+  const [trusted, { chain }] = [trustedChain(), member.genesis];
+  if (trusted && trusted !== chain) {
+    const why = "Either the digest is mistyped or outdated, or this member serves another ledger.";
+    const both = facts({ "Your digest": digest(trusted), "This member's": digest(chain) });
+    return {
+      content: [
+        heading("", "This is another ledger"),
+        note("bad", "Nothing of it is shown.", why),
+        both,
+      ],
+    };
+  }
+  return { content: await view(member, place), goesOn: view === overview };
+}
+
+/** What stands in place of a view that failed. @param {any} error */
+function trouble(error) {
+  /**
+   * @type {(title: string, tone: import("./dom.js").Tone, lead: string, ...rest: Content[]) =>
+   *   Content[]}
+   */
+  const told = (title, tone, lead, ...rest) => [heading("", title), note(tone, lead, ...rest)];
+  const said = words(error.message);
+  if (error instanceof ProofError) {
+    const rest = ". Nothing of it is shown. Ask another member, and tell its operator.";
+    return { content: told("The proof does not hold", "bad", "This member sent", said, rest) };
+  }
+  if (!(error instanceof LedgerError))
+    return { content: told("This cannot be shown", "bad", "Why:", said) };
+  if (error.code === "pruned") {
+    const rest =
+      ". Another member or an archive may have it; keys keep their history apart from blocks.";
+    return { content: told("Kept no longer", "plain", "This member says:", said, rest) };
+  }
+  const again = ". This page keeps asking; each other member has the same page.";
+  if (error.code === "unreachable") {
+    return {
+      content: told("The member does not answer", "open", "It may be down:", said, again),
+      goesOn: true,
+    };
+  }
+  const goesOn = error.retryAfterMs > 0 || Number(error.status) >= 500;
+  const title = goesOn ? "The member cannot answer now" : "The member refuses this";
+  return { content: told(title, "open", "It says:", said, goesOn ? again : "."), goesOn };
+}

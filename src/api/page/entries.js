@@ -1,0 +1,220 @@
+// The views of records: a key with its history, lists, spaces.
+//
+// Holds: each part stands below the verdict of its own proof, and is read out of that proof.
+
+import { bytes, hex, unhex } from "./bytes.js";
+import { asking, el, facts, heading, link, note, pager, remark, soft, table, tag } from "./dom.js";
+import { fetchValue } from "./forgettable.js";
+import { digestIn, hasKeys } from "./operations.js";
+import { meant, numberIn, to, typed } from "./places.js";
+import { rangeOf } from "./queries.js";
+import * as show from "./shown.js";
+import { verdict } from "./trust.js";
+
+/** @import { View } from "./app.js" */
+/** @import { Member } from "./member.js" */
+/** @import { Entry, Space, Version } from "./records.js" */
+
+const PAGE = 50;
+
+/** Said in place of a view that only `records` has. @param {Member} member @param {string} title */
+function lacking({ genesis: { application } }, title) {
+  const instead = hasKeys(application)
+    ? "Search for a whole key to see its value with a proof."
+    : "Its transactions are in the blocks, each with a proof.";
+  const runs = ["This ledger runs ", el("code", {}, show.words(application)), ". "];
+  return [
+    heading("", title),
+    note("plain", "Only records has lists, history and spaces.", runs, instead),
+  ];
+}
+
+/** The proved value of a key. @param {Member} member @param {Uint8Array} key */
+export async function provedValue(member, key) {
+  const proof = await member.proof(`v1/kv?certified=true&encoding=hex&key=${hex(key)}`);
+  return member.verifier.value(proof, key);
+}
+
+/** @type {View} */
+export async function key(member, { subject, options }) {
+  const title = heading("Key", show.data(subject));
+  const { application } = member.genesis;
+  if (!hasKeys(application)) return lacking(member, "Key");
+  if (application === "kv") {
+    const proved = await provedValue(member, subject);
+    const value = proved.value
+      ? show.whole(proved.value, "card")
+      : note("plain", "Absent.", "Nothing is under this key.");
+    return [
+      title,
+      verdict(member, proved, "value"),
+      value,
+      remark("This ledger runs kv, which keeps no history."),
+    ];
+  }
+  const from = numberIn(options.get("from")) ?? null;
+  const [page, spaces] = await Promise.all([
+    member.page({ name: "history", key: subject, from, limit: PAGE }),
+    member.page({ name: "spaces", ...rangeOf(subject, { limit: 1 }) }),
+  ]);
+  const versions = /** @type {Version[]} */ (page.entries);
+  const space = spaces.spaces.find(({ prefix }) => prefix.length <= subject.length);
+  const values = await Promise.all(versions.map((it) => revealed(member, it, space)));
+  const rows = versions.map((it, i) => {
+    const value = values[i];
+    const shown = value instanceof Uint8Array ? show.brief(value) : value;
+    return [
+      show.number(it.version),
+      shown,
+      show.signer(it),
+      show.time(it.time),
+      show.blockLink(it.height),
+    ];
+  });
+  const [newest, oldest] = [values[0], versions.at(-1)?.version ?? 1];
+  const none =
+    from === null
+      ? "Nothing is under this key, and no earlier version of it is kept."
+      : "These versions are kept no longer.";
+  return [
+    title,
+    verdict(member, page, "history"),
+    from === null &&
+      newest &&
+      (newest instanceof Uint8Array
+        ? show.whole(newest, "card")
+        : el("p", { class: "note" }, newest)),
+    el("h2", {}, "History"),
+    table(["Version", "Value", "Signer", "Time", "Block"], rows, none),
+    page.next === null && oldest > 1 && remark(`Versions before ${oldest} are kept no longer.`),
+    pager({
+      Newest: from !== null && to("key", subject),
+      Older: typeof page.next === "number" && to("key", subject, { from: page.next }),
+    }),
+    el("h2", {}, "Who may write"),
+    space
+      ? spaceFacts(space)
+      : el("p", { class: "note" }, "Every client: this key is in no space."),
+  ];
+}
+
+/**
+ * The bytes of a version, or why there are none. Those of a forgettable one fit its proved digest.
+ * @param {Member} member
+ * @param {Version} version
+ * @param {Space | undefined} space
+ */
+async function revealed(member, version, space) {
+  const { key, value, state } = version;
+  if (!value || state !== "present") return tag(state === "deleted" ? "plain" : "open", state);
+  if (!space?.forgettable || !digestIn(value)) return value;
+  const ask = async (/** @type {string} */ path) => ({ text: "", json: await member.said(path) });
+  return fetchValue(ask, key, value).catch((error) => {
+    if (!error.status) throw error;
+    return soft("forgettable; this member does not have the bytes");
+  });
+}
+
+/** @param {Space} space */
+function spaceFacts(space) {
+  const { entries, history } = show.rulesOf(space);
+  return facts({
+    Space: link(to("keys", space.prefix), show.data(space.prefix)),
+    Owner: show.words(space.owner),
+    Writers: show.listed(space.writers),
+    Entries: entries,
+    History: history,
+    Values: space.forgettable ? "its owner can have them erased" : "cannot be erased",
+  });
+}
+
+/** @param {Entry[]} entries @param {string} [none] */
+export function entriesTable(entries, none) {
+  const rows = entries.map((it) => {
+    if (it.state === "not_kept") return [show.keyLink(it.key), soft("kept no longer"), "", ""];
+    const isPlain = it.state === "present" && it.value;
+    return [
+      show.keyLink(it.key),
+      isPlain ? show.brief(isPlain) : tag("open", it.state),
+      show.signer(it),
+      show.time(it.time),
+    ];
+  });
+  return table(["Key", "Value", "Signer", "Time"], rows, none);
+}
+
+/**
+ * Where a page begins, and the height of the state that the first one was of.
+ * @param {URLSearchParams} options
+ */
+function paging(options) {
+  const digits = options.get("from") ?? "";
+  return {
+    from: /^([0-9a-f]{2})+$/.test(digits) ? unhex(digits) : bytes(""),
+    at: numberIn(options.get("at")),
+  };
+}
+
+/** @type {View} */
+export async function keys(member, { subject, options }) {
+  if (member.genesis.application !== "records") return lacking(member, "Keys");
+  const { from, at } = paging(options);
+  // Further pages look back to the first one's height, so their links last.
+  const moment = at === undefined ? null : { height: at };
+  const page = await member.page({
+    name: "list",
+    ...rangeOf(subject, { from, limit: PAGE }),
+    at: moment,
+  });
+  const field = {
+    "aria-label": "Prefix",
+    placeholder: "Keys that begin with…",
+    value: typed(subject),
+  };
+  const further = { from: page.next ?? "", at: at ?? page.certified.height };
+  return [
+    subject.length > 0 ? heading("Keys that begin with", show.data(subject)) : heading("", "Keys"),
+    asking(field, "List", (prefix) => location.assign(to("keys", meant(prefix)))),
+    verdict(member, page, "list"),
+    at !== undefined &&
+      remark("As they stood after block ", show.blockLink(at), ", like the first page."),
+    entriesTable(
+      page.entries,
+      page.next === null ? "There are no such keys." : "None on this page.",
+    ),
+    pager({
+      "First page": from.length > 0 && to("keys", subject),
+      "Next page": page.next !== null && to("keys", subject, further),
+    }),
+  ];
+}
+
+/** @type {View} */
+export async function spaces(member, { options }) {
+  if (member.genesis.application !== "records") return lacking(member, "Spaces");
+  const { from } = paging(options);
+  const page = await member.page({ name: "spaces", ...rangeOf("", { from, limit: PAGE }) });
+  const rows = page.spaces.map((space) => {
+    const { entries, history } = show.rulesOf(space);
+    const prefix = link(to("keys", space.prefix), show.data(space.prefix, show.BRIEF));
+    const rule = [
+      entries,
+      space.forgettable && " ",
+      space.forgettable && tag("open", "forgettable"),
+    ];
+    return [prefix, show.words(space.owner), show.listed(space.writers), rule, history];
+  });
+  const none = "There are none yet. A member makes one with: consortium space create PREFIX";
+  return [
+    heading("", "Spaces"),
+    remark(
+      "A space is a prefix with an owner and rules. Outside of spaces every client may write.",
+    ),
+    verdict(member, page, "spaces"),
+    table(["Prefix", "Owner", "Writers", "Entries", "History"], rows, none),
+    pager({
+      "First page": from.length > 0 && to("spaces"),
+      "Next page": page.next !== null && to("spaces", "", { from: page.next }),
+    }),
+  ];
+}

@@ -1,0 +1,127 @@
+// Asks the member that served this page, and nobody else.
+//
+// Holds: addresses are relative to the page's files, so a path before them stays; a view that the
+// reader has left asks nothing more. Elsewhere: what is believed (trust.js).
+
+import { ProofError } from "./errors.js";
+import { pause, request } from "./members.js";
+import { Verifier } from "./proofs.js";
+import { pathOf } from "./queries.js";
+
+/** Where the member is. */
+export const BASE = new URL("..", import.meta.url);
+
+const ANSWER_MS = 20000;
+/** Requests at once, as many as a browser makes to one host. */
+const AT_ONCE = 6;
+/** One look through blocks ends after so many of them, or after so many transactions. */
+const [LOOK_BLOCKS, LOOK_TRANSACTIONS] = [200, 20000];
+
+/** Of the document that the member gave. @type {Verifier | undefined} */
+let verifier;
+
+/** The member, as one view sees it. */
+export class Member {
+  /** @param {AbortSignal} signal @param {any} status @param {Verifier} ledger */
+  constructor(signal, status, ledger) {
+    this.signal = signal;
+    this.status = status;
+    this.verifier = ledger;
+    this.genesis = ledger.genesis;
+  }
+
+  /** Gives the status alone where the member is starting. @param {AbortSignal} signal */
+  static async meet(signal) {
+    const status = (await ask("v1/status", signal)).json;
+    if (status.bootstrap) return { status };
+    if (!verifier || verifier.genesis.chain !== status.chain) {
+      verifier = new Verifier((await ask("v1/genesis", signal)).text, String(status.chain));
+    }
+    return { status, member: new Member(signal, status, verifier) };
+  }
+
+  /** What the member says. @param {string} path */
+  async said(path) {
+    return (await ask(path, this.signal)).json;
+  }
+
+  /** The proof in its answer. @param {string} path @returns {Promise<object>} */
+  async proof(path) {
+    const { proof } = await this.said(path);
+    if (!(proof instanceof Object)) throw new ProofError("an answer without a proof");
+    // A long chain of views takes seconds the first time: the page stays awake meanwhile.
+    const steps = Array.isArray(proof.views) ? proof.views : [];
+    for (let walked = 1, awake = performance.now(); walked < steps.length; walked++) {
+      this.verifier.walk(steps.slice(0, walked));
+      if (performance.now() - awake < 50) continue;
+      await pause(0);
+      this.signal.throwIfAborted();
+      awake = performance.now();
+    }
+    return proof;
+  }
+
+  /** @param {import("./queries.js").Query} query @param {number} [state] */
+  async page(query, state) {
+    const page = this.verifier.page(await this.proof(pathOf(query, state)), query);
+    if (state === undefined || page.certified.height === state) return page;
+    throw new ProofError("a page of another state");
+  }
+
+  /**
+   * So many blocks from `top` down, as far as the member keeps them.
+   * @param {number} top @param {number} count @param {number} limit Transactions of each.
+   */
+  async blocks(top, count, limit) {
+    const lowest = this.lowest();
+    const heights = Array.from({ length: count }, (_, i) => top - i).filter((it) => it >= lowest);
+    const found = heights.map((height) =>
+      this.said(`v1/blocks/${height}?limit=${limit}`).catch((error) => {
+        if (error.code !== "pruned") throw error;
+      }),
+    );
+    return (await Promise.all(found)).filter(Boolean);
+  }
+
+  /** The lowest height from which on every block is here. */
+  lowest() {
+    return this.status.first_block > 1 ? this.status.first_block : 0;
+  }
+
+  /** Whole blocks from `top` down, until enough was looked at. @param {number} top */
+  async lookBack(top) {
+    const blocks = [];
+    for (let seen = 0; blocks.length < LOOK_BLOCKS && seen < LOOK_TRANSACTIONS; ) {
+      const count = Math.min(AT_ONCE, LOOK_BLOCKS - blocks.length);
+      const some = await this.blocks(top - blocks.length, count, 1000);
+      for (const { height, transactions, transactions_count: all } of some) {
+        while (transactions.length < all) {
+          const more = await this.said(
+            `v1/blocks/${height}?limit=1000&first=${transactions.length}`,
+          );
+          if (more.transactions.length === 0) break;
+          transactions.push(...more.transactions);
+        }
+        seen += transactions.length;
+      }
+      blocks.push(...some);
+      if (some.length < count) break;
+    }
+    return blocks;
+  }
+}
+
+/** @param {string} path @param {AbortSignal} left */
+async function ask(path, left) {
+  left.throwIfAborted();
+  const one = new AbortController();
+  const end = () => one.abort();
+  const timer = setTimeout(end, ANSWER_MS);
+  left.addEventListener("abort", end);
+  try {
+    return await request(new URL(path, BASE), { signal: one.signal });
+  } finally {
+    clearTimeout(timer);
+    left.removeEventListener("abort", end);
+  }
+}

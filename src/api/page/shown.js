@@ -1,0 +1,149 @@
+// How the ledger's things look: users' bytes, digests, times, signers, operations, outcomes.
+//
+// Holds: what users wrote is shown and never obeyed. A character that is invisible, or that turns
+// the text around it, stands as its number in a frame, which no text can imitate.
+
+import { bytes, hex, text, timeOf, unhex } from "./bytes.js";
+import { el, link, nodes, soft, tag } from "./dom.js";
+import { to } from "./places.js";
+
+/** @import { Content } from "./dom.js" */
+
+const UNSEEN = /([\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}])/u;
+/** Characters of a key or value in a row of a table. */
+export const BRIEF = 80;
+
+/** @param {string} word */
+const sign = (word) => el("span", { class: "sign" }, word);
+
+/**
+ * Somebody's text.
+ * @param {unknown} written
+ * @param {string} [kept] Characters that keep their effect.
+ */
+export function words(written, kept = "") {
+  const pieces = String(written)
+    .split(UNSEEN)
+    .map((piece, i) => {
+      if (i % 2 === 0 || kept.includes(piece)) return piece;
+      const number = piece.codePointAt(0) ?? 0;
+      return sign(`U+${number.toString(16).toUpperCase().padStart(4, "0")}`);
+    });
+  return el("bdi", { dir: "ltr" }, pieces);
+}
+
+/**
+ * Bytes as text where they are UTF-8, else in hex.
+ * @param {Uint8Array} given
+ * @param {number} [most] Characters; the rest is only counted.
+ */
+export function data(given, most = Infinity, kept = "") {
+  const written = text(given);
+  const characters = Array.from((written ?? hex(given)).slice(0, 2 * most + 1));
+  return el(
+    "span",
+    { class: "data" },
+    given.length === 0 && sign("empty"),
+    written === null && sign("hex"),
+    words(characters.slice(0, most).join(""), kept),
+    characters.length > most && sign(`… ${count(given.length, "byte")}`),
+  );
+}
+
+/** A whole value, with its lines. @param {Uint8Array} value */
+export function whole(value, look = "") {
+  const scrolls = value.length > 200 || value.includes(10);
+  const attributes = { class: `value ${look}`, ...(scrolls && { tabindex: "0" }) };
+  return el("div", attributes, data(value, Infinity, "\n\t"));
+}
+
+/** A value in a table; a long one opens. @param {Uint8Array} value */
+export function brief(value) {
+  if (value.length <= BRIEF) return data(value);
+  const details = el("details", {}, el("summary", {}, data(value, BRIEF / 2)));
+  details.addEventListener("toggle", () => details.append(whole(value)), { once: true });
+  return details;
+}
+
+/** @param {Uint8Array} key */
+export const keyLink = (key, most = BRIEF) => link(to("key", key), data(key, most));
+
+/** @param {number} height */
+export const blockLink = (height) => link(to("block", height), number(height));
+
+/** @param {number} amount */
+export const number = (amount) => Number(amount).toLocaleString("en");
+
+/** @param {number} amount @param {string} thing */
+export const count = (amount, thing) => `${number(amount)} ${thing}${amount === 1 ? "" : "s"}`;
+
+/** @param {string} digits */
+export const digest = (digits) => el("code", {}, words(digits));
+
+/** @param {string} digits */
+export const short = (digits) => el("code", { title: digits }, words(digits.slice(0, 12)), "…");
+
+/**
+ * To the second, and whole on pointing.
+ * @param {string | number} when As members write it, or in µs.
+ */
+export function time(when) {
+  const written = typeof when === "number" ? timeOf(when) : when;
+  const shown = `${written.slice(0, 19).replace("T", " ")} UTC`;
+  return el("time", { datetime: `${written.slice(0, 23)}Z`, title: written }, shown);
+}
+
+/** Who signed: by name where it has one. @param {{client: string, signer?: string | null}} by */
+export function signer({ client, signer: name }) {
+  if (/^0+$/.test(client)) return soft("the members' vote");
+  return el("a", { href: to("client", client), title: client }, name ? words(name) : short(client));
+}
+
+/** @param {number} code @param {string} [name] */
+export function outcome(code, name) {
+  return code === 0
+    ? tag("good", "done")
+    : tag("bad", words(name?.replaceAll("_", " ") ?? `code ${code}`));
+}
+
+/** Names with commas between them. @param {string[]} names @returns {Content} */
+export const listed = (names) => names.map((name, i) => [i > 0 && ", ", words(name)]);
+
+/** An operation as a member writes it, in a few words. @param {any} operation @returns {Content} */
+export function summary(operation) {
+  if (operation?.ledger) {
+    const about = operation.moved ? summary(operation.moved) : words(operation.name ?? "");
+    return [
+      "ledger: ",
+      words(String(operation.ledger).replaceAll("_", " ")),
+      " ",
+      ...nodes([about]),
+    ];
+  }
+  const [name, fields] = (operation instanceof Object && Object.entries(operation)[0]) || [];
+  const [first, ...more] = Array.isArray(fields?.do) ? fields.do : [];
+  const key = fields?.key ?? fields?.prefix ?? (first?.put ?? first?.del)?.key;
+  if (typeof key !== "string") return data(bytes(JSON.stringify(operation)), BRIEF);
+  const isHex = fields.encoding === "hex" && /^([0-9a-f]{2})*$/.test(key);
+  const others = more.length > 0 && ` and ${number(more.length)} more`;
+  return [
+    words(String(name).replaceAll("_", " ")),
+    " ",
+    data(isHex ? unhex(key) : bytes(key), BRIEF),
+    others,
+  ];
+}
+
+/** What the rules of a space say. @param {Partial<import("./operations.js").Rules>} rules */
+export function rulesOf({ mode = "change", keepVersions, keepSeconds }) {
+  const units = Object.entries({ day: 86400, hour: 3600, minute: 60, second: 1 });
+  const [unit, seconds] = units.find(([, length]) => (keepSeconds ?? 0) % length === 0) ?? units[3];
+  const bounds = [
+    keepVersions && count(keepVersions, "version"),
+    keepSeconds && count(keepSeconds / seconds, unit),
+  ];
+  return {
+    entries: { change: "may change", grow: "only grow", once: "never change" }[mode],
+    history: bounds.filter(Boolean).join(", at most ") || "for ever",
+  };
+}

@@ -1,0 +1,116 @@
+// The view of one transaction. Holds: what stands below the verdict is read out of the proof.
+
+import { text } from "./bytes.js";
+import { el, facts, heading, link, note, remark, soft, table } from "./dom.js";
+import { hasKeys, readOperation } from "./operations.js";
+import { to } from "./places.js";
+import * as show from "./shown.js";
+import { hearsay, verdict } from "./trust.js";
+
+/** @import { View } from "./app.js" */
+
+/** The client and the sequence in `CLIENT/SEQUENCE`. @param {string | null} written */
+export function transactionIn(written) {
+  const [, client, sequence] = /^([0-9a-f]{64})\/(\d{1,20})$/.exec(written ?? "") ?? [];
+  return client && BigInt(sequence) < 2n ** 64n ? { client, sequence: BigInt(sequence) } : null;
+}
+
+/** @type {View} */
+export async function transaction(member, { subject }) {
+  const name = transactionIn(text(subject));
+  if (!name) return [heading("", "No such transaction"), remark("Its name is CLIENT/SEQUENCE.")];
+  const { client, sequence } = name;
+  const proof = await member
+    .proof(`v1/transactions/${client}/${sequence}?proof=true`)
+    .catch((error) => {
+      if (error.code !== "not_found") throw error;
+    });
+  if (!proof) {
+    const why =
+      "It is not certified here yet, never executed, or has expired: members prove a " +
+      "transaction for some thousand blocks. The history of its key still proves what it wrote.";
+    return [heading("", "Transaction"), note("plain", "This member has no proof of it.", why)];
+  }
+  const proved = member.verifier.transaction(proof, client, sequence);
+  const operation = hasKeys(member.genesis.application) ? readOperation(proved.operation) : null;
+  const other = proved.operation[0] === 0 ? "operation of the ledger" : "operation";
+  const isOwnBlock = proved.height === proved.certified.height;
+  // A put says in one byte whether it replaced something.
+  const result = operation?.name === "put" && proved.code === 0 ? null : proved.result;
+  const { time, signer } = await besides(member, proved);
+  const besidesFacts = {
+    Signer: signer && show.words(signer),
+    Time: !isOwnBlock && time && show.time(time),
+  };
+  return [
+    heading("Transaction", operation ? operation.name.replaceAll("_", " ") : other),
+    verdict(member, proved, "transaction"),
+    facts({
+      Outcome: [show.outcome(proved.code, proved.codeName), proved.code > 0 && " nothing changed"],
+      [proved.code > 0 ? "Reason" : "Result"]: Boolean(result?.length) && show.whole(proved.result),
+      ...(operation ? fields(operation) : { Bytes: show.whole(proved.operation) }),
+      Block: show.blockLink(proved.height),
+      Time: isOwnBlock && show.time(proved.certified.time),
+      "Signed by the key": link(to("client", client), show.digest(client)),
+      "Client's sequence": String(sequence),
+      "Place in the ledger": show.number(proved.sequence),
+    }),
+    operation?.name === "transact" && steps(operation),
+    Object.values(besidesFacts).some(Boolean) && [
+      el("h2", {}, "Beside the proof"),
+      facts(besidesFacts),
+      hearsay("Beside the proof"),
+    ],
+  ].flat();
+}
+
+/**
+ * What its block says of name and time.
+ * @param {import("./member.js").Member} member
+ * @param {import("./proofs.js").ProvedTransaction} proved
+ */
+async function besides(member, { height, client }) {
+  const block = await member.said(`v1/blocks/${height}?limit=1000`).catch(() => null);
+  const signed = block?.transactions.find((/** @type {any} */ it) => it.client === client);
+  return { time: block?.timestamp_us, signer: signed?.signer };
+}
+
+/** @param {Record<string, any>} operation */
+function fields(operation) {
+  const { name, key, prefix, value, old, owner, mode, keepVersions, keepSeconds } = operation;
+  const names = (/** @type {string[] | undefined} */ all) =>
+    Boolean(all?.length) && show.listed(all ?? []);
+  const bound = (/** @type {number | null} */ most) =>
+    typeof most === "number" && (most ? show.number(most) : "no bound");
+  return {
+    Key: key && show.keyLink(key, Infinity),
+    Prefix: prefix && link(to("keys", prefix), show.data(prefix)),
+    "Only if it held": name === "cas" && (old ? show.whole(old) : soft("nothing")),
+    Value: value && show.whole(value),
+    "New owner": owner && show.words(owner),
+    Writers: names(operation.writers),
+    "Writers added": names(operation.addWriters),
+    "Writers removed": names(operation.removeWriters),
+    Entries: mode && show.rulesOf(operation).entries,
+    "Versions kept": bound(keepVersions),
+    "Seconds kept": bound(keepSeconds),
+    Values: operation.forgettable && "forgettable",
+  };
+}
+
+/**
+ * The conditions and changes of a transaction of several.
+ * @param {Record<string, any>} operation
+ */
+function steps(operation) {
+  const conditions = operation.if.map((/** @type {any} */ { key, value, version }) => {
+    const held = value
+      ? show.brief(value)
+      : soft(version === undefined ? "nothing" : `version ${version}`);
+    return ["only if", show.keyLink(key), held];
+  });
+  const changes = operation.do.map((/** @type {any} */ { key, value }) => {
+    return [value ? "put" : "del", show.keyLink(key), value ? show.brief(value) : soft("–")];
+  });
+  return table(["Step", "Key", "Value"], [...conditions, ...changes]);
+}

@@ -1,0 +1,94 @@
+// What the reader trusts, and what the page may therefore call checked.
+//
+// Holds: the digest of the genesis document comes from the reader's hands alone, never from the
+// member or an address; "Checked" is said here and nowhere else.
+
+import { asking, button, el, link, note, remark } from "./dom.js";
+import { BASE } from "./member.js";
+import { to } from "./places.js";
+import { blockLink, listed, short, time } from "./shown.js";
+
+/** One host may have several ledgers below different paths. */
+const STORED = `consortium chain ${BASE.pathname}`;
+
+/**
+ * What `use` makes of the browser's storage; some browsers forbid it.
+ * @template T
+ * @param {() => T} use
+ */
+function storing(use) {
+  try {
+    return use();
+  } catch {
+    return null;
+  }
+}
+
+let trusted = storing(() => sessionStorage.getItem(STORED) ?? localStorage.getItem(STORED));
+
+/** The digest that the reader gave. */
+export const trustedChain = () => trusted;
+
+/** @param {string | null} digest @param {boolean} isPinned */
+function trust(digest, isPinned) {
+  trusted = digest;
+  storing(() => {
+    localStorage.removeItem(STORED);
+    sessionStorage.removeItem(STORED);
+    if (digest) (isPinned ? localStorage : sessionStorage).setItem(STORED, digest);
+  });
+}
+
+/** Asks for the digest, or says which one holds. @param {() => void} changed */
+export function trustBar(changed) {
+  if (trusted) {
+    const isPinned = storing(() => localStorage.getItem(STORED)) === trusted;
+    const forget = button("Change", () => {
+      trust(null, false);
+      changed();
+    });
+    const where = isPinned ? ", pinned in this browser." : ", for this tab.";
+    const words = el("span", {}, "Proofs are held against your digest ", short(trusted), where);
+    return el("div", { class: "row" }, words, forget);
+  }
+  const [pin, wrong] = [el("input", { type: "checkbox" }), el("p", { role: "alert" })];
+  const name = "Digest of the genesis document";
+  const form = asking({ id: "chain", "aria-label": name, placeholder: name }, "Check", (typed) => {
+    const digest = typed.replace(/\s/g, "").toLowerCase();
+    if (/^[0-9a-f]{64}$/.test(digest)) {
+      trust(digest, pin.checked);
+      changed();
+    } else wrong.textContent = "The digest has 64 digits, 0 to 9 and a to f.";
+  });
+  form.lastChild?.before(el("label", {}, pin, " Pin in this browser"));
+  const how = [
+    "Enter the ledger's chain id, from somebody you trust, and your browser checks every proof. ",
+    link(to("about"), "How it works"),
+  ];
+  return note("open", "You see this member's word.", how, form, wrong);
+}
+
+/**
+ * Says what `proved` is worth, and offers its file.
+ * @param {import("./member.js").Member} member @param {import("./proofs.js").Proved} proved
+ * @param {string} file
+ */
+export function verdict({ genesis }, { certified, proof }, file) {
+  const { signers, seats, height } = certified;
+  const who = signers.length <= 7 && [" (", listed(signers), ")"].flat(2);
+  const how = [`${signers.length} of ${seats} members`, who, " certified this in block "];
+  const when = [blockLink(height), ", ", time(certified.time), "."];
+  const isChecked = trusted === genesis.chain;
+  const said = isChecked
+    ? el("span", {}, el("strong", {}, "✓ Checked in your browser."), " ", ...how, when)
+    : el("span", {}, el("strong", {}, "Not checked."), " It has a proof, as of block ", when);
+  const save = button("Save proof", () => {
+    const href = URL.createObjectURL(new Blob([proof], { type: "application/octet-stream" }));
+    el("a", { href, download: `${file}-${height}.proof` }).click();
+    setTimeout(() => URL.revokeObjectURL(href), 60000);
+  });
+  return el("div", { class: `verdict note row ${isChecked ? "good" : "plain"}` }, said, save);
+}
+
+/** Stands below what has no proof. @param {string} what */
+export const hearsay = (what) => remark(`${what}: this member's word, without a proof.`);

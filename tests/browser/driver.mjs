@@ -1,0 +1,111 @@
+// Chromium, driven by `chromedriver`.
+//
+// Source: W3C WebDriver. Holds: the browser keeps to a folder of its own, and ends with `stop`.
+
+import { spawn } from "node:child_process";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+import { end, says, until } from "../../clients/javascript/test/support.js";
+
+export const [TAB, ENTER] = ["\uE004", "\uE007"];
+
+const FLAGS = `headless disable-gpu disable-quic no-first-run no-proxy-server disable-dev-shm-usage
+  disable-background-networking disable-component-update disable-sync`.split(/\s+/);
+
+export class Browser {
+  folder = mkdtempSync(join(tmpdir(), "consortium-browser-"));
+
+  async start() {
+    const home = { HOME: this.folder, XDG_CONFIG_HOME: this.folder, XDG_CACHE_HOME: this.folder };
+    this.driver = spawn("chromedriver", ["--port=0"], { env: { ...process.env, ...home } });
+    const [, port] = await says(this.driver, /started successfully on port (\d+)\./);
+    const args = [...FLAGS, `user-data-dir=${join(this.folder, "profile")}`];
+    // As root it does not start otherwise.
+    if (process.getuid() === 0) args.push("no-sandbox");
+    const prefs = { "download.default_directory": this.folder };
+    const alwaysMatch = {
+      "goog:chromeOptions": { args, prefs },
+      "goog:loggingPrefs": { browser: "ALL" },
+    };
+    this.url = `http://127.0.0.1:${port}/session`;
+    this.url += `/${(await this.send("", { capabilities: { alwaysMatch } })).sessionId}`;
+    await this.screen(1100, 760);
+  }
+
+  async stop() {
+    if (this.url) await fetch(this.url, { method: "DELETE" }).catch(() => {});
+    if (this.driver) await end(this.driver);
+    rmSync(this.folder, { recursive: true, force: true, maxRetries: 10 });
+  }
+
+  async send(path, given = {}) {
+    const answer = await fetch(this.url + path, { method: "POST", body: JSON.stringify(given) });
+    const { value } = await answer.json();
+    if (!answer.ok) throw new Error(`${path}: ${value.message}`);
+    return value;
+  }
+
+  devtools(cmd, params = {}) {
+    return this.send("/goog/cdp/execute", { cmd, params });
+  }
+
+  /** What `script` gives in the page. */
+  run(script, ...args) {
+    return this.send("/execute/sync", { script: `return (${script})(...arguments)`, args });
+  }
+
+  /** The text of the view once it is there and has `pattern`. */
+  async sees(pattern) {
+    const read = () => document.querySelector('main[aria-busy="false"]')?.innerText ?? "";
+    let shown;
+    const has = async () => {
+      shown = await this.run(read);
+      return pattern.test(shown);
+    };
+    await until(pattern, has).catch((error) => {
+      throw new Error(`${error.message} in:\n${shown}`);
+    });
+    return shown;
+  }
+
+  open(url) {
+    return this.send("/url", { url });
+  }
+
+  /** Clicks the first link, button or label of the view whose text has `words`. */
+  async click(words) {
+    const value = `//main//*[self::a or self::button or self::label][contains(., "${words}")]`;
+    const [id] = Object.values(await this.send("/element", { using: "xpath", value }));
+    await this.send(`/element/${id}/click`);
+  }
+
+  /** Presses keys, wherever the focus is. */
+  press(keys) {
+    const actions = [...keys].flatMap((value) =>
+      ["keyDown", "keyUp"].map((type) => ({ type, value })),
+    );
+    return this.send("/actions", { actions: [{ type: "key", id: "keyboard", actions }] });
+  }
+
+  screen(width, height) {
+    const metrics = { width, height, deviceScaleFactor: 1, mobile: width < 500 };
+    return this.devtools("Emulation.setDeviceMetricsOverride", metrics);
+  }
+
+  colours(value) {
+    return this.devtools("Emulation.setEmulatedMedia", {
+      features: [{ name: "prefers-color-scheme", value }],
+    });
+  }
+
+  /** Keeps a picture in the folder that `PICTURES` names, for people to look at. */
+  async picture(name) {
+    if (!process.env.PICTURES) return;
+    const { width, height } = (await this.devtools("Page.getLayoutMetrics")).cssContentSize;
+    const whole = { captureBeyondViewport: true, clip: { x: 0, y: 0, width, height, scale: 1 } };
+    const { data } = await this.devtools("Page.captureScreenshot", whole);
+    writeFileSync(join(process.env.PICTURES, `${name}.png`), data, "base64");
+  }
+}
