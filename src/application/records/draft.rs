@@ -140,9 +140,13 @@ impl Draft {
         (now_us, operations): (u64, usize),
         space_of: impl Fn(&[u8]) -> Option<&'a Space>,
     ) {
-        let is_due = |row: &[u8]| rows::read_due(row).is_some_and(|(at, _)| at <= now_us);
-        let tree = &self.state.tree;
-        for (row, _) in tree.first(&[DUE], EXPIRED_MAX + operations, is_due) {
+        let mut due = Vec::new();
+        self.state.tree.scan(&[DUE], |row, _| {
+            let is_due = rows::read_due(&row).is_some_and(|(at, _)| at <= now_us);
+            due.extend(is_due.then_some(row));
+            is_due && due.len() < EXPIRED_MAX + operations
+        });
+        for row in due {
             let (_, key) = rows::read_due(&row).expect("it was read above");
             self.set(row.clone(), None);
             if let Some(head) = self.head(key) {

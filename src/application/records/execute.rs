@@ -160,10 +160,16 @@ impl Step<'_> {
     /// Refuses a prefix with entries: a space would lend them its owner's name, whoever wrote them.
     fn check_empty(&mut self, prefix: &[u8]) -> Result<(), Outcome> {
         self.draft.apply();
-        let (tree, prefix) = (&self.draft.state.tree, rows::row(ENTRY, prefix));
-        let found = tree.first(&prefix, DELETED_MAX + 1, |_| true);
-        let is_there = |body| Head::from_body(body).is_ok_and(|it| it.version.value.is_some());
-        if found.len() > DELETED_MAX || found.iter().any(|(_, body)| is_there(body)) {
+        let (mut deleted, mut is_free) = (0, true);
+        self.draft
+            .state
+            .tree
+            .scan(&rows::row(ENTRY, prefix), |_, body| {
+                deleted += 1;
+                is_free = deleted <= DELETED_MAX && value(&Head::from_body(&body).ok()).is_none();
+                is_free
+            });
+        if !is_free {
             let why = "the prefix has entries, or more than 1024 deleted ones";
             return Err(refused(Code::Occupied, why));
         }

@@ -68,21 +68,11 @@ impl Tree {
         found.expect("a whole tree has every page")
     }
 
-    /// The first `count` rows whose keys begin with `prefix`, as long as `is_wanted` says so.
-    pub(crate) fn first(
-        &self,
-        prefix: &[u8],
-        count: usize,
-        is_wanted: impl Fn(&[u8]) -> bool,
-    ) -> Vec<(Bytes, Bytes)> {
-        let mut rows = Vec::new();
-        let scanned = walk::scan(&self.root, prefix, &Node::page, &mut |key, body| {
-            let is_taken = rows.len() < count && key.starts_with(prefix) && is_wanted(&key);
-            rows.extend(is_taken.then_some((key, body)));
-            Ok(is_taken)
-        });
+    /// Gives `each` the rows whose keys begin with `prefix`, as long as it asks for more.
+    pub(crate) fn scan(&self, prefix: &[u8], mut each: impl FnMut(Bytes, Bytes) -> bool) {
+        let mut each = |key: Bytes, body| Ok(key.starts_with(prefix) && each(key, body));
+        let scanned = walk::scan(&self.root, prefix, &Node::page, &mut each);
         scanned.expect("a whole tree has every page");
-        rows
     }
 
     /// Does `edits`, which ascend by key, and adds to `fences` what became of those, in order.

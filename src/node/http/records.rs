@@ -27,10 +27,19 @@ use crate::node::store::proofs;
 const HELD_MAX: usize = 8;
 /// How long after one of its pages a state is held.
 const HELD_FOR: Duration = Duration::from_secs(30);
+/// How long after its first page at most, so that no reader keeps an old state alive for ever.
+const HELD_MOST: Duration = Duration::from_secs(600);
 
 /// States of which a reader was told that there is a next page, by height.
 #[derive(Default)]
-pub(crate) struct HeldStates(Mutex<BTreeMap<Height, (State, Instant)>>);
+pub(crate) struct HeldStates(Mutex<BTreeMap<Height, Held>>);
+
+/// A state, and when its first and its newest page were read.
+struct Held {
+    state: State,
+    first: Instant,
+    newest: Instant,
+}
 
 #[derive(Clone)]
 struct State {
@@ -40,15 +49,15 @@ struct State {
 
 impl HeldStates {
     /// Those whose time is not over.
-    fn held(&self) -> MutexGuard<'_, BTreeMap<Height, (State, Instant)>> {
+    fn held(&self) -> MutexGuard<'_, BTreeMap<Height, Held>> {
         let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        held.retain(|_, (_, read)| read.elapsed() < HELD_FOR);
+        held.retain(|_, it| it.newest.elapsed() < HELD_FOR && it.first.elapsed() < HELD_MOST);
         held
     }
 
     /// The state of `height`, or the newest certified one.
     fn choose(&self, parts: &Parts, height: Option<Height>) -> Result<State, Refusal> {
-        if let Some((state, _)) = height.and_then(|height| self.held().get(&height).cloned()) {
+        if let Some(state) = height.and_then(|it| Some(self.held().get(&it)?.state.clone())) {
             return Ok(state);
         }
         let (certified, root) = provable(parts)?;
@@ -67,8 +76,22 @@ impl HeldStates {
     /// Holds `state` for a while from now on, and says whether it was not held before.
     fn hold(&self, state: State) -> bool {
         let (mut held, height) = (self.held(), state.certified.header.height);
-        let has_room = held.len() < HELD_MAX || held.contains_key(&height);
-        has_room && held.insert(height, (state, Instant::now())).is_none()
+        let (first, newest) = (Instant::now(), Instant::now());
+        if let Some(known) = held.get_mut(&height) {
+            known.newest = newest;
+            return false;
+        }
+        held.len() < HELD_MAX
+            && held
+                .insert(
+                    height,
+                    Held {
+                        state,
+                        first,
+                        newest,
+                    },
+                )
+                .is_none()
     }
 }
 
