@@ -6,7 +6,9 @@
 
 mod checkpoints;
 mod clocks;
+mod cloud_event;
 mod data;
+mod detailed;
 mod events;
 pub(crate) mod exact_numbers;
 mod extract;
@@ -36,6 +38,7 @@ pub use self::startup::{
 };
 pub use crate::renamed::api::*;
 pub use clocks::Clocks;
+pub(crate) use cloud_event::CloudEvent;
 pub use data::{
     About, Answers, BallotEntry, Block, BlockKind, BlockTransaction, Condition, Encoding, Event,
     FaultEntry, Faults, HistoryEntry, MemberEntry, MemberName, Membership, Operation, Order,
@@ -43,8 +46,9 @@ pub use data::{
     SeatEntry, Settled, Status, Submitted, Tip, Transaction, Value, ViewEntry, ViewStatus, Views,
     Wait, reply_statement,
 };
+pub use detailed::{Chosen, DetailedBlock, DetailedEvent, DetailedTransaction, EventFilter};
 pub use forgettable::{ForgettableHost, ForgettableValue, Holding};
-pub use host::{Answer, Events, Host};
+pub use host::{Answer, ChosenEvents, Events, Host};
 pub use problem::{Problem, Refusal};
 pub use proofs::{PROOFS_KEYS_MAX, StateProofs};
 pub use proved::ProvedAnswers;

@@ -19,6 +19,7 @@ use super::member::MembersVerb;
 use super::member::clients::ClientsVerb;
 use super::member::rejoin::RejoinArgs;
 use super::records::RecordsVerb;
+use super::reads::TailArgs;
 use super::restore::RestoreArgs;
 use super::signing::Signing;
 use super::simulate::SimulateArgs;
@@ -335,17 +336,6 @@ pub(crate) struct GetArgs {
 pub(crate) struct BlockArgs {
     /// Its height; genesis is 0.
     pub(crate) height: u64,
-}
-
-/// `tail`.
-#[derive(Debug, Args)]
-pub(crate) struct TailArgs {
-    /// The first sequence to print; without it, with --follow the next one, else the last ten.
-    #[arg(long, value_name = "SEQUENCE")]
-    pub(crate) from: Option<u64>,
-    /// Waits for more.
-    #[arg(long)]
-    pub(crate) follow: bool,
 }
 
 /// `dev`.
