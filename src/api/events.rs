@@ -1,10 +1,11 @@
 //! `GET /v1/events`: executed transactions as server-sent events, gap-free and resumable.
 //!
 //! Source: the EventSource section of the HTML standard; `X-Accel-Buffering` in nginx's proxy
-//! module. In: a sequence. Out: a stream of text. Holds: ids count up by one from the first asked
-//! for; the host is asked only once the reader has taken what came before, so nothing piles up; a
-//! stream that ends early says how to resume; an EventSource never comes back after a status other
-//! than 200, so it is told of a passing problem inside a stream.
+//! module. In: a sequence, a filter. Out: a stream of text. Holds: an event's id is one above the
+//! id before it; an id that stands alone is the last of events that the reader does not want, and
+//! moves an EventSource on unseen; the host is asked only once the reader has taken what came
+//! before, so nothing piles up; a stream that ends early says how to resume; an EventSource never
+//! comes back after a status other than 200, so it is told of a passing problem inside a stream.
 //! Elsewhere: where events are read from (`node`), readers that take no byte (`write_timeout`).
 
 use std::convert::Infallible;
@@ -20,13 +21,17 @@ use serde::Deserialize;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
-use super::data::Event;
+use super::cloud_event::CloudEvent;
+use super::data::Encoding;
+use super::detailed::{Chosen, DetailedEvent, EventFilter};
 use super::extract::Ask;
-use super::host::Events;
+use super::host::ChosenEvents;
 use super::problem::{Problem, Refusal};
 use super::reads::within;
 use super::routes::{Door, closed};
+use crate::application::records::Who;
 use crate::blocks::{Chance, WithChance};
+use crate::crypto::Digest;
 
 /// Bytes of events that leave as one piece where they are at hand.
 const PIECE_BYTES: usize = 16 << 10;
@@ -44,11 +49,27 @@ const HEADERS: [(HeaderName, &str); 3] = [
 /// What a browser waits where a refusal does not say how long, in milliseconds.
 const AGAIN_MS: u64 = 1_000;
 
-/// Where to begin.
+/// Where to begin, which events, and in which form.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct EventsQuery {
     from: Option<u64>,
+    #[serde(default)]
+    prefix: String,
+    #[serde(default)]
+    encoding: Encoding,
+    signer: Option<Who>,
+    #[serde(default)]
+    format: Format,
+}
+
+/// What the data of a message is.
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Format {
+    #[default]
+    Plain,
+    Cloudevents,
 }
 
 pub(super) async fn events(
@@ -62,12 +83,17 @@ pub(super) async fn events(
 
 async fn open(door: Door, query: &EventsQuery, headers: &HeaderMap) -> Result<Response, Problem> {
     let from = first_sequence(query, headers)?;
+    let prefix = query.encoding.read(&query.prefix);
+    let prefix = prefix.ok_or_else(|| Problem::malformed("the prefix is not hex digits"))?;
+    let filter = EventFilter::new(prefix, query.signer.clone());
     let permit = door.readers.clone().try_acquire_owned();
     let permit = permit.map_err(|_| Problem::too_many_readers(door.limits.readers_max))?;
-    let events = within(door.limits.read, door.host.events(from)).await?;
+    let events = within(door.limits.read, door.host.chosen_events(from, filter)).await?;
     let reader = Reader {
+        chain: door.host.about().chain,
         door,
         events,
+        format: query.format,
         next: from,
         taken: None,
         ended: false,
@@ -123,7 +149,9 @@ fn first_sequence(query: &EventsQuery, headers: &HeaderMap) -> Result<u64, Probl
 /// One open stream.
 struct Reader {
     door: Door,
-    events: Events,
+    events: ChosenEvents,
+    format: Format,
+    chain: Digest,
     /// The sequence that must come next.
     next: u64,
     /// When the last piece was handed over; none before the opening.
@@ -174,22 +202,31 @@ impl Reader {
         text
     }
 
-    fn write(&mut self, event: Option<Result<Event, Refusal>>, chance: Option<Chance>) -> String {
-        match event {
-            Some(Ok(event)) if event.sequence == self.next => {
-                self.next += 1;
-                let json = serde_json::to_string(&WithChance::new(&event, chance));
-                let json = json.expect("an event of strings and numbers has a JSON form");
-                format!("id: {}\ndata: {json}\n\n", event.sequence)
-            }
-            Some(Ok(event)) => {
-                let (got, want) = (event.sequence, self.next);
-                let reason = format!("event {got} came where {want} was due");
-                self.end(Refusal::Failed { reason }.into())
-            }
-            Some(Err(refusal)) => self.end(refusal.into()),
-            None => self.end(Problem::closing()),
+    fn write(&mut self, step: Option<Result<Chosen, Refusal>>, chance: Option<Chance>) -> String {
+        let step = match step {
+            Some(Ok(step)) => step,
+            Some(Err(refusal)) => return self.end(refusal.into()),
+            None => return self.end(Problem::closing()),
+        };
+        if let Some(reason) = step.misplaced(self.next) {
+            return self.end(Refusal::Failed { reason }.into());
         }
+        let id = step.last();
+        self.next = id + 1;
+        match step {
+            Chosen::Event(event) => format!("id: {id}\ndata: {}\n\n", self.json(&event, chance)),
+            Chosen::Passed { .. } => format!("id: {id}\n\n"),
+        }
+    }
+
+    fn json(&self, event: &DetailedEvent, chance: Option<Chance>) -> String {
+        let json = match self.format {
+            Format::Plain => serde_json::to_string(&WithChance::new(event, chance)),
+            Format::Cloudevents => {
+                serde_json::to_string(&CloudEvent::new(&self.chain, event, chance))
+            }
+        };
+        json.expect("an event of strings and numbers has a JSON form")
     }
 
     /// The last piece.

@@ -7,7 +7,7 @@
 use std::pin::Pin;
 
 use bytes::Bytes;
-use futures_util::Stream;
+use futures_util::{Stream, TryStreamExt};
 
 use super::checkpoints::{Checkpoints, Snapshot};
 use super::clocks::Clocks;
@@ -15,6 +15,7 @@ use super::data::{
     About, Answers, Block, Event, Faults, Membership, Operation, Page, ReadyCheck, Status,
     Transaction, Value, Views, Wait,
 };
+use super::detailed::{Chosen, EventFilter};
 use super::problem::Refusal;
 use super::proofs::StateProofs;
 use super::proved::ProvedAnswers;
@@ -33,6 +34,10 @@ pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, Refusal>> + Send 
 /// reads from its index and buffers at most a bounded stretch. A refusal is the last item; it tells
 /// the reader why, and the reader resumes behind the last sequence that it saw.
 pub type Events = Pin<Box<dyn Stream<Item = Result<Event, Refusal>> + Send>>;
+
+/// As [`Events`], with time and signer; in place of those that the reader does not want stands how
+/// far they go, at least once for each bounded stretch that was read.
+pub type ChosenEvents = Pin<Box<dyn Stream<Item = Result<Chosen, Refusal>> + Send>>;
 
 /// A member, as its HTTP door sees it.
 ///
@@ -141,6 +146,27 @@ pub trait Host: Send + Sync + 'static {
     ///
     /// Errors: [`Refusal::Pruned`] where `from` is older than what the member keeps.
     fn events(&self, from: u64) -> Answer<'_, Events>;
+
+    /// The events from ledger sequence `from` on that `filter` takes.
+    ///
+    /// Errors: as [`Host::events`]; [`Refusal::Invalid`] where the host does not choose.
+    fn chosen_events(&self, from: u64, filter: EventFilter) -> Answer<'_, ChosenEvents> {
+        Box::pin(async move {
+            if !filter.takes_all() {
+                let reason = "this member gives all events or none".into();
+                return Err(Refusal::Invalid { reason });
+            }
+            let events = self.events(from).await?;
+            let events = events.map_ok(|event| Chosen::Event(Box::new(event.into())));
+            Ok(Box::pin(events) as ChosenEvents)
+        })
+    }
+
+    /// The name that `client` had in the block at `height`; must answer from memory.
+    fn signer(&self, client: &PublicKey, height: Height) -> Option<String> {
+        let _ = (client, height);
+        None
+    }
 
     /// Why the present state here is not the one that the others have; none where it is. Then
     /// [`Host::value`] is not asked for what has no certificate, and what [`Host::transaction`]

@@ -16,9 +16,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::clocks::Now;
 use super::data::{
-    Block, Encoding, Faults, Membership, PAGE_TRANSACTIONS_MAX, PAGE_VIEWS_MAX, Page, ReadyCheck,
+    Encoding, Faults, Membership, PAGE_TRANSACTIONS_MAX, PAGE_VIEWS_MAX, Page, ReadyCheck,
     Transaction, Value, Views,
 };
+use super::detailed::DetailedBlock;
 use super::extract::{Ask, Named, switch};
 use super::host::Answer;
 use super::problem::{Problem, respond};
@@ -131,7 +132,7 @@ pub(super) async fn block(
     State(door): State<Door>,
     Named(height): Named<u64>,
     Ask(query): Ask<PageQuery>,
-) -> Result<Json<WithChance<Block>>, Problem> {
+) -> Result<Json<WithChance<DetailedBlock>>, Problem> {
     let limit = query.limit.unwrap_or(PAGE_TRANSACTIONS_MAX);
     if limit > PAGE_TRANSACTIONS_MAX {
         let message = format!("limit is at most {PAGE_TRANSACTIONS_MAX}");
@@ -140,6 +141,7 @@ pub(super) async fn block(
     let first = query.first;
     let block = door.host.block(Height(height), Page { first, limit });
     let block = within(door.limits.read, block).await?;
+    let block = DetailedBlock::new(block, |client| door.host.signer(client, Height(height)));
     Ok(Json(door.with_chance(block)))
 }
 

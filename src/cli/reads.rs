@@ -5,25 +5,22 @@
 //! leads to; one member's word alone never settles that a key is absent.
 //! Elsewhere: proofs, who is asked, and streams that go on at another member (`client`).
 
-use std::cmp::Reverse;
+mod tail;
+
 use std::process::ExitCode;
 use std::time::Duration;
 
-use tokio::time::timeout;
-
-use super::args::{BlockArgs, Common, GetArgs, TailArgs};
+pub(crate) use self::tail::{TailArgs, follow, tail};
+use super::args::{BlockArgs, Common, GetArgs};
 use super::chance;
 use super::failure::Failure;
-use super::output::{Output, pairs, say, short, table};
+use super::output::{Output, pairs, short, table};
 use super::records;
 use super::submit::shown;
-use super::target::{OTHER_LEDGER, QUICK, Targets};
-use crate::api::{Block, Encoding, Event, Value};
+use super::target::Targets;
+use crate::api::{DetailedBlock, DetailedTransaction, Encoding, Value};
 use crate::blocks::WithChance;
 use crate::client::{Api, AskError};
-
-/// Transactions that `tail` shows without `--from` and `--follow`.
-const LAST: u64 = 10;
 
 pub(crate) async fn get(common: &Common, args: &GetArgs) -> Result<ExitCode, Failure> {
     if let Some(at) = args.at {
@@ -101,14 +98,14 @@ pub(crate) async fn block(common: &Common, args: &BlockArgs) -> Result<ExitCode,
     Ok(ExitCode::SUCCESS)
 }
 
-async fn whole_block(api: &Api, height: u64, limit: Duration) -> Result<Block, AskError> {
-    let mut block = api.block(height, 0, limit).await?;
+async fn whole_block(api: &Api, height: u64, limit: Duration) -> Result<DetailedBlock, AskError> {
+    let mut block = api.detailed_block(height, 0, limit).await?;
     loop {
         let have = u32::try_from(block.transactions.len()).unwrap_or(u32::MAX);
         if have >= block.transactions_count {
             return Ok(block);
         }
-        let page = api.block(height, have, limit).await?;
+        let page = api.detailed_block(height, have, limit).await?;
         if page.transactions.is_empty() {
             return Err(AskError::Malformed("an empty page of a block".into()));
         }
@@ -116,12 +113,13 @@ async fn whole_block(api: &Api, height: u64, limit: Duration) -> Result<Block, A
     }
 }
 
-fn block_table(block: &Block) -> String {
+fn block_table(block: &DetailedBlock) -> String {
     let header = &block.header;
     let kind = serde_json::to_value(block.kind).unwrap_or_default();
     let signers: Vec<String> = block.signers.iter().map(short).collect();
     let head = pairs(&[
         ("height", header.height.to_string()),
+        ("time", block.time.clone()),
         ("kind", kind.as_str().unwrap_or_default().to_owned()),
         ("digest", block.digest.to_string()),
         ("previous", header.previous.to_string()),
@@ -144,103 +142,27 @@ fn block_table(block: &Block) -> String {
     let rows: Vec<Vec<String>> = block
         .transactions
         .iter()
-        .map(|transaction| {
-            vec![
-                short(transaction.client),
-                transaction.sequence.to_string(),
-                transaction.operation.to_string(),
-                transaction
-                    .result
-                    .as_ref()
-                    .map_or_else(|| "-".into(), shown),
-            ]
-        })
+        .map(
+            |DetailedTransaction {
+                 transaction,
+                 signer,
+             }| {
+                vec![
+                    short(transaction.client),
+                    signer.as_deref().unwrap_or("-").escape_debug().to_string(),
+                    transaction.sequence.to_string(),
+                    transaction.operation.to_string(),
+                    transaction
+                        .result
+                        .as_ref()
+                        .map_or_else(|| "-".into(), shown),
+                ]
+            },
+        )
         .collect();
     if rows.is_empty() {
         return head;
     }
-    let heads = ["client", "sequence", "operation", "result"];
+    let heads = ["client", "signer", "sequence", "operation", "result"];
     format!("{head}\n\n{}", table(&heads, &rows))
-}
-
-pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, Failure> {
-    let targets = Targets::find(common)?;
-    let output = Output::new(common);
-    let (end, lowest) = match (args.follow, args.from) {
-        // Who follows from a place needs nobody to answer yet.
-        (true, Some(from)) => match reach(&targets).await {
-            Err(failure) if failure.what.contains(OTHER_LEDGER) => return Err(failure),
-            reached => reached.unwrap_or((from.saturating_add(1), 0)),
-        },
-        (true, None) | (false, _) => reach(&targets).await?,
-    };
-    if let Some(from) = args.from.filter(|from| *from >= end) {
-        say(beyond(from, end, args.follow));
-    }
-    let from = match args.from {
-        Some(from) => from,
-        None if args.follow => end,
-        None => end.saturating_sub(LAST).max(lowest),
-    };
-    let end = if args.follow { u64::MAX } else { end };
-    let print = |event: Event| output.line(&event, event_row);
-    follow(&targets, from, end, print).await?;
-    Ok(ExitCode::SUCCESS)
-}
-
-/// What is said where the first transaction that is asked for does not exist yet.
-fn beyond(from: u64, end: u64, follows: bool) -> String {
-    let what = match follows {
-        true => "this waits for it",
-        false => "--follow waits for it",
-    };
-    format!("note: the ledger has {end} transactions, and sequence {from} is still to come: {what}")
-}
-
-/// How many transactions the ledger has executed, and the first of them that is kept. No one member
-/// that lies or lags decides it.
-async fn reach(targets: &Targets) -> Result<(u64, u64), Failure> {
-    let answers = targets.every(async |api, _| api.status(QUICK).await);
-    let heard = targets.heard(answers.await)?;
-    let ends = heard.iter().map(|status| status.tip.sequence).collect();
-    let firsts = heard.iter().map(|status| status.retained.first_sequence);
-    let end = targets.newest(ends, |end| *end).unwrap_or_default();
-    let first = targets.newest(firsts.collect(), |first| Reverse(*first));
-    Ok((end, first.unwrap_or_default()))
-}
-
-/// Gives every event from `from` to below `end` to `take`, from whichever member has them.
-///
-/// Without an end it goes on for ever, through restarts of members. Errors: for as long as the
-/// timeout there is no event that should be there, or no member to be reached.
-pub(crate) async fn follow(
-    targets: &Targets,
-    from: u64,
-    end: u64,
-    mut take: impl FnMut(Event) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let mut events = targets.events(from);
-    while events.position() < end {
-        let event = match end {
-            u64::MAX => events.next().await,
-            _ => match timeout(targets.limit, events.next()).await {
-                Ok(event) => event,
-                Err(_) => Err(events.trouble().cloned().unwrap_or(AskError::Silent)),
-            },
-        };
-        take(event.map_err(|error| targets.in_vain(&error))?)?;
-    }
-    Ok(())
-}
-
-fn event_row(event: &Event) -> String {
-    format!(
-        "{}  {}/{}  {}  {}  {}",
-        event.sequence,
-        event.height,
-        event.index,
-        short(event.client),
-        event.operation,
-        shown(&event.result),
-    )
 }

@@ -24,7 +24,7 @@ use super::target::read_genesis;
 use crate::api::{Encoding, Outcome};
 use crate::application::records::check_answer;
 use crate::blocks::proof::{PROOF_BYTES_MAX, Proof, StateProof};
-use crate::blocks::{Chance, Genesis, Predecessor, Step, saved_text};
+use crate::blocks::{Chance, Genesis, Predecessor, Step, saved_text, time};
 use crate::client::{Shown, check_proof};
 use crate::committee::{Height, MemberId, ViewId};
 use crate::crypto::{Digest, PublicKey};
@@ -47,6 +47,9 @@ pub(crate) struct Report {
     #[serde(skip)]
     pub(crate) members: Option<usize>,
     pub(crate) height: Height,
+    /// The time of the header that a proof file has certified.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) time: Option<String>,
     pub(crate) digest: Digest,
     pub(crate) state_digest: Option<Digest>,
     pub(crate) blocks: u64,
@@ -112,9 +115,14 @@ pub(crate) struct Found {
 pub(crate) enum ProofReport {
     Transaction {
         client: String,
+        /// The member whose identity key that is in the view that certified it. No proof shows
+        /// which keys a member lists as its clients.
+        signer: Option<String>,
         #[serde(flatten, with = "crate::api::exact_numbers::sequence")]
         sequence: u64,
         height: Height,
+        /// The time of its block where that is the certified one; else it was before that.
+        time: Option<String>,
         ledger_sequence: u64,
         operation: String,
         result: Outcome,
@@ -320,7 +328,7 @@ fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure> {
     match shown {
         Ok((proof, shown)) => {
             report.members = Some(proof.members_count(genesis));
-            report.fill(&proof, shown);
+            report.fill(&proof, shown, genesis);
         }
         Err(what) => {
             let (what, next) = mistaken(&bytes, genesis, what);
@@ -378,6 +386,16 @@ fn is_of_other(dir: &Path, genesis: &Genesis) -> bool {
     own.is_ok_and(|own| own.chain() != genesis.chain())
 }
 
+/// The name of the member whose identity key `key` is, in the view to which `steps` lead.
+fn member_of(key: &PublicKey, genesis: &Genesis, steps: &[Step]) -> Option<String> {
+    let Some(opening) = steps.last() else {
+        let founder = genesis.founders.iter().find(|it| it.identity == *key);
+        return founder.map(|founder| founder.name.clone());
+    };
+    let listed = opening.body.members.iter().find(|it| it.identity == *key);
+    listed.map(|listed| listed.name.clone())
+}
+
 impl Report {
     /// How the program ends; `next` is what to do where something does not hold.
     pub(crate) fn verdict(&self, next: &str) -> Result<ExitCode, Failure> {
@@ -406,7 +424,7 @@ impl Report {
         }
     }
 
-    fn fill(&mut self, proof: &Proof, shown: Shown) {
+    fn fill(&mut self, proof: &Proof, shown: Shown, genesis: &Genesis) {
         let (header, certificate, steps) = match proof {
             Proof::Transaction(proof) => (&proof.header, &proof.certificate, &proof.views),
             Proof::State(proof) => (&proof.header, &proof.certificate, &proof.views),
@@ -418,6 +436,7 @@ impl Report {
 
         self.ok = true;
         (self.height, self.digest) = (header.height, header.digest());
+        self.time = Some(time::write(header.timestamp_us));
         (self.blocks, self.views) = (1, header.view.0 + 1);
         self.signatures = certificate.signatures.len() as u64;
         self.signatures += steps.iter().map(in_step).sum::<u64>();
@@ -426,8 +445,10 @@ impl Report {
                 self.signatures += 1;
                 ProofReport::Transaction {
                     client: proved.client.to_string(),
+                    signer: member_of(&proved.client, genesis, steps),
                     sequence: proved.transaction.sequence,
                     height: proved.height,
+                    time: self.time.clone().filter(|_| proved.height == header.height),
                     ledger_sequence: proved.sequence,
                     operation: hex::encode(&proved.transaction.operation),
                     result: Outcome::new(proved.outcome.code, &proved.outcome.bytes),
@@ -475,6 +496,7 @@ impl Report {
                 ],
             );
         }
+        rows.extend(self.time.clone().map(|time| ("time", time)));
         if let Some(digest) = &self.state_digest {
             rows.push(("state_digest", digest.to_string()));
         }
@@ -488,12 +510,19 @@ impl Report {
         match &self.proof {
             Some(ProofReport::Transaction {
                 client,
+                signer,
                 sequence,
+                height,
+                time,
                 ledger_sequence,
                 result,
                 ..
             }) => {
                 rows.push(("client", client.clone()));
+                rows.extend(signer.clone().map(|name| ("signer", name)));
+                let when = time.as_ref().map_or("before", |_| "at");
+                let certified = self.time.as_deref().unwrap_or("-");
+                rows.push(("executed", format!("in block {height}, {when} {certified}")));
                 rows.push(("sequence", sequence.to_string()));
                 rows.push(("ledger_sequence", ledger_sequence.to_string()));
                 rows.push(("result", super::submit::shown(result)));

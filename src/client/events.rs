@@ -1,8 +1,8 @@
 //! Executed transactions in the order of the ledger, as a member streams them.
 //!
 //! Source: the EventSource section of the HTML standard. In: text. Out: [`Event`]s.
-//! Holds: sequences come without a gap from the first asked for, or the stream ends with the
-//! reason. Elsewhere: resuming at another member (`tail`).
+//! Holds: from the first asked for each sequence comes, or is passed over for a filter, or the
+//! stream ends with the reason. Elsewhere: resuming at another member (`tail`).
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -10,7 +10,7 @@ use futures_util::stream::BoxStream;
 use tokio::time::Instant;
 
 use super::AskError;
-use crate::api::{Event, Problem};
+use crate::api::{Chosen, Event, Problem};
 
 /// Bytes of one event, at most: the largest operation as hex and the rest.
 const EVENT_BYTES_MAX: usize = 8 << 20;
@@ -21,6 +21,8 @@ pub struct EventStream {
     text: Vec<u8>,
     next: u64,
     heard: Instant,
+    /// Whether a filter was asked for, so that events may be passed over.
+    is_filtered: bool,
 }
 
 impl EventStream {
@@ -30,6 +32,15 @@ impl EventStream {
             text: Vec::new(),
             next: from,
             heard: Instant::now(),
+            is_filtered: false,
+        }
+    }
+
+    /// The same stream, in which the member may pass over events.
+    pub(super) fn filtered(self) -> Self {
+        Self {
+            is_filtered: true,
+            ..self
         }
     }
 
@@ -46,19 +57,28 @@ impl EventStream {
     /// The next event; waits for it. Afterwards an error the stream is of no more use.
     pub async fn next(&mut self) -> Result<Event, AskError> {
         loop {
+            if let Chosen::Event(detailed) = self.step().await? {
+                return Ok(detailed.event);
+            }
+        }
+    }
+
+    /// As [`EventStream::next`], with time and signer, or how far events were passed over.
+    pub async fn step(&mut self) -> Result<Chosen, AskError> {
+        loop {
             if let Some(message) = self.cut_message() {
-                match read_message(&message)? {
-                    Some(event) if event.sequence == self.next => {
-                        self.next += 1;
-                        return Ok(event);
-                    }
-                    Some(event) => {
-                        let (got, want) = (event.sequence, self.next);
-                        let reason = format!("event {got} came where {want} was due");
-                        return Err(AskError::Malformed(reason));
-                    }
-                    None => continue,
+                let Some(step) = read_message(&message)? else {
+                    continue;
+                };
+                if let Some(reason) = step.misplaced(self.next) {
+                    return Err(AskError::Malformed(reason));
                 }
+                if matches!(step, Chosen::Passed { .. }) && !self.is_filtered {
+                    let reason = format!("event {} was passed over", self.next);
+                    return Err(AskError::Malformed(reason));
+                }
+                self.next = step.last() + 1;
+                return Ok(step);
             }
             if self.text.len() > EVENT_BYTES_MAX {
                 return Err(AskError::Malformed("an event without end".into()));
@@ -82,8 +102,8 @@ impl EventStream {
     }
 }
 
-/// The event of a message; nothing for comments and settings.
-pub(super) fn read_message(message: &[u8]) -> Result<Option<Event>, AskError> {
+/// The step of a message; nothing for comments and settings.
+pub(super) fn read_message(message: &[u8]) -> Result<Option<Chosen>, AskError> {
     let malformed = |error: serde_json::Error| AskError::Malformed(error.to_string());
     let text = String::from_utf8_lossy(message);
     let field = |name: &str| {
@@ -91,11 +111,13 @@ pub(super) fn read_message(message: &[u8]) -> Result<Option<Event>, AskError> {
         lines.find_map(|line| line.strip_prefix(name).map(str::trim_start))
     };
     let Some(data) = field("data:") else {
-        return Ok(None);
+        let last = field("id:").map(serde_json::from_str).transpose();
+        return Ok(last.map_err(malformed)?.map(|last| Chosen::Passed { last }));
     };
     if field("event:") == Some("error") {
         let problem: Problem = serde_json::from_str(data).map_err(malformed)?;
         return Err(AskError::Problem(problem));
     }
-    serde_json::from_str(data).map(Some).map_err(malformed)
+    let event = serde_json::from_str(data).map_err(malformed)?;
+    Ok(Some(Chosen::Event(event)))
 }

@@ -11,6 +11,7 @@ use super::events::EventStream;
 use super::hedge::Hedge;
 use super::tail::{Source, Tail};
 use super::transport::{Api, AskError, Asked};
+use crate::api::EventFilter;
 use crate::committee::Sizes;
 
 /// The doors of several members of one ledger. Clones share what was learned of them.
@@ -98,8 +99,8 @@ impl Members {
 }
 
 impl Source for Members {
-    fn open(&self, member: usize, from: u64) -> Asked<'_, EventStream> {
-        Box::pin(self.doors[member].events(from))
+    fn open(&self, member: usize, from: u64, filter: EventFilter) -> Asked<'_, EventStream> {
+        Box::pin(async move { self.doors[member].chosen_events(from, &filter).await })
     }
 
     fn executed(&self, member: usize, limit: Duration) -> Asked<'_, u64> {

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::events::EventStream;
 use super::hedge::Hedge;
 use super::transport::{AskError, Asked};
-use crate::api::{BOOTSTRAPPING, Event};
+use crate::api::{BOOTSTRAPPING, Chosen, Event, EventFilter};
 
 /// Without an event for so long another member is asked whether there is one; then ever longer.
 const SILENCE_FIRST: Duration = Duration::from_millis(250);
@@ -29,8 +29,8 @@ const ROUND: Duration = Duration::from_millis(250);
 
 /// Members that stream events; played in tests.
 pub(super) trait Source: Send + Sync {
-    /// The events of `member` from `from` on.
-    fn open(&self, member: usize, from: u64) -> Asked<'_, EventStream>;
+    /// The events of `member` from `from` on that `filter` takes.
+    fn open(&self, member: usize, from: u64, filter: EventFilter) -> Asked<'_, EventStream>;
 
     /// How many transactions `member` has executed.
     fn executed(&self, member: usize, limit: Duration) -> Asked<'_, u64>;
@@ -41,6 +41,7 @@ pub struct Tail {
     source: Arc<dyn Source>,
     hedge: Arc<Hedge>,
     limit: Duration,
+    filter: EventFilter,
     next: u64,
     current: Option<Current>,
     /// Who was asked last whether there is more.
@@ -63,7 +64,7 @@ struct Current {
 
 /// What comes first while a stream is read.
 enum Met {
-    Event(Event),
+    Step(Chosen),
     Failed(AskError),
     /// The stream is silent, and this member has more.
     Ahead(usize),
@@ -79,6 +80,7 @@ impl Tail {
             source,
             hedge,
             limit,
+            filter: EventFilter::default(),
             next: from,
             current: None,
             looked: 0,
@@ -86,6 +88,16 @@ impl Tail {
             failures: 0,
             trouble: None,
             has_begun: false,
+        }
+    }
+
+    /// From here on only the events that `filter` takes; the member passes over the others, and
+    /// [`Tail::position`] goes on with them. A member of an earlier release refuses that.
+    pub fn only(self, filter: EventFilter) -> Self {
+        Self {
+            filter,
+            current: None,
+            ..self
         }
     }
 
@@ -105,6 +117,16 @@ impl Tail {
     /// limit, or all say that the event was pruned. Called again it tries again.
     pub async fn next(&mut self) -> Result<Event, AskError> {
         loop {
+            if let Chosen::Event(detailed) = self.step().await? {
+                return Ok(detailed.event);
+            }
+        }
+    }
+
+    /// As [`Tail::next`], with time and signer, or how far events were passed over: a reader that
+    /// stores its position after each step reads nothing twice.
+    pub async fn step(&mut self) -> Result<Chosen, AskError> {
+        loop {
             let Some(current) = &mut self.current else {
                 self.open().await?;
                 continue;
@@ -116,10 +138,10 @@ impl Tail {
                 looked: &mut self.looked,
             };
             match watched.read(current).await {
-                Met::Event(event) => {
-                    self.next = event.sequence + 1;
+                Met::Step(step) => {
+                    self.next = step.last() + 1;
                     (self.stuck, self.failures, self.trouble) = (None, 0, None);
-                    return Ok(event);
+                    return Ok(step);
                 }
                 Met::Failed(error) => self.fail(error).await?,
                 Met::Ahead(member) => self.change_to(member).await,
@@ -129,8 +151,8 @@ impl Tail {
 
     /// Opens a stream at the first member that gives one.
     async fn open(&mut self) -> Result<(), AskError> {
-        let (source, next) = (&self.source, self.next);
-        let open = |member: usize, _| source.open(member, next);
+        let (source, next, filter) = (&self.source, self.next, &self.filter);
+        let open = |member: usize, _| source.open(member, next, filter.clone());
         match self.hedge.first(self.limit, open).await {
             Ok((member, stream)) => {
                 self.has_begun = true;
@@ -173,8 +195,8 @@ impl Tail {
 
     /// Goes on at `member`, if it gives a stream soon; else the present one stays.
     async fn change_to(&mut self, member: usize) {
-        let opened = timeout(LOOK, self.source.open(member, self.next)).await;
-        if let Ok(Ok(stream)) = opened {
+        let opened = self.source.open(member, self.next, self.filter.clone());
+        if let Ok(Ok(stream)) = timeout(LOOK, opened).await {
             self.current = Some(Current::new(member, stream));
         }
     }
@@ -221,8 +243,8 @@ impl Watched<'_> {
             };
             let ahead = tokio::select! {
                 biased;
-                event = current.stream.next() => {
-                    return event.map_or_else(Met::Failed, Met::Event);
+                step = current.stream.step() => {
+                    return step.map_or_else(Met::Failed, Met::Step);
                 }
                 ahead = look => ahead,
             };

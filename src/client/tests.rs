@@ -894,7 +894,11 @@ fn messages_of_a_stream_are_events_comments_or_the_end() {
     let read = read_message(event.as_bytes())
         .expect("an event")
         .expect("not a comment");
-    assert_eq!((read.sequence, read.client_sequence), (3, 5));
+    let crate::api::Chosen::Event(read) = read else {
+        panic!("{read:?}");
+    };
+    assert_eq!((read.event.sequence, read.event.client_sequence), (3, 5));
+    assert_eq!((read.time, read.signer), (None, None), "an earlier release");
     let end = b"event: error\ndata: {\"status\":503,\"code\":\"closing\",\"message\":\"m\",\
         \"help\":\"h\"}\n\n";
     assert!(matches!(read_message(end), Err(AskError::Problem(problem)) if problem.status == 503));

@@ -12,6 +12,7 @@ use futures_util::StreamExt;
 use http_body_util::BodyExt;
 use hyper::Response;
 use hyper::body::Incoming;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
@@ -23,8 +24,8 @@ use crate::api::{
     Answers, Block, Checkpoints, Clocks, Faults, Membership, Problem, ProvedAnswers, Refused,
     Settled, Snapshot, Standing, StateProofs, Status, Transaction,
 };
-use crate::api::{PROOFS_KEYS_MAX, Records, Value, Views, Wait};
-use crate::blocks::Chance;
+use crate::api::{DetailedBlock, EventFilter, PROOFS_KEYS_MAX, Records, Value, Views, Wait};
+use crate::blocks::{Chance, time};
 use crate::committee::{Height, ViewId};
 use crate::crypto::PublicKey;
 
@@ -275,6 +276,20 @@ impl Api {
             .await
     }
 
+    /// As [`Api::block`], with its time and the signers' names; a member of an earlier release
+    /// gives no names.
+    pub async fn detailed_block(
+        &self,
+        height: u64,
+        first: u32,
+        limit: Duration,
+    ) -> Result<DetailedBlock, AskError> {
+        let path = format!("/v1/blocks/{height}?first={first}");
+        let mut block: DetailedBlock = self.get(&path, limit).await?;
+        block.time = time::write(block.header.timestamp_us);
+        Ok(block)
+    }
+
     /// `GET /v1/transactions/{client}/{sequence}`.
     pub async fn transaction(
         &self,
@@ -338,14 +353,34 @@ impl Api {
 
     /// `GET /v1/events`, from `from` on.
     pub async fn events(&self, from: u64) -> Result<EventStream, AskError> {
-        let response = self.line.get(&format!("/v1/events?from={from}")).await?;
+        self.chosen_events(from, &EventFilter::default()).await
+    }
+
+    /// `GET /v1/events`, those from `from` on that `filter` takes.
+    pub async fn chosen_events(
+        &self,
+        from: u64,
+        filter: &EventFilter,
+    ) -> Result<EventStream, AskError> {
+        let mut path = format!("/v1/events?from={from}");
+        if !filter.prefix.is_empty() {
+            path += &format!("&encoding=hex&prefix={}", hex::encode(&filter.prefix));
+        }
+        if let Some(signer) = filter.signer.as_ref().map(ToString::to_string) {
+            path += &format!("&signer={}", utf8_percent_encode(&signer, NON_ALPHANUMERIC));
+        }
+        let response = self.line.get(&path).await?;
         let status = response.status().as_u16();
         if status != 200 {
             return Err(problem(status, &bounded(response).await?));
         }
         let pieces = response.into_body().into_data_stream();
         let pieces = pieces.map(|piece| piece.map_err(|error| broken(&error)));
-        Ok(EventStream::new(from, pieces.boxed()))
+        let stream = EventStream::new(from, pieces.boxed());
+        Ok(match filter.takes_all() {
+            true => stream,
+            false => stream.filtered(),
+        })
     }
 
     /// `POST /v1/transactions` with a signed group.

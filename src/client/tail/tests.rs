@@ -101,7 +101,7 @@ impl World {
 }
 
 impl Source for World {
-    fn open(&self, member: usize, from: u64) -> Asked<'_, EventStream> {
+    fn open(&self, member: usize, from: u64, filter: EventFilter) -> Asked<'_, EventStream> {
         let Acts { has, then } = self.acts(member);
         Box::pin(async move {
             match then {
@@ -112,7 +112,13 @@ impl Source for World {
                 Freezes | Ends | Waits | Fails => {}
             }
             self.opened.lock().expect("no panic").push((member, from));
-            let events = stream::iter((from..has).map(event));
+            // A filter takes every hundredth.
+            let takes_all = filter.takes_all();
+            let step = move |sequence| match takes_all || sequence % 100 == 0 {
+                true => event(sequence),
+                false => format!("id: {sequence}\n\n").into(),
+            };
+            let events = stream::iter((from..has).map(step));
             let signs = stream::unfold((), |()| async {
                 let never = std::future::pending::<()>();
                 let idle = timeout(Duration::from_secs(10), never).await;
@@ -124,7 +130,8 @@ impl Source for World {
                 Fails => stream::iter([failure(500)]).boxed(),
                 Ends | Pruned | Starts => stream::iter([failure(503)]).boxed(),
             };
-            Ok(EventStream::new(from, events.chain(rest).map(Ok).boxed()))
+            let stream = EventStream::new(from, events.chain(rest).map(Ok).boxed());
+            Ok(if takes_all { stream } else { stream.filtered() })
         })
     }
 
@@ -234,4 +241,33 @@ async fn a_tail_ends_where_nobody_goes_on() {
     assert!(damaged.opened().len() < 600, "with rests");
     let frozen = World::new(&[(0, Freezes); 4]).tail(0).next().await;
     assert_eq!(frozen, Err(AskError::Silent));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_filtered_tail_resumes_behind_what_was_passed_over_and_rests_at_the_end() {
+    let world = World::new(&[(172, Ends), (254, Waits)]);
+    let mut tail = world.tail(0).only(EventFilter::new("a", None));
+    for want in [0, 100, 200] {
+        assert_eq!(tail.next().await.map(|event| event.sequence), Ok(want));
+    }
+    let idle = timeout(Duration::from_secs(3_600), tail.next()).await;
+    assert!(idle.is_err(), "it waits: {idle:?}");
+    assert_eq!(tail.position(), 254);
+    assert_eq!(world.opened(), [(0, 0), (1, 172)]);
+}
+
+#[tokio::test]
+async fn a_member_passes_over_nothing_unasked_and_never_goes_back() {
+    let stream = |text: &'static str| EventStream::new(5, stream::iter([Ok(text.into())]).boxed());
+    let passed = stream("id: 7\n\n").filtered().step().await;
+    assert_eq!(passed, Ok(Chosen::Passed { last: 7 }));
+    for mut wrong in [
+        stream("id: 7\n\n"),
+        stream("id: 4\n\n").filtered(),
+        stream("id: x\n\n").filtered(),
+        stream("id: 18446744073709551615\n\n").filtered(),
+    ] {
+        assert!(matches!(wrong.step().await, Err(AskError::Malformed(_))));
+        assert_eq!(wrong.position(), 5);
+    }
 }

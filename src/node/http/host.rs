@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use futures_util::TryStreamExt;
 
 use super::answers::{answers, is_old, proved, transaction};
 use super::readiness::{behind, ready, status};
@@ -137,15 +138,33 @@ impl api::Host for Handle {
     }
 
     fn events(&self, from: u64) -> Answer<'_, api::Events> {
+        let plain = |step| {
+            std::future::ready(Ok(match step {
+                api::Chosen::Event(detailed) => Some(detailed.event),
+                api::Chosen::Passed { .. } => None,
+            }))
+        };
+        Box::pin(async move {
+            let all = self.chosen_events(from, api::EventFilter::default());
+            Ok(Box::pin(all.await?.try_filter_map(plain)) as api::Events)
+        })
+    }
+
+    fn chosen_events(&self, from: u64, filter: api::EventFilter) -> Answer<'_, api::ChosenEvents> {
         let parts = Arc::clone(&self.parts);
         self.look(move |_| match retention::pruned_event(&parts, from) {
             Some(pruned) => Err(pruned),
-            None => Ok(responses::events(parts, from)),
+            None => Ok(responses::events(parts, from, filter)),
         })
     }
 
     fn forgettable(&self) -> Option<&dyn api::ForgettableHost> {
         Some(self)
+    }
+
+    fn signer(&self, client: &PublicKey, height: Height) -> Option<String> {
+        let (_, register) = self.parts.shared_status.register();
+        register.signer(client, height).name()
     }
 
     fn membership(&self, history: bool) -> Answer<'_, api::Membership> {

@@ -7,14 +7,15 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::stream;
 use tokio::sync::watch;
 
 use super::host::not_found;
 use super::retention;
 use crate::api::{
-    self, BallotEntry, BlockKind, BlockTransaction, Encoding, Event, Events, HistoryEntry,
-    MemberEntry, Membership, Refusal, Value,
+    self, BallotEntry, BlockKind, BlockTransaction, Chosen, ChosenEvents, DetailedEvent, Encoding,
+    Event, EventFilter, HistoryEntry, MemberEntry, Membership, Refusal, Value,
 };
 use crate::application::Reader;
 use crate::application::kv::Operation;
@@ -298,15 +299,17 @@ pub(crate) fn faults(parts: &Parts, page: api::Page) -> api::Faults {
 struct Tail {
     parts: Arc<Parts>,
     next: u64,
-    ready: VecDeque<Event>,
+    filter: EventFilter,
+    ready: VecDeque<Chosen>,
     executed: watch::Receiver<u64>,
     ending: watch::Receiver<bool>,
 }
 
-/// Every executed transaction from `from` on, past and to come.
-pub(crate) fn events(parts: Arc<Parts>, from: u64) -> Events {
+/// The executed transactions from `from` on that `filter` takes, past and to come.
+pub(crate) fn events(parts: Arc<Parts>, from: u64, filter: EventFilter) -> ChosenEvents {
     let tail = Tail {
         next: from,
+        filter,
         ready: VecDeque::new(),
         executed: parts.shared_status.executed(),
         ending: parts.shared_status.ending(),
@@ -323,20 +326,20 @@ pub(crate) fn events(parts: Arc<Parts>, from: u64) -> Events {
 }
 
 impl Tail {
-    /// The next event; nothing when the member ends.
-    async fn next(&mut self) -> Option<Result<Event, Refusal>> {
+    /// The next step, which goes no further than one block; nothing when the member ends.
+    async fn next(&mut self) -> Option<Result<Chosen, Refusal>> {
         loop {
-            if let Some(event) = self.ready.pop_front() {
-                self.next = event.sequence + 1;
-                return Some(Ok(event));
+            if let Some(step) = self.ready.pop_front() {
+                self.next = step.last() + 1;
+                return Some(Ok(step));
             }
             let next = self.next;
             tokio::select! {
                 grown = self.executed.wait_for(|count| *count > next) => drop(grown.ok()?),
                 _ = self.ending.wait_for(|ends| *ends) => return None,
             }
-            let parts = Arc::clone(&self.parts);
-            let read = tokio::task::spawn_blocking(move || read_events(&parts, next));
+            let (parts, filter) = (Arc::clone(&self.parts), self.filter.clone());
+            let read = tokio::task::spawn_blocking(move || read_events(&parts, next, &filter));
             match read.await.ok()? {
                 Ok(events) => self.ready = events,
                 Err(error) => {
@@ -348,8 +351,12 @@ impl Tail {
     }
 }
 
-/// The events of the block that holds `from`, from there on; never empty.
-fn read_events(parts: &Parts, from: u64) -> Result<VecDeque<Event>, LookError> {
+/// The steps through the block that holds `from`, from there on; never empty.
+fn read_events(
+    parts: &Parts,
+    from: u64,
+    filter: &EventFilter,
+) -> Result<VecDeque<Chosen>, LookError> {
     let missing = || LookError::absent(format!("event {from}"));
     let height = parts.index.height_of(from)?.ok_or_else(missing)?;
     let block = parts.index.block_at(height)?.ok_or_else(missing)?;
@@ -362,25 +369,46 @@ fn read_events(parts: &Parts, from: u64) -> Result<VecDeque<Event>, LookError> {
             operations.insert((digest, index), transaction.operation);
         }
     }
-    let mut events = VecDeque::new();
+    let (_, register) = parts.shared_status.register();
+    let (mut steps, mut due) = (VecDeque::new(), from);
     for kept in parts.index.results(height)?.iter() {
-        let Some(place) = kept.place else { continue };
-        if kept.executed.sequence < from {
+        let sequence = kept.executed.sequence;
+        let Some(place) = kept.place.filter(|_| sequence >= from) else {
+            continue;
+        };
+        // What is missing must not pass for something that the reader did not want.
+        let operation = operations.get(&place).filter(|_| sequence == due);
+        let operation = operation.ok_or_else(missing)?;
+        due += 1;
+        let keys = keys(parts, operation);
+        let signer = register.signer(&kept.client, height).name();
+        if !filter.takes(&keys, &kept.client, signer.as_deref()) {
+            steps.pop_back_if(|step| matches!(step, Chosen::Passed { .. }));
+            steps.push_back(Chosen::Passed { last: sequence });
             continue;
         }
-        let operation = operations.get(&place).ok_or_else(missing)?;
-        events.push_back(Event {
-            sequence: kept.executed.sequence,
+        let event = Event {
+            sequence,
             height,
             index: kept.executed.index,
             client: kept.client,
             client_sequence: kept.client_sequence,
             operation: operation_json(parts, operation),
             result: outcome(&kept.executed.outcome),
-        });
+        };
+        let event = DetailedEvent::new(event, block.header.timestamp_us, signer, &keys);
+        steps.push_back(Chosen::Event(Box::new(event)));
     }
-    match events.front() {
-        Some(first) if first.sequence == from => Ok(events),
-        Some(_) | None => Err(missing()),
+    match steps.is_empty() {
+        true => Err(missing()),
+        false => Ok(steps),
+    }
+}
+
+/// The keys that an operation is about.
+fn keys(parts: &Parts, operation: &[u8]) -> Vec<Bytes> {
+    match register::is_own(operation) {
+        true => Vec::new(),
+        false => parts.application.keys(operation),
     }
 }

@@ -1,0 +1,208 @@
+//! `tail`: executed transactions in the order of the ledger, all or those that are chosen.
+//!
+//! Source: `docs/reference/command-line.md`. In: a sequence, a prefix, a signer. Out: one line for
+//! each transaction. Holds: without `--follow` it ends where the ledger stood when it began.
+//! Elsewhere: streams that go on at another member (`client`), who chooses (`node`).
+
+use std::cmp::Reverse;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::process::ExitCode;
+
+use clap::{Args, ValueEnum};
+use tokio::time::timeout;
+
+use super::super::args::Common;
+use super::super::chance;
+use super::super::failure::Failure;
+use super::super::output::{Output, say, short};
+use super::super::records::key_of;
+use super::super::submit::shown;
+use super::super::target::{OTHER_LEDGER, QUICK, Targets};
+use crate::api::{Chosen, CloudEvent, DetailedEvent, Event, EventFilter};
+use crate::application::records::Who;
+use crate::client::AskError;
+use crate::crypto::Digest;
+
+/// Transactions that `tail` shows without `--from` and `--follow`.
+const LAST: usize = 10;
+/// Where too few of them are chosen, so many times as far is looked back.
+const FURTHER: u64 = 8;
+
+/// `tail`.
+#[derive(Debug, Args)]
+pub(crate) struct TailArgs {
+    /// The first sequence to print; without it, with --follow the next one, else the last ten.
+    #[arg(long, value_name = "SEQUENCE")]
+    from: Option<u64>,
+    /// Waits for more.
+    #[arg(long)]
+    follow: bool,
+    /// Only transactions about a key that begins so.
+    #[arg(long)]
+    prefix: Option<String>,
+    /// The prefix is given in hex digits.
+    #[arg(long, requires = "prefix")]
+    hex: bool,
+    /// Only those of a member with its clients, of MEMBER/CLIENT, or of a key in hex.
+    #[arg(long, value_name = "WHO")]
+    signer: Option<Who>,
+    /// Prints each in a form that other programs know, whatever --output says.
+    #[arg(long, value_enum)]
+    format: Option<Form>,
+}
+
+/// A form of events.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Form {
+    /// CloudEvents 1.0 in JSON, one a line.
+    Cloudevents,
+}
+
+/// Where the ledger stands.
+struct Reach {
+    chain: Digest,
+    /// The sequences that members keep.
+    kept: Range<u64>,
+}
+
+pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, Failure> {
+    let prefix = key_of(args.prefix.as_deref().unwrap_or_default(), args.hex)?;
+    let filter = EventFilter::new(prefix, args.signer.clone());
+    let targets = Targets::find(common)?;
+    let output = Output::new(common);
+    let Reach { chain, kept } = match (reach(&targets).await, args.from, args.format) {
+        // Who follows from a place needs nobody to answer yet, unless the chain is to be named.
+        (Err(failure), Some(from), None) if args.follow && !failure.what.contains(OTHER_LEDGER) => {
+            Reach {
+                chain: Digest::ZERO,
+                kept: 0..from.saturating_add(1),
+            }
+        }
+        (reached, ..) => reached?,
+    };
+    let chance = match args.format {
+        Some(Form::Cloudevents) => chance::present(&targets).await,
+        None => None,
+    };
+    let print = |event: DetailedEvent| match args.format {
+        None => output.line(&event, row),
+        Some(Form::Cloudevents) => {
+            let json = serde_json::to_string(&CloudEvent::new(&chain, &event, chance));
+            output.lines(&json.expect("an event of strings and numbers has a JSON form"))
+        }
+    };
+    if let Some(from) = args.from.filter(|from| *from >= kept.end) {
+        say(beyond(from, kept.end, args.follow));
+    }
+    let sequences = match (args.from, args.follow) {
+        (from, true) => from.unwrap_or(kept.end)..u64::MAX,
+        (Some(from), false) => from..kept.end,
+        (None, false) => {
+            let last = last(&targets, &filter, kept).await?;
+            last.into_iter().try_for_each(print)?;
+            return Ok(ExitCode::SUCCESS);
+        }
+    };
+    read(&targets, &filter, sequences, print).await?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// What is said where the first transaction that is asked for does not exist yet.
+fn beyond(from: u64, end: u64, follows: bool) -> String {
+    let what = match follows {
+        true => "this waits for it",
+        false => "--follow waits for it",
+    };
+    format!("note: the ledger has {end} transactions, and sequence {from} is still to come: {what}")
+}
+
+/// No one member that lies or lags decides it.
+async fn reach(targets: &Targets) -> Result<Reach, Failure> {
+    let answers = targets.every(async |api, _| api.status(QUICK).await);
+    let heard = targets.heard(answers.await)?;
+    let ends = heard.iter().map(|status| status.tip.sequence).collect();
+    let firsts = heard.iter().map(|status| status.retained.first_sequence);
+    let chains = heard.iter().map(|status| status.member.chain).collect();
+    let end = targets.newest(ends, |end| *end).unwrap_or_default();
+    let first = targets.newest(firsts.collect(), |first| Reverse(*first));
+    Ok(Reach {
+        chain: targets.newest(chains, |chain| *chain).unwrap_or_default(),
+        kept: first.unwrap_or_default()..end,
+    })
+}
+
+/// The last [`LAST`] events among `kept` that `filter` takes; none is read twice.
+async fn last(
+    targets: &Targets,
+    filter: &EventFilter,
+    kept: Range<u64>,
+) -> Result<VecDeque<DetailedEvent>, Failure> {
+    let (mut found, mut end, mut count) = (VecDeque::new(), kept.end, LAST as u64);
+    while found.len() < LAST && end > kept.start {
+        let from = end.saturating_sub(count).max(kept.start);
+        let mut earlier = VecDeque::new();
+        read(targets, filter, from..end, |event| {
+            earlier.push_back(event);
+            if earlier.len() + found.len() > LAST {
+                earlier.pop_front();
+            }
+            Ok(())
+        })
+        .await?;
+        earlier.append(&mut found);
+        (found, end, count) = (earlier, from, count.saturating_mul(FURTHER));
+    }
+    Ok(found)
+}
+
+/// Gives every event from `from` to below `end` to `take`; see [`read`].
+pub(crate) async fn follow(
+    targets: &Targets,
+    from: u64,
+    end: u64,
+    mut take: impl FnMut(Event) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let all = EventFilter::default();
+    read(targets, &all, from..end, |detailed| take(detailed.event)).await
+}
+
+/// Gives the events of `sequences` that `filter` takes to `take`, from whichever member has them.
+///
+/// Without an end it goes on for ever, through restarts of members. Errors: for as long as the
+/// timeout there is no event that should be there, or no member to be reached.
+async fn read(
+    targets: &Targets,
+    filter: &EventFilter,
+    sequences: Range<u64>,
+    mut take: impl FnMut(DetailedEvent) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut events = targets.events(sequences.start).only(filter.clone());
+    while events.position() < sequences.end {
+        let step = match sequences.end {
+            u64::MAX => events.step().await,
+            _ => match timeout(targets.limit, events.step()).await {
+                Ok(step) => step,
+                Err(_) => Err(events.trouble().cloned().unwrap_or(AskError::Silent)),
+            },
+        };
+        if let Chosen::Event(event) = step.map_err(|error| targets.in_vain(&error))? {
+            take(*event)?;
+        }
+    }
+    Ok(())
+}
+
+fn row(detailed: &DetailedEvent) -> String {
+    let (event, signer) = (&detailed.event, detailed.signer.clone());
+    format!(
+        "{}  {}/{}  {}  {}  {}  {}",
+        event.sequence,
+        event.height,
+        event.index,
+        detailed.time.as_deref().unwrap_or("-").escape_debug(),
+        signer.unwrap_or_else(|| short(event.client)).escape_debug(),
+        event.operation,
+        shown(&event.result),
+    )
+}
