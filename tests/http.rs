@@ -15,6 +15,8 @@ mod support;
 
 #[path = "http/document.rs"]
 mod document;
+#[path = "http/events.rs"]
+mod events;
 #[path = "http/front.rs"]
 mod front;
 #[path = "http/reader.rs"]

@@ -5,7 +5,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use boon::{Compiler, Schemas};
+use consortium::application::Application;
 use consortium::application::kv::{Code, Operation};
+use consortium::application::records::{self, Records};
 use consortium::blocks::{Genesis, SignedGroup, Transaction, codec};
 use consortium::committee::Height;
 use consortium::crypto::SecretKey;
@@ -38,15 +40,24 @@ const BEYOND: [&str; 13] = [
 const LATE: (&str, &str) = ("/v1/transactions/{client}/{sequence}", "expired");
 
 /// The document, and what was met of it.
-struct Contract {
+pub(super) struct Contract {
     document: Value,
     /// Path, status and code of every refusal that came.
     met: BTreeSet<(String, String, String)>,
 }
 
 impl Contract {
+    /// The document as it is kept.
+    pub(super) fn of_source() -> Self {
+        let text = include_str!("../../src/api/openapi.json");
+        Self {
+            document: serde_json::from_str(text).expect("JSON"),
+            met: BTreeSet::new(),
+        }
+    }
+
     /// Whether `value` is all that the schema at `pointer` says, and nothing more.
-    fn check(&self, pointer: &str, value: &Value, about: &str) {
+    pub(super) fn check(&self, pointer: &str, value: &Value, about: &str) {
         let (mut compiler, mut schemas) = (Compiler::new(), Schemas::new());
         // In a reference braces are escaped, in a pointer they are not.
         let place = pointer.replace('{', "%7B").replace('}', "%7D");
@@ -187,7 +198,7 @@ impl Door {
 #[test]
 fn a_member_answers_as_its_document_says() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &[]);
+    let _dev = Dev::start(&place, &["--application", "records"]);
     let mut door = Door::of(doors(&place).swap_remove(0));
     operations(&mut door);
     let told = door.operation("sequence", &json!({"put": {"key": "a/b", "value": "1"}}));
@@ -239,6 +250,10 @@ fn a_member_answers_as_its_document_says() {
     assert_eq!(proofs["maps"].as_array().map(Vec::len), Some(2));
     door.get("/v1/proofs", &[], "?keys=6b,,x");
     refused(&place, &mut door);
+    operations_of_records(&mut door);
+    pages(&place, &mut door);
+    files(&mut door);
+    other_application(&mut door);
     assert_eq!(door.contract.unmet(), [], "described, and never answered");
 }
 
@@ -277,6 +292,100 @@ fn operations(door: &mut Door) {
         let codes = "/components/schemas/KvCode";
         door.contract
             .check(codes, &told["result"]["code"], "a code");
+    }
+}
+
+/// Every form of an operation of `records` is written as it is read, and has a described result.
+fn operations_of_records(door: &mut Door) {
+    let forms = [
+        json!({"transact": {
+            "if": [
+                {"absent": {"key": "t"}},
+                {"value": {"key": "a/b", "value": "1"}},
+                {"version": {"key": "a/b", "version": 1}},
+            ],
+            "do": [{"put": {"key": "t", "value": "1"}}, {"del": {"key": "a/b"}}],
+        }}),
+        json!({"create_space": {
+            "prefix": "ff", "writers": ["member-0"], "mode": "grow", "keep_versions": 0,
+            "keep_seconds": 0, "forgettable": false, "encoding": "hex",
+        }}),
+        json!({"change_space": {
+            "prefix": "s/", "owner": "member-1", "add_writers": ["everybody"], "mode": "once",
+            "remove_writers": ["member-0/billing"], "keep_versions": 1, "keep_seconds": 2,
+        }}),
+        json!({"forget": {"key": "t"}}),
+    ];
+    let application = Records::new();
+    for (number, operation) in forms.iter().enumerate() {
+        let form = "/components/schemas/RecordsOperation";
+        door.contract.check(form, operation, "an operation");
+        let bytes = application.operation_from_json(operation).expect("one");
+        assert_eq!(application.operation_to_json(&bytes), *operation);
+        let told = door.operation(&format!("records-{number}"), operation);
+        let code = &told["result"]["code"];
+        match number {
+            0 => assert_eq!(code, 0, "{told}"),
+            _ => (door.contract).check("/components/schemas/RecordsCode", code, "a code"),
+        }
+    }
+}
+
+/// The reads of `records`, each with a query that gives something.
+const PAGES: [(&str, &str, &str); 5] = [
+    ("/v1/record", "?key=a/b", "entries"),
+    ("/v1/list", "?limit=1", "entries"),
+    ("/v1/history", "?key=k&limit=2", "entries"),
+    (
+        "/v1/diff",
+        "?since=1&until=9999-01-01&limit=2",
+        "differences",
+    ),
+    ("/v1/spaces", "?prefix=73&encoding=hex", "spaces"),
+];
+
+fn pages(place: &Place, door: &mut Door) {
+    let create = ["space", "create", "s/", "--writers", "member-0"];
+    place.done(&[&create[..], &["--as", "member-0", "--dir", "ledger"]].concat());
+    for (path, query, items) in PAGES {
+        let query = format!("{query}&certified=true");
+        let page = place.until("a page with items", || {
+            Some(door.get(path, &[], &query)).filter(|page| page[items] != json!([]))
+        });
+        assert!(
+            page[items].is_array() && page["proof"].is_object(),
+            "{page}"
+        );
+        let gone = door.get(path, &[], &format!("{query}&state=0"));
+        assert_eq!(gone["code"], "pruned");
+        door.get(path, &[], &format!("{query}&nothing=1"));
+    }
+    assert_eq!(door.get("/v1/list", &[], "?at=1000000")["code"], "invalid");
+}
+
+/// The genesis document, the page, and every file that the page names.
+fn files(door: &mut Door) {
+    let genesis = door.get("/v1/genesis", &[], "").to_string();
+    let chain = Genesis::from_json(&genesis).expect("a document").chain();
+    assert_eq!(door.get("/v1/status", &[], "")["chain"], chain.to_string());
+    door.get("/v1/genesis", &[], "?nothing=1");
+    door.get("/", &[], "");
+    let page = async { door.client.get(&door.base).send().await?.text().await };
+    let page = door.runtime.block_on(page).expect("it answers");
+    for rest in page.split("\"page/").skip(1) {
+        let (file, _) = rest.split_once('"').expect("the end of a name");
+        assert_eq!(door.get("/page/{file}", &[file], ""), Value::Null, "{file}");
+    }
+    door.get("/page/{file}", &["nothing"], "");
+}
+
+/// What a ledger of `kv` says to the reads of `records`.
+fn other_application(door: &mut Door) {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--application", "kv", "--members", "1"]);
+    door.base = doors(&place).swap_remove(0);
+    for (path, query, _) in PAGES {
+        assert_eq!(door.get(path, &[], query)["code"], "invalid");
     }
 }
 
@@ -337,8 +446,7 @@ fn declared(base: &str, bytes: u64) -> (u16, String) {
 
 #[test]
 fn the_document_names_every_code_of_a_result() {
-    let document: Value =
-        serde_json::from_str(include_str!("../../src/api/openapi.json")).expect("JSON");
+    let document = Contract::of_source().document;
     let described = |schema: &str| -> Vec<(Value, Value)> {
         let codes = &document["components"]["schemas"][schema]["oneOf"];
         let codes = codes.as_array().expect("a list").iter();
@@ -348,6 +456,9 @@ fn the_document_names_every_code_of_a_result() {
     let known = (0..=u8::MAX).filter_map(|code| Code::try_from(u16::from(code)).ok());
     let known = known.map(|code| (json!(code as u16), json!(code.name())));
     assert_eq!(described("KvCode"), known.collect::<Vec<_>>());
+    let known = (0..=255).filter(|code| records::Code::try_from(*code).is_ok());
+    let known = known.map(|code| (json!(code), json!(records::code_name(code))));
+    assert_eq!(described("RecordsCode"), known.collect::<Vec<_>>());
     let mut known: Vec<Refusal> = Refusal::ALL.to_vec();
     known.sort_by_key(|refusal| refusal.code());
     let known = known

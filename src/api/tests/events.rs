@@ -126,6 +126,30 @@ async fn a_gap_is_never_passed_on() {
 }
 
 #[tokio::test]
+async fn what_a_filter_passes_over_is_an_id_alone_and_the_stream_lives_on() {
+    let limits = Limits {
+        keep_alive: Duration::from_millis(1),
+        ..Limits::default()
+    };
+    let door = Running::start(script(3), limits).await;
+    let response = door.get("/v1/events?from=1&signer=alice").await;
+    let text = read(response, |text| text.contains("id: 2\n\n:\n\n")).await;
+    assert!(
+        text.starts_with("retry: 1000\n\nid: 1\n\nid: 2\n\n:"),
+        "{text}"
+    );
+    for query in [
+        "signer=a%20b",
+        "signer=",
+        "prefix=x&encoding=hex",
+        "format=xml",
+    ] {
+        let response = door.get(&format!("/v1/events?{query}")).await;
+        problem(response, 400, "malformed").await;
+    }
+}
+
+#[tokio::test]
 async fn streams_are_counted_and_a_place_is_free_again_when_one_ends() {
     let limits = Limits {
         readers_max: 2,

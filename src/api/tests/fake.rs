@@ -5,7 +5,7 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -429,6 +429,30 @@ impl Host for Fake {
             None => Box::pin(kept.chain(stream::pending())),
         };
         self.answer(events)
+    }
+
+    /// No operation here is about a key, and nobody has a name.
+    fn chosen_events(&self, from: u64, filter: EventFilter) -> Answer<'_, ChosenEvents> {
+        let choose = move |event: Event| match filter.takes(&[], &event.client, None) {
+            true => Chosen::Event(Box::new(DetailedEvent::new(event, 0, None, &[]))),
+            false => Chosen::Passed {
+                last: event.sequence,
+            },
+        };
+        Box::pin(async move {
+            let events = self.events(from).await?;
+            Ok(Box::pin(events.map_ok(choose)) as ChosenEvents)
+        })
+    }
+
+    fn records(&self, _: RecordsQuery) -> Answer<'_, Records> {
+        self.answer(Records {
+            height: Height(8),
+            time: crate::blocks::time::write(0),
+            sequence: 4,
+            page: serde_json::Map::new(),
+            proof: None,
+        })
     }
 
     fn behind(&self) -> Option<String> {
