@@ -169,10 +169,10 @@ pub struct DetailedTransaction {
 }
 
 impl DetailedBlock {
-    /// `block`, whose clients have the names that `name` gives.
-    pub fn new(block: Block, name: impl Fn(&PublicKey) -> Option<String>) -> Self {
+    /// `block`, whose signers have the names that `name` gives.
+    pub fn new(block: Block, name: impl Fn(&BlockTransaction) -> Option<String>) -> Self {
         let named = |transaction: BlockTransaction| DetailedTransaction {
-            signer: name(&transaction.client),
+            signer: name(&transaction),
             transaction,
         };
         Self {

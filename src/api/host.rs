@@ -15,7 +15,7 @@ use super::data::{
     About, Answers, Block, Event, Faults, Membership, Operation, Page, ReadyCheck, Status,
     Transaction, Value, Views, Wait,
 };
-use super::detailed::{Chosen, EventFilter};
+use super::detailed::{Chosen, DetailedBlock, EventFilter};
 use super::problem::Refusal;
 use super::proofs::StateProofs;
 use super::proved::ProvedAnswers;
@@ -93,6 +93,12 @@ pub trait Host: Send + Sync + 'static {
     /// Errors: [`Refusal::Pruned`] where it was given up.
     fn block(&self, height: Height, page: Page) -> Answer<'_, Block>;
 
+    /// As [`Host::block`], with its time, and the signers' names where the host knows them.
+    fn detailed_block(&self, height: Height, page: Page) -> Answer<'_, DetailedBlock> {
+        let block = self.block(height, page);
+        Box::pin(async move { Ok(DetailedBlock::new(block.await?, |_| None)) })
+    }
+
     /// What became of (client, sequence); with its offline proof where `with_proof`.
     ///
     /// Errors: [`Refusal::NotFound`] where it is unknown or still waits, [`Refusal::Expired`] where
@@ -160,12 +166,6 @@ pub trait Host: Send + Sync + 'static {
             let events = events.map_ok(|event| Chosen::Event(Box::new(event.into())));
             Ok(Box::pin(events) as ChosenEvents)
         })
-    }
-
-    /// The name that `client` had in the block at `height`; must answer from memory.
-    fn signer(&self, client: &PublicKey, height: Height) -> Option<String> {
-        let _ = (client, height);
-        None
     }
 
     /// Why the present state here is not the one that the others have; none where it is. Then

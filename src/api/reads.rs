@@ -139,9 +139,10 @@ pub(super) async fn block(
         return Err(Problem::malformed(message));
     }
     let first = query.first;
-    let block = door.host.block(Height(height), Page { first, limit });
+    let block = door
+        .host
+        .detailed_block(Height(height), Page { first, limit });
     let block = within(door.limits.read, block).await?;
-    let block = DetailedBlock::new(block, |client| door.host.signer(client, Height(height)));
     Ok(Json(door.with_chance(block)))
 }
 

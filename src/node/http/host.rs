@@ -103,6 +103,10 @@ impl api::Host for Handle {
         self.look(move |parts| responses::block(parts, height, page))
     }
 
+    fn detailed_block(&self, height: Height, page: api::Page) -> Answer<'_, api::DetailedBlock> {
+        self.look(move |parts| responses::detailed_block(parts, height, page))
+    }
+
     fn transaction(
         &self,
         client: PublicKey,
@@ -160,11 +164,6 @@ impl api::Host for Handle {
 
     fn forgettable(&self) -> Option<&dyn api::ForgettableHost> {
         Some(self)
-    }
-
-    fn signer(&self, client: &PublicKey, height: Height) -> Option<String> {
-        let (_, register) = self.parts.shared_status.register();
-        register.signer(client, height).name()
     }
 
     fn membership(&self, history: bool) -> Answer<'_, api::Membership> {

@@ -102,6 +102,28 @@ pub(crate) fn block(parts: &Parts, height: Height, page: api::Page) -> Result<ap
     })
 }
 
+/// As [`block`], with its time and the signers' names.
+pub(crate) fn detailed_block(
+    parts: &Parts,
+    height: Height,
+    page: api::Page,
+) -> Result<api::DetailedBlock, Refusal> {
+    let block = block(parts, height, page)?;
+    let results = parts.index.results(height);
+    let results = results.map_err(|error| retention::missing_block(parts, height, error.into()))?;
+    let place = |kept: &Kept| ((kept.client, kept.client_sequence), kept.executed.index);
+    let places: HashMap<_, _> = results.iter().map(place).collect();
+    let (_, register) = parts.shared_status.register();
+    Ok(api::DetailedBlock::new(block, |transaction| {
+        // A key may get or lose its name within a block; what did not execute has no place.
+        let index = places.get(&(transaction.client, transaction.sequence));
+        let index = index.copied().unwrap_or_default();
+        register
+            .signer_at(&transaction.client, height, index)
+            .name()
+    }))
+}
+
 /// Who sits in a view, by seat.
 fn committee(parts: &Parts, opened: Opened) -> Result<Vec<MemberId>, LookError> {
     let founders = parts.who.genesis.founders.iter();
@@ -381,7 +403,8 @@ fn read_events(
         let operation = operation.ok_or_else(missing)?;
         due += 1;
         let keys = keys(parts, operation);
-        let signer = register.signer(&kept.client, height).name();
+        let signer = register.signer_at(&kept.client, height, kept.executed.index);
+        let signer = signer.name();
         if !filter.takes(&keys, &kept.client, signer.as_deref()) {
             steps.pop_back_if(|step| matches!(step, Chosen::Passed { .. }));
             steps.push_back(Chosen::Passed { last: sequence });
