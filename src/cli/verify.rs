@@ -115,8 +115,7 @@ pub(crate) struct Found {
 pub(crate) enum ProofReport {
     Transaction {
         client: String,
-        /// The member whose identity key that is in the view that certified it. No proof shows
-        /// which keys a member lists as its clients.
+        /// The founder whose identity key that is. No proof shows the names of other keys.
         signer: Option<String>,
         #[serde(flatten, with = "crate::api::exact_numbers::sequence")]
         sequence: u64,
@@ -386,14 +385,14 @@ fn is_of_other(dir: &Path, genesis: &Genesis) -> bool {
     own.is_ok_and(|own| own.chain() != genesis.chain())
 }
 
-/// The name of the member whose identity key `key` is, in the view to which `steps` lead.
-fn member_of(key: &PublicKey, genesis: &Genesis, steps: &[Step]) -> Option<String> {
-    let Some(opening) = steps.last() else {
-        let founder = genesis.founders.iter().find(|it| it.identity == *key);
-        return founder.map(|founder| founder.name.clone());
-    };
-    let listed = opening.body.members.iter().find(|it| it.identity == *key);
-    listed.map(|listed| listed.name.clone())
+/// The founder whose identity key `key` is, if the view to which `steps` lead still lists it. What
+/// a later member is called no proof shows: it may have given itself the name of another.
+fn founder_of(key: &PublicKey, genesis: &Genesis, steps: &[Step]) -> Option<String> {
+    let founders = || genesis.founders.iter();
+    let name = &founders().find(|it| it.identity == *key)?.name;
+    let alike = founders().filter(|it| it.name.eq_ignore_ascii_case(name));
+    let lists = |step: &Step| step.body.members.iter().any(|it| it.identity == *key);
+    (alike.count() == 1 && steps.last().is_none_or(lists)).then(|| name.clone())
 }
 
 impl Report {
@@ -445,7 +444,7 @@ impl Report {
                 self.signatures += 1;
                 ProofReport::Transaction {
                     client: proved.client.to_string(),
-                    signer: member_of(&proved.client, genesis, steps),
+                    signer: founder_of(&proved.client, genesis, steps),
                     sequence: proved.transaction.sequence,
                     height: proved.height,
                     time: self.time.clone().filter(|_| proved.height == header.height),
