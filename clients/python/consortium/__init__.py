@@ -1,0 +1,35 @@
+"""A client of a consortium ledger: it signs, asks again safely, and believes what proofs show.
+
+>>> ledger = Client(["http://127.0.0.1:7200"], Genesis.load("genesis.json"), Key.named("erp"))
+>>> ledger.put("order/17", "paid", id="order-17")
+>>> ledger.get("order/17").value
+b'paid'
+"""
+
+from .client import Client, Event, Events, Listing
+from .errors import Error, Forgotten, ProofError, Refused, Rejected, Unreachable
+from .keys import Key
+from .proofs import Genesis, Page, Result, Value
+from .records import Difference, Entry, Query, Space
+
+__all__ = [
+    "Client",
+    "Difference",
+    "Entry",
+    "Error",
+    "Event",
+    "Events",
+    "Forgotten",
+    "Genesis",
+    "Key",
+    "Listing",
+    "Page",
+    "ProofError",
+    "Query",
+    "Refused",
+    "Rejected",
+    "Result",
+    "Space",
+    "Unreachable",
+    "Value",
+]

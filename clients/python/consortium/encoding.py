@@ -1,0 +1,76 @@
+"""The bytes that are signed and hashed: numbers are little-endian, parts follow their length.
+
+Source: docs/reference/formats.md.
+"""
+
+from datetime import UTC, datetime, timedelta
+
+from .errors import need
+
+Text = str | bytes
+"""A key or a value: any bytes, or text, which stands for its UTF-8."""
+
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+LAST_US = 253_402_300_799_999_999
+
+
+def raw(data: Text) -> bytes:
+    if not isinstance(data, str | bytes):
+        raise TypeError(f"keys and values are str or bytes, not {type(data).__name__}")
+    return data.encode() if isinstance(data, str) else data
+
+
+def u(bits: int, *numbers: int) -> bytes:
+    return b"".join(number.to_bytes(bits // 8, "little") for number in numbers)
+
+
+def part(data: Text, bits: int = 32) -> bytes:
+    data = raw(data)
+    return u(bits, len(data)) + data
+
+
+def fixed(digits: str, size: int = 32) -> bytes:
+    """A field without a length: a longer one would shift the next under the same digest."""
+    data = bytes.fromhex(digits)
+    need(len(data) == size, f"a field of {len(data)} bytes in place of {size}")
+    return data
+
+
+def statement(tag: str, chain: bytes, *fields: bytes) -> bytes:
+    """What a signature of the kind `tag` is over."""
+    return f"consort/{tag}".encode().ljust(16, b"\0") + b"\1" + chain + b"".join(fields)
+
+
+def time_of(microseconds: int) -> datetime:
+    """What lies beyond the year 9999 is its end."""
+    return EPOCH + timedelta(microseconds=min(microseconds, LAST_US))
+
+
+class Reader:
+    """Takes fields off the front of bytes."""
+
+    def __init__(self, data: bytes) -> None:
+        self._data, self._at = data, 0
+
+    @property
+    def left(self) -> int:
+        return len(self._data) - self._at
+
+    def take(self, size: int) -> bytes:
+        need(size <= self.left, "bytes that are cut off")
+        self._at += size
+        return self._data[self._at - size : self._at]
+
+    def u(self, bits: int) -> int:
+        return int.from_bytes(self.take(bits // 8), "little")
+
+    def flag(self) -> bool:
+        flag = self.u(8)
+        need(flag < 2, "a flag that is neither 0 nor 1")
+        return flag == 1
+
+    def part(self, bits: int = 32) -> bytes:
+        return self.take(self.u(bits))
+
+    def end(self) -> None:
+        need(not self.left, "bytes behind the end")

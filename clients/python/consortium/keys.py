@@ -1,0 +1,131 @@
+"""Keys, and the signed bytes of submissions that have an id: the files of the command line.
+
+Secrets are 0600 in a 0700 folder, and wider rights are refused. For one chain, key and id one
+transaction is ever signed in a home, and any process sends those bytes.
+"""
+
+import json
+import os
+import re
+import secrets
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+from typing import Self
+
+from .crypto import digest
+from .encoding import part, statement, u
+from .errors import Error, Refused
+
+HEADS = ("consortium client key 1", "consortium identity key 1")
+IDS_MAX = 65_536
+"""Kept ids of one chain; when full, those that expired go, then new ones are refused."""
+
+
+class Key:
+    """A secret that signs; `public` is its key in hex."""
+
+    def __init__(self, seed: bytes, home: str | os.PathLike[str] | None = None) -> None:
+        """The key of 32 secret bytes, whose ids are kept in `home`."""
+        # Imported here: who only checks proofs needs no library.
+        from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+        self._secret, self._home = Ed25519PrivateKey.from_private_bytes(seed), home
+        self._public = self._secret.public_key().public_bytes_raw()
+        self.public = self._public.hex()
+
+    @classmethod
+    def named(cls, name: str = "default", home: str | os.PathLike[str] | None = None) -> Self:
+        """The key of `--key NAME`, made on first use, in $CONSORTIUM_HOME or ~/.consortium."""
+        if not re.fullmatch(r"(?!\.)[A-Za-z0-9_.@-]{1,64}", name):
+            raise ValueError("a key's name is 1 to 64 letters, digits, - _ . @")
+        path = private(home_of(home)) / f"{name}.key"
+        if not path.exists():
+            place(path, f"{HEADS[0]}\nsecret {secrets.token_hex(32)}\n")
+        return cls.load(path, home)
+
+    @classmethod
+    def load(cls, path: str | os.PathLike[str], home: str | os.PathLike[str] | None = None) -> Self:
+        """The key in a client's file, or in a member's `identity.key`."""
+        with open(path, encoding="ascii", errors="replace") as file:
+            if os.fstat(file.fileno()).st_mode & 0o177:
+                raise Error(f"others may read {path}; type: chmod 600 {path}")
+            found = re.match("(.*)\nsecret ([0-9a-f]{64})$", file.read(256), re.MULTILINE)
+        if not found or found[1] not in HEADS:
+            raise Error(f"{path} is no key file")
+        return cls(bytes.fromhex(found[2]), home)
+
+    def sign(
+        self, chain: bytes, operation: bytes, height: int, ahead: int, id: str | None
+    ) -> bytes:
+        """A group of one transaction that expires `ahead` blocks above `height`, as it is sent."""
+        if id is None:
+            return self._group(chain, secrets.randbits(64), height + ahead, operation)
+        if len(id.encode()) > 128:
+            raise ValueError("an id has at most 128 bytes")
+        name = digest("operation", b"id\0" + self._public + id.encode())
+        folder = private(private(home_of(self._home)) / "ids" / chain.hex())
+        path, what = folder / f"{name.hex()}.json", digest("operation", operation).hex()
+        if not path.exists():
+            make_room(folder, height)
+            sequence, expiry = int.from_bytes(name[:8], "little"), height + ahead
+            sent = self._group(chain, sequence, expiry, operation)
+            group = {"client": self.public, "bytes": sent[40:-64].hex()}
+            group["signature"] = sent[-64:].hex()
+            fresh = {"id": id, "sequence": sequence, "expiry": expiry, "operation": what}
+            place(path, json.dumps(fresh | {"group": group}, indent=2) + "\n")
+        kept = json.loads(path.read_bytes())
+        if kept["operation"] != what:
+            raise Refused(409, "conflict", f"the id {id!r} stands for another operation")
+        data, signature = (bytes.fromhex(kept["group"][it]) for it in ("bytes", "signature"))
+        return self._public + part(data, 64) + signature
+
+    def consent(self, chain: bytes, member: str, name: str) -> str:
+        """What `member` types as KEY in `consortium client add NAME KEY` to list this key."""
+        said = statement("client", chain, part(member), part(name))
+        return f"{self.public}:{self._secret.sign(said).hex()}"
+
+    def _group(self, chain: bytes, sequence: int, expiry: int, operation: bytes) -> bytes:
+        group = u(64, 1, sequence, expiry) + part(operation, 64)
+        said = statement("group", chain, self._public, digest("group", group))
+        return self._public + part(group, 64) + self._secret.sign(said)
+
+
+def home_of(given: str | os.PathLike[str] | None) -> Path:
+    return Path(given or os.environ.get("CONSORTIUM_HOME") or Path.home() / ".consortium")
+
+
+def private(folder: Path) -> Path:
+    """Makes `folder` for its owner alone; an existing one must be so already."""
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if folder.stat().st_mode & 0o077:
+        raise Error(f"others may enter {folder}; type: chmod 700 {folder}")
+    return folder
+
+
+def place(path: Path, text: str) -> None:
+    """Writes a whole new file under `path`, unless there is one already."""
+    with tempfile.NamedTemporaryFile("w", dir=path.parent, suffix=".draft") as draft:
+        draft.write(text)
+        draft.flush()
+        os.fsync(draft.fileno())
+        # A link never replaces: of two processes one is first, and both then read its file.
+        with suppress(FileExistsError):
+            os.link(draft.name, path)
+    folder = os.open(path.parent, os.O_RDONLY)
+    try:
+        os.fsync(folder)
+    finally:
+        os.close(folder)
+
+
+def make_room(folder: Path, height: int) -> None:
+    if len(os.listdir(folder)) < IDS_MAX:
+        return
+    for path in folder.glob("*.json"):
+        # Another process may make room at the same time.
+        with suppress(FileNotFoundError):
+            if json.loads(path.read_bytes())["expiry"] < height:
+                path.unlink()
+    if len(os.listdir(folder)) >= IDS_MAX:
+        raise Error(f"{folder} holds {IDS_MAX} ids that have not expired; use another home")

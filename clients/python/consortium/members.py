@@ -1,0 +1,149 @@
+"""Several members as one that answers: who is asked, for how long, and when a no counts.
+
+Every answer has a bound in bytes and time. Nothing but the addresses that were given is asked: no
+redirection is followed.
+"""
+
+import base64
+import json
+import random
+import ssl
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
+from typing import TypeVar
+from urllib.parse import unquote, urlsplit
+
+from .errors import Error, ProofError, Refused, Unreachable
+from .proofs import MALFORMED, Json, faults
+
+T = TypeVar("T")
+
+ANSWER_BYTES_MAX = 64 << 20
+PATIENCE = 2.0
+"""Seconds for one member in the first round; each round doubles them."""
+PAUSE = 0.1
+"""Seconds between two rounds, at least."""
+FAILURES = (Error, OSError, HTTPException, *MALFORMED)
+"""What a member that is gone, refuses or lies can bring about."""
+
+
+class Member:
+    """One member's address, which may have a path, a name and a password for a proxy."""
+
+    def __init__(self, url: str, tls: ssl.SSLContext | None) -> None:
+        parts = urlsplit(url)
+        if parts.scheme not in ("http", "https") or not parts.hostname:
+            raise ValueError("a member's address is http://HOST:PORT or https://HOST/PATH")
+        self.host, self.path = parts.netloc.rpartition("@")[2], parts.path.rstrip("/")
+        self.tls = (tls or ssl.create_default_context()) if parts.scheme == "https" else None
+        self.headers = {"content-type": "application/octet-stream"}
+        if parts.username is not None:
+            login = unquote(f"{parts.username}:{parts.password or ''}").encode()
+            self.headers["authorization"] = f"Basic {base64.b64encode(login).decode()}"
+
+    @contextmanager
+    def open(
+        self, path: str, seconds: float, method: str = "GET", body: bytes | None = None
+    ) -> Iterator[HTTPResponse]:
+        line = (
+            HTTPSConnection(self.host, timeout=seconds, context=self.tls)
+            if self.tls
+            else HTTPConnection(self.host, timeout=seconds)
+        )
+        try:
+            line.request(method, self.path + path, body, self.headers)
+            with line.getresponse() as response:
+                yield response
+        finally:
+            line.close()
+
+    def ask(
+        self, path: str, seconds: float, method: str = "GET", body: bytes | None = None
+    ) -> Json:
+        """The answer; a refusal is raised, unless a proof stands beside it."""
+        with self.open(path, seconds, method, body) as response:
+            answer = read(response, seconds)
+        if response.status != 200 and "proof" not in answer:
+            raise refusal(answer)
+        return answer
+
+
+def read(response: HTTPResponse, seconds: float) -> Json:
+    until, data = time.monotonic() + seconds, bytearray()
+    while piece := response.read1(1 << 16):
+        data += piece
+        if len(data) > ANSWER_BYTES_MAX or time.monotonic() > until:
+            raise Unreachable("an answer without end")
+    try:
+        return dict(json.loads(data))
+    except ValueError:
+        raise Unreachable(f"status {response.status} without the usual JSON") from None
+
+
+def refusal(problem: Json) -> Refused:
+    message = f"{problem['message']}. {problem['help']}"
+    refused = Refused(int(problem["status"]), str(problem["code"]), message)
+    refused.retry_after = min(max(float(problem.get("retry_after_ms", 0)) / 1000, 0.0), 5.0)
+    return refused
+
+
+def stays(error: Exception) -> bool:
+    """Whether asking this member again is of no use."""
+    return isinstance(error, Refused) and error.status < 500 and error.status not in (404, 408, 429)
+
+
+class Members:
+    """The members of one ledger; who failed last is asked last."""
+
+    def __init__(self, urls: Iterable[str], timeout: float, tls: ssl.SSLContext | None) -> None:
+        self.order, self.timeout = [Member(url, tls) for url in urls], timeout
+        if not self.order:
+            raise ValueError("no member's address is given")
+        self.one_correct = faults(len(self.order)) + 1
+
+    def pass_over(self, member: Member) -> None:
+        self.order = sorted(self.order, key=lambda other: other is member)
+
+    def ask(
+        self, question: Callable[[Member, float], T], wanted: int = 1, least: int = 1
+    ) -> list[T]:
+        """Goes round the members until `wanted` have answered, or a round ends with `least`."""
+        until, patience = time.monotonic() + self.timeout, PATIENCE
+        found: dict[Member, T] = {}
+        errors: dict[Member, Exception] = {}
+        while True:
+            for member in [member for member in self.order if member not in found]:
+                if (left := until - time.monotonic()) <= 0:
+                    break
+                try:
+                    found[member] = question(member, min(patience, left))
+                    errors.pop(member, None)
+                except FAILURES as error:
+                    errors[member] = error
+                    self.pass_over(member)
+                if len(found) >= wanted:
+                    return list(found.values())
+            if len(found) >= least:
+                return list(found.values())
+            self.judge(errors, time.monotonic() >= until)
+            asked = (error.retry_after for error in errors.values() if isinstance(error, Refused))
+            # By chance, so that clients that were refused together do not come back together.
+            pause = max(min(asked, default=0), PAUSE) * random.uniform(1, 1.5)
+            time.sleep(max(min(pause, until - time.monotonic()), 0))
+            patience = min(2 * patience, self.timeout)
+
+    def judge(self, errors: dict[Member, Exception], is_late: bool) -> None:
+        """Raises what stands after a round: a no that a correct member is among, or the end."""
+        refusals = [it for it in errors.values() if isinstance(it, Refused) and stays(it)]
+        for code, count in Counter(it.code for it in refusals).items():
+            if count >= self.one_correct:
+                raise next(it for it in refusals if it.code == code)
+        lies = [it for it in errors.values() if isinstance(it, ProofError)]
+        if len(lies) == len(self.order):
+            raise lies[0]
+        if is_late:
+            each = "; ".join(f"{member.host}: {error}" for member, error in errors.items())
+            raise Unreachable(f"no answer within {self.timeout} s ({each})")

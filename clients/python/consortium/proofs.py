@@ -1,0 +1,380 @@
+"""Offline proofs of transactions, values and pages, checked from the genesis document on.
+
+Source: docs/reference/formats.md. Nothing is taken from a proof that its certificate does not
+bind. Elsewhere: the reads that answer a query (records).
+"""
+
+import hashlib
+import json
+import os
+import threading
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any, Generic, NamedTuple, Self, TypeVar
+
+from .crypto import digest, is_signed
+from .encoding import Reader, fixed, part, statement, time_of, u
+from .errors import ProofError, need
+from .records import Item, Next, Query, Reads, Tree
+
+Json = dict[str, Any]
+Link = tuple[int, bytes]
+"""A height, and the header's digest there."""
+T_co = TypeVar("T_co", bound=Item, covariant=True)
+
+MALFORMED = (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError)
+"""What reading a document of another shape raises."""
+CODES = ("done", "absent", "mismatch", "full", "malformed", "raw", "denied", "fixed", "unmet")
+RECORDS_CODES = ("occupied", "needs_vote", "bad_rules", "no_space", "forgettable")
+
+
+@dataclass(frozen=True)
+class Result:
+    """What became of a transaction."""
+
+    client: str
+    """The key that signed, in hex."""
+    sequence: int
+    """The client's name for it."""
+    operation: bytes
+    height: int
+    event: int
+    """Its place among all executed transactions."""
+    code: int
+    value: bytes
+    by: datetime
+    """The time of the certified block, which is its own or a later one."""
+    proof: Json = field(repr=False)
+
+    @property
+    def code_name(self) -> str:
+        """The word for its code in `kv` and `records`."""
+        names = CODES + RECORDS_CODES
+        return names[self.code] if self.code < len(names) else f"code {self.code}"
+
+
+@dataclass(frozen=True)
+class Value:
+    """What a key held in a certified state; None where it was absent."""
+
+    key: bytes
+    value: bytes | None
+    height: int
+    time: datetime
+    proof: Json = field(repr=False)
+
+
+@dataclass(frozen=True)
+class Page(Generic[T_co]):
+    """What a certified state answers to a query."""
+
+    query: Query
+    items: tuple[T_co, ...]
+    next: Next
+    """Where the next page begins; None on the last."""
+    height: int
+    time: datetime
+    event: int
+    """The first event after that state."""
+    proof: Json = field(repr=False)
+
+
+class Header(NamedTuple):
+    chain: bytes
+    height: int
+    view: int
+    body: bytes
+    receipts: Link
+    state: bytes | None
+    time_us: int
+    reconfiguration: Link
+    digest: bytes
+
+
+class View(NamedTuple):
+    """A committee: consensus keys and member ids by seat, and the block that opened it."""
+
+    keys: list[bytes | None]
+    members: list[bytes]
+    opened: Link
+    step: str
+
+
+class Genesis:
+    """A ledger's genesis document: the root of trust. It remembers the views that were proved."""
+
+    def __init__(self, document: Json) -> None:
+        try:
+            self.chain = chain_of(document)
+            self.parameters: Json = PARAMETERS | document.get("parameters", {})
+            founders = document["founders"]
+            keys = [
+                fixed(it["consensus"]["key"]) if it.get("consensus") else None for it in founders
+            ]
+            members = [digest("member", fixed(it["identity"])) for it in founders]
+            body, receipts = digest("body", b"\1\0" + self.chain), hashlib.sha256().digest()
+            header = b"\1" + self.chain + bytes(48) + body + bytes(8) + receipts + bytes(33)
+            header += u(64, document["founded_us"]) + bytes(80)
+        except MALFORMED as error:
+            raise ProofError(f"no genesis document: {error!r}") from error
+        self._views = [View(keys, members, (0, digest("header", header)), "")]
+        self._lock = threading.Lock()
+
+    @classmethod
+    def load(cls, path: str | os.PathLike[str]) -> Self:
+        with open(path, "rb") as file:
+            return cls(json.load(file))
+
+    def check(self, proof: Json) -> Result | Value | Page[Item]:
+        """What the content of a proof file shows. Raises `ProofError` where it shows nothing."""
+        try:
+            header = self._certified(proof)
+            if proof["proof"] == "consortium transaction 1":
+                return check_transaction(proof, header)
+            need(proof["proof"] == "consortium state 1", "a proof of an unknown kind")
+            key, path = bytes.fromhex(proof["key"]), bytes.fromhex(proof["map"])
+            if not key:
+                return check_page(proof, header, path)
+            value = check_path(key, path, header.state)
+            return Value(key, value, header.height, time_of(header.time_us), proof)
+        except MALFORMED as error:
+            raise ProofError(f"no proof: {error!r}") from error
+
+    def _certified(self, proof: Json) -> Header:
+        header, steps = header_of(proof["header"]), proof.get("views", [])
+        need(header.chain == self.chain, "a proof of another ledger")
+        need(len(steps) == header.view, "steps of other views")
+        with self._lock:
+            views = self._views
+            for number, step in enumerate(steps, 1):
+                if number == len(views):
+                    views.append(follow(self.chain, number, views[-1], step))
+                elif step != views[number].step:
+                    # Members may hold certificates of different seats over one block.
+                    other = follow(self.chain, number, views[number - 1], step)
+                    need(other.opened == views[number].opened, "a view that ended twice")
+            view, *later = views[header.view : header.view + 2]
+        need(header.height > view.opened[0], "a block below its view")
+        need(not later or header.height <= later[0].opened[0], "a block above its view")
+        certificate = proof["certificate"]
+        ballot = {"kind": "persist", "view": header.view, "regency": 0, "height": header.height}
+        need(certificate["ballot"] == ballot | {"digest": header.digest.hex()}, "other votes")
+        signatures = [fixed(text, 64) for text in certificate["signatures"]]
+        check_votes(header, view, bytes.fromhex(certificate["signers"]), signatures)
+        return header
+
+
+# What a document leaves out means this for ever.
+PARAMETERS: Json = {
+    "application": "kv",
+    "committee_engine": "mod-smart",
+    "group_engine": "certified",
+    "transaction_bytes_max": 131072,
+    "batch_bytes_max": 1 << 20,
+    "seal_every": 8,
+    "window": 8,
+    "ahead_max": 32,
+    "expiry_blocks_max": 100000,
+    "remembered_max": 2000000,
+    "clients": "open",
+}
+VIEWS: Json = {"rotation_blocks": 0, "assemble_blocks": 64, "everyone_below": 100}
+RISK = {"byzantine_ppm": 50000, "crashed_ppm": 50000, "one_in": 10**9}
+CHECKPOINTS = {"every_blocks": 100000, "every_bytes": 1 << 30, "segment_bytes": 65536}
+
+
+def chain_of(genesis: Json) -> bytes:
+    """The chain id: the digest of what the document says, defaults included."""
+    need(genesis["version"] in (1, 2), "a genesis document of a later version")
+    p = PARAMETERS | genesis.get("parameters", {})
+    views, due = VIEWS | p.get("views", {}), CHECKPOINTS | p.get("checkpoints", {})
+    risk = RISK | views.get("risk", {})
+    out = [u(8, genesis["version"]), part(genesis["name"]), u(64, genesis["founded_us"])]
+    out += [part(p[name]) for name in ("application", "committee_engine", "group_engine")]
+    sizes = ("transaction_bytes_max", "batch_bytes_max", "seal_every", "window", "ahead_max")
+    out += [u(32, p[name]) for name in (*sizes, "expiry_blocks_max", "remembered_max")]
+    out += [u(32, views["rotation_blocks"], views["assemble_blocks"])]
+    out += [u(32, risk["byzantine_ppm"], risk["crashed_ppm"]), u(64, risk["one_in"])]
+    if p["clients"] == "open":
+        out += [b"\0"]
+    else:
+        out += [b"\1", u(32, len(p["clients"]["listed"])), *map(fixed, p["clients"]["listed"])]
+    out += [u(32, len(genesis["founders"]))]
+    for founder in genesis["founders"]:
+        proof = founder.get("consensus")
+        out += [part(founder["name"]), fixed(founder["identity"])]
+        out += [part(founder.get("address", "")), u(8, bool(proof))]
+        if proof:
+            out += [fixed(proof["key"])]
+            out += [part(fixed(proof[name], 64)) for name in ("possession", "certified")]
+    if old := genesis.get("successor_of"):
+        out += [b"\1", fixed(old["chain"]), u(64, old["height"])]
+        out += [fixed(old["digest"]), fixed(old["state_digest"])]
+    if views["everyone_below"] != VIEWS["everyone_below"]:
+        out += [b"\2", u(32, views["everyone_below"])]
+    if due != CHECKPOINTS:
+        out += [b"\3", u(32, due["every_blocks"]), u(64, due["every_bytes"])]
+        out += [u(32, due["segment_bytes"])]
+    return digest("chain", statement("genesis", bytes(32), *out))
+
+
+def header_of(given: Json) -> Header:
+    """A header as a proof file has it."""
+    out = u(8, given["version"]) + fixed(given["chain"]) + u(64, given["height"], given["view"])
+    out += fixed(given["previous"]) + fixed(given["body"])
+    out += u(64, given["receipts"]["size"]) + fixed(given["receipts"]["root"])
+    out += b"\0" if given["state"] is None else b"\1" + fixed(given["state"])
+    out += u(64, given["timestamp_us"])
+    for link in (given["checkpoint"], given["reconfiguration"]):
+        out += u(64, link["height"]) + fixed(link["digest"])
+    return read_header(Reader(out))
+
+
+def read_header(r: Reader) -> Header:
+    need(r.u(8) == 1, "a header of another format")
+    chain, height, view, previous, body = r.take(32), r.u(64), r.u(64), r.take(32), r.take(32)
+    size, root, state = r.u(64), r.take(32), r.take(32) if r.flag() else None
+    time_us, checkpoint, opened = r.u(64), r.take(40), (r.u(64), r.take(32))
+    out = b"\1" + chain + u(64, height, view) + previous + body + u(64, size) + root
+    out += (b"\1" + state if state else bytes(33)) + u(64, time_us) + checkpoint
+    name = digest("header", out + u(64, opened[0]) + opened[1])
+    return Header(chain, height, view, body, (size, root), state, time_us, opened, name)
+
+
+def faults(count: int) -> int:
+    """How many faulty seats a committee of `count` bears."""
+    return (count - 1) // 3
+
+
+def check_votes(header: Header, view: View, bits: bytes, signatures: list[bytes]) -> None:
+    """A quorum of `view` signed PERSIST over `header`."""
+    count = len(view.keys)
+    signers = int.from_bytes(bits, "little")
+    seats = [seat for seat in range(count) if signers >> seat & 1]
+    need(signers >> count == 0 and len(seats) == len(signatures), "signatures that no seat gave")
+    need(2 * len(seats) >= count + faults(count) + 1, "no quorum")
+    said = statement("persist", header.chain, u(64, header.view, 0, header.height), header.digest)
+    for seat, signature in zip(seats, signatures, strict=True):
+        key = view.keys[seat]
+        need(key and is_signed(key, signature, said), f"the signature of seat {seat}")
+
+
+def follow(chain: bytes, number: int, ending: View, step: str) -> View:
+    """The view of that `number`, which `step` makes of the one before."""
+    r = Reader(bytes.fromhex(step))
+    header = read_header(r)
+    makes, height, assemble, count = r.u(64), r.u(64), r.take(32), r.u(64)
+    body = [b"\1\3", u(64, makes, height), assemble, u(64, count)]
+    listed: dict[bytes, tuple[bytes, bytes]] = {}
+    for _ in range(count):
+        identity, name, address = r.take(32), r.part(64), r.part(64)
+        weight, admitted = r.u(32), r.take(160)
+        listed[digest("member", identity)] = identity, admitted[:32]
+        body += [identity, part(name, 64), part(address, 64), u(64, weight), admitted]
+    seats = [(r.take(32), r.take(160) if r.flag() else b"") for _ in range(r.u(64))]
+    body += [u(64, len(seats)), *(member + u(8, bool(fresh)) + fresh for member, fresh in seats)]
+    body += [b"\1" + part(r.part(64), 64) if r.flag() else bytes(9)]
+    ballot = u(32, 3) + u(64, header.view, 0, header.height) + header.digest
+    need(r.take(len(ballot)) == ballot, "a step with other votes")
+    bits, signatures = r.part(64), [r.take(64) for _ in range(r.u(64))]
+    r.end()
+
+    need(header.chain == chain, "a step of another chain")
+    need((header.view, makes) == (number - 1, number), "a step that is missing")
+    need(header.reconfiguration == ending.opened, "a step of another view")
+    need(header.height > ending.opened[0], "a step below the one before")
+    need(header.body == digest("body", b"".join(body)), "a body that its header does not bind")
+    check_votes(header, ending, bits, signatures)
+    members, old = [member for member, _ in seats], [member for member, new in seats if not new]
+    need(len(listed) == count and len(set(members)) == len(seats), "a member that stands twice")
+    need(seats and all(member in listed for member in members), "a seat of nobody")
+    need(len(old) <= faults(len(seats)), "a view with too few fresh keys")
+    carried = sum(member in ending.members for member in old)
+    need(carried <= faults(len(ending.members)), "a view with too many old keys")
+    for member, fresh in seats:
+        if fresh:
+            identity, key = listed[member][0], fresh[:32]
+            about = chain, u(64, number), assemble, identity, key
+            need(is_signed(key, fresh[32:96], statement("possess", *about)), "a key proof")
+            need(is_signed(identity, fresh[96:], statement("certify", *about)), "a key proof")
+    keys: list[bytes | None] = [fresh[:32] or listed[member][1] for member, fresh in seats]
+    return View(keys, members, (header.height, header.digest), step)
+
+
+def check_transaction(proof: Json, header: Header) -> Result:
+    """The receipt stands in the header's log, and says what became of the operation."""
+    receipt = fixed(proof["receipt"], 125)
+    r = Reader(receipt)
+    need(r.u(8) == 1, "a receipt of another format")
+    place, height, client, sequence = r.u(64), r.u(64), r.take(32), r.u(64)
+    group, index, outcome = r.take(32), r.u(32), r.take(32)
+    # RFC 9162, 2.1.3.2.
+    node, at, last = hashlib.sha256(b"\0" + receipt).digest(), place, header.receipts[0] - 1
+    need(place <= last and height <= header.height, "a receipt of a later block")
+    for sibling in map(fixed, proof["path"]):
+        need(last > 0, "a path that is too long")
+        if at & 1 or at == last:
+            node = hashlib.sha256(b"\1" + sibling + node).digest()
+            while not at & 1 and at:
+                at, last = at >> 1, last >> 1
+        else:
+            node = hashlib.sha256(b"\1" + node + sibling).digest()
+        at, last = at >> 1, last >> 1
+    need(last == 0 and node == header.receipts[1], "a receipt that is not in the log")
+    sent, signature = bytes.fromhex(proof["group"]["bytes"]), fixed(proof["group"]["signature"], 64)
+    need(fixed(proof["group"]["client"]) == client, "a group of another client")
+    need(digest("group", sent) == group, "another group")
+    said = statement("group", header.chain, client, group)
+    need(is_signed(client, signature, said), "the client's signature")
+    named, _, operation = read_group(sent)[index]
+    need(named == sequence, "another transaction")
+    code, value = proof["outcome"]["code"], bytes.fromhex(proof["outcome"]["bytes"])
+    need(digest("outcome", u(16, code) + value) == outcome, "another outcome")
+    by = time_of(header.time_us)
+    return Result(client.hex(), sequence, operation, height, place, code, value, by, proof)
+
+
+def read_group(data: bytes) -> list[tuple[int, int, bytes]]:
+    """Sequence, expiry and operation of each transaction."""
+    r = Reader(data)
+    return [(r.u(64), r.u(64), r.part(64)) for _ in range(r.u(64))]
+
+
+def check_path(key: bytes, way: bytes, root: bytes | None) -> bytes | None:
+    """The value that `way` shows of `key` under the map's `root`; None where it is absent."""
+    r, path = Reader(way), digest("map", b"\4" + key)
+    need(r.u(8) == 1, "a path of another format")
+    kind, value = r.u(8), None
+    if kind == 1:
+        value = r.part()
+        node = digest("map", b"\1" + path + digest("map", b"\3" + value))
+    else:
+        need(kind in (0, 2) and r.take(32) == path, "a path of another key")
+        other = r.take(64) if kind else b""
+        need(other[:32] != path, "a key that is there")
+        node = digest("map", b"\1" + other if kind else b"\0")
+    steps = [(r.u(8), r.take(32)) for _ in range(r.u(16))] if kind else []
+    r.end()
+    bits = [bit for bit, _ in steps]
+    need(bits == sorted(set(bits)), "a path of another form")
+    for bit, sibling in reversed(steps):
+        is_high = path[bit // 8] >> 7 - bit % 8 & 1
+        node = digest("map", b"\2" + u(8, bit) + (sibling + node if is_high else node + sibling))
+    need(node == root, "a path to another root")
+    return value
+
+
+def check_page(proof: Json, header: Header, data: bytes) -> Page[Item]:
+    """The query that the proof names, and what the header's state answers to it."""
+    r = Reader(data)
+    version, named, asked, way, pages = r.u(8), r.take(32), r.part(), r.part(), []
+    need(version == 2 and named == digest("map", b"\7" + asked), "a page of another format")
+    while r.left:
+        pages.append(r.part())
+    query, tree = Query.from_bytes(asked), Tree(check_path(b"", way, header.state) or b"", pages)
+    need((query.height() or 0) <= header.height, "a query about a later height")
+    reads = Reads(tree, query)
+    start = reads.answer()
+    need(len(tree.opened) == len(pages), "a page that it does not need")
+    state = header.height, time_of(header.time_us), header.receipts[0]
+    return Page(query, tuple(reads.items), start, *state, proof)

@@ -1,0 +1,334 @@
+"""Queries of the application `records`, and the reads that answer them on the pages of a proof.
+
+Source: docs/reference/records.md. A proof holds no answer: the reads that the member made are made
+again here, so nothing between two rows can be left out. Elsewhere: who certified the root (proofs).
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import NamedTuple, Self
+
+from .crypto import digest
+from .encoding import EPOCH, Reader, part, time_of, u
+from .errors import ProofError, need
+
+Moment = int | datetime
+"""After every block up to there: a height, or a time with its zone."""
+
+NAMES = ("record", "list", "history", "diff", "spaces")
+MODES = ("change", "grow", "once")
+LEAF, INNER = 5, 6
+
+
+@dataclass(frozen=True)
+class Entry:
+    """One version of a key. Where `state` is `not_kept`, nothing else is known of it."""
+
+    key: bytes
+    state: str
+    """`present`, `deleted`, `forgotten` or `not_kept`."""
+    value: bytes | None = None
+    version: int | None = None
+    height: int | None = None
+    time: datetime | None = None
+    client: str | None = None
+    """The key that signed, in hex."""
+    signer: str | None = None
+    """What that key was called then: `alice`, `alice/billing`."""
+
+
+@dataclass(frozen=True)
+class Difference:
+    """A key at two moments; None at one before which it had no version."""
+
+    key: bytes
+    before: Entry | None
+    after: Entry | None
+
+
+@dataclass(frozen=True)
+class Space:
+    """All keys that begin with a prefix, and their rules; a bound of 0 is none."""
+
+    prefix: bytes
+    owner: str
+    writers: tuple[str, ...]
+    mode: str
+    keep_versions: int
+    keep_seconds: int
+    forgettable: bool
+
+
+Item = Entry | Difference | Space
+Next = bytes | int | None
+
+
+@dataclass(frozen=True)
+class Query:
+    """A question about one state."""
+
+    name: str
+    """`record`, `list`, `history`, `diff` or `spaces`."""
+    key: bytes
+    """The key, or the prefix."""
+    start: Next = None
+    """The lowest key or the highest version of the page; None for the first page."""
+    limit: int = 100
+    at: Moment | None = None
+    """None for the present; of a diff the second moment."""
+    since: Moment | None = None
+
+    def to_bytes(self) -> bytes:
+        out = u(8, 0x20 + NAMES.index(self.name)) + part(self.key)
+        if self.name == "history":
+            out += b"\1" + u(64, self.start) if isinstance(self.start, int) else b"\0"
+        elif self.name != "record":
+            out += part(self.start if isinstance(self.start, bytes) else b"")
+        out += b"" if self.name == "record" else u(16, self.limit)
+        out += write_moment(self.since) if self.name == "diff" else b""
+        return out + (b"" if self.name in ("history", "spaces") else write_moment(self.at))
+
+    @classmethod
+    def from_bytes(cls, data: bytes) -> Self:
+        r = Reader(data)
+        kind = r.u(8) - 0x20
+        need(0 <= kind < len(NAMES), "a query of an unknown kind")
+        name, key = NAMES[kind], r.part()
+        start: Next = None
+        if name == "history":
+            start = r.u(64) if r.flag() else None
+        elif name != "record":
+            start = r.part() or None
+        limit = cls.limit if name == "record" else r.u(16)
+        since = read_moment(r) if name == "diff" else None
+        at = None if name in ("history", "spaces") else read_moment(r)
+        r.end()
+        need(1 <= limit <= 1000 and (since is not None) == (name == "diff"), "no query")
+        return cls(name, key, start, limit, at, since)
+
+    def parameters(self) -> dict[str, object]:
+        """As the address of `GET /v1/NAME` has them."""
+        is_one = self.name in ("record", "history")
+        given = {
+            "key" if is_one else "prefix": self.key.hex(),
+            "from": self.start.hex() if isinstance(self.start, bytes) else self.start,
+            "limit": None if self.name == "record" else self.limit,
+            "until" if self.name == "diff" else "at": self.at,
+            "since": self.since,
+            "encoding": "hex",
+        }
+        return {
+            name: time_of(microseconds(it)).isoformat() if isinstance(it, datetime) else it
+            for name, it in given.items()
+            if it is not None
+        }
+
+    def height(self) -> int | None:
+        """The highest height that it names."""
+        return max((it for it in (self.at, self.since) if isinstance(it, int)), default=None)
+
+
+def microseconds(time: datetime) -> int:
+    if time.tzinfo is None or time < EPOCH:
+        raise ValueError(f"{time}: a time has a zone, as tzinfo=UTC, and is not before 1970")
+    return (time - EPOCH) // timedelta(microseconds=1)
+
+
+def write_moment(moment: Moment | None) -> bytes:
+    if isinstance(moment, datetime):
+        return b"\2" + u(64, microseconds(moment))
+    return b"\0" if moment is None else b"\1" + u(64, moment)
+
+
+def read_moment(r: Reader) -> Moment | None:
+    kind = r.u(8)
+    need(kind <= 2, "a moment of an unknown kind")
+    return None if kind == 0 else r.u(64) if kind == 1 else time_of(r.u(64))
+
+
+def stand_in(key: bytes, salt: bytes, value: bytes) -> bytes:
+    """What the ledger holds in place of a forgettable value."""
+    return b"forgettable:" + digest("map", b"\x08" + part(key) + salt + value).hex().encode()
+
+
+class Missing(ProofError):
+    """A read needs a page that the proof leaves out."""
+
+
+class Tree:
+    """As much of the ordered tree as a proof has."""
+
+    def __init__(self, root: bytes, pages: list[bytes]) -> None:
+        self.root, self.pages = root, {digest("map", page): page for page in pages}
+        need(list(self.pages) == sorted(self.pages), "pages in another order")
+        need(len(self.pages) == len(pages), "a page that stands twice")
+        self.opened: dict[bytes, tuple[int, list[tuple[bytes, bytes]]]] = {}
+
+    def open(self, name: bytes) -> tuple[int, list[tuple[bytes, bytes]]]:
+        if name not in self.pages:
+            raise Missing("a page that it needs is missing")
+        if name not in self.opened:
+            r = Reader(self.pages[name])
+            kind, rows = r.u(8), []
+            need(kind in (LEAF, INNER), "a page of an unknown kind")
+            while r.left:
+                rows.append((r.part(16), r.part()))
+            self.opened[name] = kind, rows
+        return self.opened[name]
+
+    def leaves(self, name: bytes, start: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
+        """The rows of each leaf below a page, from the one that may hold `start` on."""
+        kind, rows = self.open(name)
+        if kind == LEAF:
+            yield rows
+            return
+        for _, child in rows[sum(low <= start for low, _ in rows[1:]) :]:
+            yield from self.leaves(child, start)
+
+    def get(self, key: bytes) -> bytes | None:
+        return dict(next(self.leaves(self.root, key), [])).get(key)
+
+    def scan(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
+        return (row for rows in self.leaves(self.root, start) for row in rows if row[0] >= start)
+
+
+class Version(NamedTuple):
+    number: int
+    height: int
+    time_us: int
+    entry: Entry
+
+
+class Head(NamedTuple):
+    """The newest version of a key, the oldest that is kept, and up to which all are forgotten."""
+
+    oldest: int
+    forgotten: int
+    newest: Version
+
+
+def read_version(key: bytes, r: Reader, forgotten: int) -> Version:
+    number, height, time_us, client, name = r.u(64), r.u(64), r.u(64), r.take(32), r.part(8)
+    value = r.take(r.left) if r.flag() else None
+    state = "deleted" if value is None else "forgotten" if number <= forgotten else "present"
+    who = client.hex(), name.decode() or None
+    entry = Entry(key, state, value, number, height, time_of(time_us), *who)
+    return Version(number, height, time_us, entry)
+
+
+def read_head(key: bytes, body: bytes) -> Head:
+    r = Reader(body)
+    oldest, forgotten, _ = r.u(64), r.u(64), r.flag()
+    return Head(oldest, forgotten, read_version(key, r, forgotten))
+
+
+def read_space(prefix: bytes, body: bytes) -> Space:
+    r = Reader(body)
+    owner, writers = r.part().decode(), tuple(r.part().decode() for _ in range(r.u(8)))
+    return Space(prefix, owner, writers, MODES[r.u(8)], r.u(32), r.u(32), r.flag())
+
+
+def earlier(key: bytes, number: int) -> bytes:
+    """The row of a version that a later one replaced."""
+    return b"h" + len(key).to_bytes(2, "big") + key + (~number % 2**64).to_bytes(8, "big")
+
+
+class Reads:
+    """The reads that answer one query."""
+
+    def __init__(self, tree: Tree, query: Query) -> None:
+        self.tree, self.query = tree, query
+        self.items: list[Item] = []
+        # Versions before this time are a predecessor ledger's, so older than every height here.
+        row = None if query.height() is None else tree.get(b"m")
+        self.succeeded_us = Reader(row).u(64) if row else 0
+
+    def answer(self) -> Next:
+        """Fills `items`, and says where the next page begins."""
+        name, key = self.query.name, self.query.key
+        if name in ("list", "diff"):
+            return self.each_row(b"e", self.listed if name == "list" else self.difference)
+        if name == "spaces":
+            for prefix in (key[:length] for length in range(1, len(key))):
+                if body := self.tree.get(b"s" + prefix):
+                    self.items.append(read_space(prefix, body))
+                    return None
+            return self.each_row(b"s", read_space)
+        body = self.tree.get(b"e" + key)
+        if body and name == "history":
+            return self.history(read_head(key, body))
+        if body and (entry := self.entry(read_head(key, body), self.query.at)):
+            self.items.append(entry)
+        return None
+
+    def each_row(self, kind: bytes, item: Callable[[bytes, bytes], Item | None]) -> Next:
+        start = self.query.start if isinstance(self.query.start, bytes) else b""
+        prefix, last = kind + self.query.key, None
+        try:
+            for row, body in self.tree.scan(max(kind + start, prefix)):
+                if not row.startswith(prefix):
+                    break
+                if len(self.items) >= self.query.limit:
+                    return row[1:]
+                if found := item(row[1:], body):
+                    self.items.append(found)
+                last = row[1:]
+        except Missing:
+            # A page ends early where its proof would grow too long, after one row at least.
+            if last is None:
+                raise
+            return last + b"\0"
+        return None
+
+    def listed(self, key: bytes, body: bytes) -> Entry | None:
+        entry = self.entry(read_head(key, body), self.query.at)
+        return entry if entry and entry.state != "deleted" else None
+
+    def difference(self, key: bytes, body: bytes) -> Difference | None:
+        head = read_head(key, body)
+        before, after = self.entry(head, self.query.since), self.entry(head, self.query.at)
+        # Two versions that are kept no longer may have been different ones.
+        is_unknown = before is not None and before.state == "not_kept"
+        return Difference(key, before, after) if before != after or is_unknown else None
+
+    def history(self, head: Head) -> Next:
+        key, start, newest = self.query.key, self.query.start, head.newest.number
+        due = min(start, newest) if isinstance(start, int) else newest
+        lowest = max(head.oldest, due - self.query.limit + 1)
+        if due == newest:
+            self.items.append(head.newest.entry)
+            due -= 1
+        if due >= lowest:
+            with suppress(Missing):
+                for row, body in self.tree.scan(earlier(key, due)):
+                    need(row == earlier(key, due), "a version is missing")
+                    self.items.append(read_version(key, Reader(body), head.forgotten).entry)
+                    due -= 1
+                    if due < lowest:
+                        break
+            need(self.items, "a page that it needs is missing")
+        return due if due >= head.oldest else None
+
+    def entry(self, head: Head, moment: Moment | None) -> Entry | None:
+        """The newest version at `moment`; None where the key had none yet."""
+
+        def was_there(version: Version) -> bool:
+            if isinstance(moment, datetime):
+                return version.time_us <= microseconds(moment)
+            return moment is None or version.height <= moment or version.time_us < self.succeeded_us
+
+        if was_there(head.newest):
+            return head.newest.entry
+        key, found = head.newest.entry.key, None
+        low, high = head.oldest, head.newest.number
+        while low < high:
+            middle = (low + high) // 2
+            body = self.tree.get(earlier(key, middle))
+            version = read_version(key, Reader(body or b""), head.forgotten)
+            if was_there(version):
+                low, found = middle + 1, version.entry
+            else:
+                high = middle
+        return found or (Entry(key, "not_kept") if head.oldest > 1 else None)

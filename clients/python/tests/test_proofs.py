@@ -1,0 +1,135 @@
+"""Proofs after views have rotated: whole, changed, and of something else than was asked."""
+
+import copy
+import hashlib
+import json
+import random
+import unittest
+from collections.abc import Iterator
+from typing import Any
+
+from consortium import Client, Genesis, Page, ProofError, Unreachable, crypto
+from consortium.encoding import Reader, part, u
+
+from .ledger import Ledger
+
+
+def changed(value: Any, chance: random.Random) -> Iterator[Any]:
+    """Copies of `value`, each with one thing otherwise: every field has its turn."""
+    if isinstance(value, dict | list):
+        for name in list(value) if isinstance(value, dict) else range(len(value)):
+            for other in changed(value[name], chance):
+                whole = copy.copy(value)
+                whole[name] = other
+                yield whole
+        if isinstance(value, list) and value:
+            yield from (value[1:], value[:-1], value + value[-1:])
+    elif isinstance(value, str) and value:
+        for at in chance.sample(range(len(value)), min(len(value), 2 + len(value) // 200)):
+            digit = chance.choice("0123456789abcdef".replace(value[at], ""))
+            yield value[:at] + digit + value[at + 1 :]
+        yield from (value[:-2], value + "01", 7)
+    else:
+        yield from (value + 1, -1, 1 << 64, None) if isinstance(value, int) else ("00" * 32,)
+
+
+class Proofs(Ledger):
+    flags = ("--rotation-blocks", "8")
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        super().setUpClass()
+        ledger = cls().client()
+        ledger.transact({f"r/{number:03}": "x" * 100 for number in range(200)})
+        while len(ledger.put("turn", "x").proof.get("views", [])) < 2:
+            pass
+
+    def test_no_field_of_a_proof_can_be_changed(self) -> None:
+        ledger, chance = self.client(), random.Random(19)
+        shown: list[Any] = [ledger.put("k", "v"), ledger.get("k"), ledger.get("absent")]
+        shown += [ledger.history("turn").first, ledger.list("r/1", limit=40).first]
+        for one in shown:
+            self.assertEqual(self.genesis().check(json.loads(json.dumps(one.proof))), one)
+            for proof in changed(one.proof, chance):
+                # One that has walked the views must be as strict as one that has not.
+                for genesis in (ledger.genesis, self.genesis()):
+                    with self.assertRaises(ProofError, msg=json.dumps(proof)):
+                        genesis.check(proof)
+
+    def test_a_list_that_lacks_a_page_ends_before_the_gap_and_says_so(self) -> None:
+        ledger = self.client()
+        whole = ledger.list("r/", limit=1000).first
+        self.assertEqual((len(whole.items), whole.next), (200, None))
+        r = Reader(bytes.fromhex(whole.proof["map"]))
+        head, pages = r.take(33) + part(r.part()) + part(r.part()), []
+        while r.left:
+            pages.append(part(r.part()))
+        self.assertGreater(len(pages), 3)
+        for lacking in pages:
+            rest = head + b"".join(page for page in pages if page != lacking)
+            try:
+                short = ledger.genesis.check(whole.proof | {"map": rest.hex()})
+            except ProofError:
+                continue
+            assert isinstance(short, Page)
+            self.assertEqual(short.items, whole.items[: len(short.items)])
+            self.assertIsNotNone(short.next)
+
+    def test_a_true_proof_of_something_else_is_no_answer(self) -> None:
+        other = self.client().put("other", "x")
+
+        def swap(path: str) -> str:
+            if "/v1/transactions/" in path:
+                return f"/v1/transactions/{other.client}/{other.sequence}?proof=true"
+            return path.replace(b"r/0".hex(), b"r/1".hex())
+
+        liar = self.liar(swap)
+        fooled, safe = self.client([liar]), self.client([liar, *self.urls[1:]])
+        self.assertRaisesRegex(ProofError, "something else", fooled.get, "r/001")
+        self.assertRaisesRegex(ProofError, "another query", fooled.list, "r/0")
+        self.assertRaisesRegex(ProofError, "another query", fooled.history, "r/001")
+        self.assertRaisesRegex(ProofError, "something else", fooled.put, "mine", "x")
+        self.assertEqual(safe.list("r/0").first.items[0].key, b"r/000")
+
+    def test_no_read_goes_back_behind_a_write(self) -> None:
+        first: dict[str, bytes] = {}
+        stale = self.liar(tell=lambda at, told: first.setdefault(at, told) if "kv" in at else told)
+        ledger = self.client([stale], timeout=5)
+        self.assertIsNone(self.client([stale]).get("stale").value)
+        ledger.put("stale", "new")
+        self.assertRaisesRegex(Unreachable, "behind", ledger.get, "stale")
+        self.assertEqual(self.client([stale, *self.urls[1:]]).get("stale").value, b"new")
+
+    def test_the_digest_of_the_genesis_document_is_enough(self) -> None:
+        written = self.client().put("digest", "x")
+        chain = self.verb("block", "0", "--dir", "ledger")["chain"]
+        self.assertEqual(Client(self.urls, chain).genesis.check(written.proof), written)
+        self.assertRaises(ProofError, Client, self.urls, "00" * 32)
+        document = json.loads((self.folder / "ledger/genesis.json").read_text())
+        for other in changed(document, random.Random(19)):
+            with self.assertRaises(ProofError, msg=json.dumps(other)):
+                Genesis(other).check(written.proof)
+
+
+class Crypto(unittest.TestCase):
+    def test_the_standard_library_gives_the_digests_of_the_package(self) -> None:
+        self.assertTrue(crypto.HAS_LIBRARIES)
+        for size in (0, 1, 64, 65, 1024, 1025, 2048, 3073, 9000):
+            data = random.Random(size).randbytes(size)
+            self.assertEqual(crypto.derive("consortium 1 map", data), crypto.digest("map", data))
+
+    def test_a_signature_holds_where_zip_215_says_so(self) -> None:
+        def encode(point: crypto.Point) -> bytes:
+            x, y = (it * pow(point[2], -1, crypto.P) % crypto.P for it in point[:2])
+            return u(256, y | (x & 1) << 255)
+
+        # A point of order 4 in R: only the equation with the cofactor holds.
+        small = crypto.point(bytes(32))
+        assert small
+        key = encode(crypto.times(7, crypto.BASE))
+        start = encode(crypto.add(crypto.times(11, crypto.BASE), small))
+        k = int.from_bytes(hashlib.sha512(start + key + b"said").digest(), "little")
+        s = (11 + 7 * k) % crypto.ELL
+        self.assertTrue(crypto.is_signed(key, start + u(256, s), b"said"))
+        self.assertFalse(crypto.is_signed(key, start + u(256, s), b"other"))
+        self.assertFalse(crypto.is_signed(key, start + u(256, s + crypto.ELL), b"said"))

@@ -1,0 +1,77 @@
+//! The Python client: its lints, its types, and its own tests with the built wheel installed.
+//!
+//! Source: `docs/use/python.md`. In: `clients/python`, the built program, and the Python that
+//! `./test` installs or `TEST_PYTHON` names. Out: what the tool that failed said.
+//! Holds: nothing is written into the checkout, and nothing is fetched.
+//! Elsewhere: the tests themselves (`clients/python/tests`).
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use tempfile::TempDir;
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+/// A copy of the client, and a Python with its tools.
+struct Checkout {
+    folder: TempDir,
+    python: PathBuf,
+}
+
+impl Checkout {
+    fn new() -> Option<Self> {
+        let installed = Path::new(ROOT).join("target/servers/python/bin/python");
+        let python = std::env::var_os("TEST_PYTHON").map_or(installed, PathBuf::from);
+        if !python.exists() {
+            let told = "skipped: Python with the client's tools is not installed (./test)";
+            // Past the capture of a test that passes.
+            writeln!(std::io::stderr(), "{told}").expect("somebody listens");
+            return None;
+        }
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut copy = Command::new("cp");
+        let copy = copy.arg("-R").arg(format!("{ROOT}/clients/python/."));
+        assert!(copy.arg(folder.path()).status().expect("cp runs").success());
+        Some(Self { folder, python })
+    }
+
+    /// Runs `python -m` with `words`, which must succeed; gives what it said.
+    fn run(&self, words: &str) -> String {
+        let output = Command::new(&self.python)
+            .arg("-m")
+            .args(words.split(' '))
+            .current_dir(self.folder.path())
+            .env("PYTHONPATH", self.folder.path().join("installed"))
+            .env("TEST_PROGRAM", env!("CARGO_BIN_EXE_consortium"))
+            .env("TEST_PAGE", format!("{ROOT}/docs/use/python.md"))
+            .output()
+            .expect("Python runs");
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(output.status.success(), "{words}:\n{said}");
+        said
+    }
+}
+
+#[test]
+fn the_client_passes_its_lints_and_has_its_types() {
+    if let Some(checkout) = Checkout::new() {
+        for words in ["ruff check", "ruff format --check consortium tests", "mypy"] {
+            checkout.run(words);
+        }
+    }
+}
+
+#[test]
+fn the_installed_wheel_passes_its_tests_with_members_that_run() {
+    let Some(checkout) = Checkout::new() else {
+        return;
+    };
+    checkout.run("build --no-isolation");
+    checkout.run("pip install --no-index --no-deps -f dist --target installed consortium-client");
+    let folder = checkout.folder.path();
+    std::fs::remove_dir_all(folder.join("consortium")).expect("only the wheel is left");
+    assert!(folder.join("installed/consortium/py.typed").exists());
+    let said = checkout.run("unittest --verbose");
+    assert!(said.trim_end().ends_with("\nOK"), "{said}");
+}
