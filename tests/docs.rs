@@ -56,6 +56,7 @@ pages! {
     use_proofs: "docs/use/proofs.md",
     use_forgetting: "docs/use/forgetting.md",
     use_client: "docs/use/write-a-client.md",
+    use_python: "docs/use/python.md",
     use_engines: "docs/use/choose-an-engine.md",
     operate_install: "docs/operate/install.md",
     operate_configure: "docs/operate/configure.md",

@@ -7,8 +7,9 @@ use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
 
+use super::extract::Ask;
 use super::problem::Problem;
-use super::reads::within;
+use super::reads::{NoQuery, within};
 use super::routes::Door;
 use crate::committee::Height;
 use crate::crypto::PublicKey;
@@ -37,6 +38,9 @@ pub struct SignerEntry {
     pub since: Height,
 }
 
-pub(super) async fn signers(State(door): State<Door>) -> Result<Json<Signers>, Problem> {
+pub(super) async fn signers(
+    State(door): State<Door>,
+    Ask(NoQuery {}): Ask<NoQuery>,
+) -> Result<Json<Signers>, Problem> {
     Ok(Json(within(door.limits.read, door.host.signers()).await?))
 }

@@ -129,6 +129,7 @@ fn type_script(name: &str, folder: &Path, script: &str) -> String {
     symlink(PROGRAM, programs.join(NAME)).expect("a link");
     // Readers type in a checkout.
     symlink(root().join("examples"), folder.join("examples")).expect("a link");
+    symlink(root().join("clients"), folder.join("clients")).expect("a link");
     fs::write(folder.join(".script"), script).expect("written");
     let path = std::env::var("PATH").unwrap_or_default();
     let typed = Command::new("timeout")

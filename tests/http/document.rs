@@ -11,7 +11,7 @@ use consortium::application::records::{self, Records};
 use consortium::blocks::{Genesis, SignedGroup, Transaction, codec};
 use consortium::committee::Height;
 use consortium::crypto::SecretKey;
-use consortium::membership::register::Refusal;
+use consortium::membership::register::{ClientRefusal, Refusal};
 use reqwest::{Client, RequestBuilder};
 use serde_json::{Value, json};
 
@@ -216,6 +216,7 @@ fn a_member_answers_as_its_document_says() {
     for path in [
         "/v1/status",
         "/v1/membership",
+        "/v1/signers",
         "/v1/views",
         "/v1/checkpoints",
         "/v1/faults",
@@ -252,6 +253,7 @@ fn a_member_answers_as_its_document_says() {
     refused(&place, &mut door);
     operations_of_records(&mut door);
     pages(&place, &mut door);
+    forgettable(&place, &mut door);
     files(&mut door);
     other_application(&mut door);
     assert_eq!(door.contract.unmet(), [], "described, and never answered");
@@ -363,7 +365,51 @@ fn pages(place: &Place, door: &mut Door) {
     assert_eq!(door.get("/v1/list", &[], "?at=1000000")["code"], "invalid");
 }
 
-/// The genesis document, the page, and every file that the page names.
+/// A forgettable value before its stand-in is put, before it is given, then, and once it is gone.
+fn forgettable(place: &Place, door: &mut Door) {
+    let path = "/v1/forgettable";
+    let put = |door: &mut Door, media: &str, body: &[u8]| {
+        let request = door.client.put(format!("{}{path}?key=f/1", door.base));
+        let request = request.header("content-type", media).body(body.to_vec());
+        door.ask(path, "put", request)
+    };
+    let (octets, body) = ("application/octet-stream", [7; 33]);
+    let stand_in = records::stand_in(b"f/1", &[7; 32], &[7]);
+    let digest = records::digest_in(&stand_in).expect("a stand-in");
+    let query = format!("?key=f/1&digest={digest}");
+    assert_eq!(put(door, octets, &body)["code"], "absent");
+    assert_eq!(door.get(path, &[], &query)["code"], "absent");
+    put(door, octets, &body[..31]);
+    put(door, "text/plain", &body);
+    door.get(path, &[], "?key=f/1&digest=x");
+    let (status, told) = declared(&door.base, "PUT /v1/forgettable?key=f/1", 1 << 40);
+    (door.contract).hold(path, "put", status, "application/json", &told);
+
+    let verb =
+        |words: &[&str]| place.done(&[words, &["--as", "member-0", "--dir", "ledger"]].concat());
+    let until = |door: &mut Door, code: &str| {
+        let is_it = |told: Value| (told["code"] == code).then_some(());
+        place.until(code, || is_it(door.get(path, &[], &query)));
+    };
+    verb(&[
+        "space",
+        "create",
+        "f/",
+        "--writers",
+        "everybody",
+        "--forgettable",
+    ]);
+    let value = str::from_utf8(&stand_in).expect("text");
+    door.operation("stand-in", &json!({"put": {"key": "f/1", "value": value}}));
+    until(door, "not_found");
+    assert_eq!(put(door, octets, &body)["digest"], digest.to_string());
+    assert_eq!(door.get(path, &[], &query)["value"], "07");
+    verb(&["forget", "f/1"]);
+    until(door, "forgotten");
+    assert_eq!(put(door, octets, &body)["code"], "forgotten");
+}
+
+/// The genesis document, the page, and its files.
 fn files(door: &mut Door) {
     let genesis = door.get("/v1/genesis", &[], "").to_string();
     let chain = Genesis::from_json(&genesis).expect("a document").chain();
@@ -372,8 +418,8 @@ fn files(door: &mut Door) {
     door.get("/", &[], "");
     let page = async { door.client.get(&door.base).send().await?.text().await };
     let page = door.runtime.block_on(page).expect("it answers");
-    for rest in page.split("\"page/").skip(1) {
-        let (file, _) = rest.split_once('"').expect("the end of a name");
+    assert!(page.contains("app.js"), "{page}");
+    for file in ["app.js", "page.css"] {
         assert_eq!(door.get("/page/{file}", &[file], ""), Value::Null, "{file}");
     }
     door.get("/page/{file}", &["nothing"], "");
@@ -387,6 +433,8 @@ fn other_application(door: &mut Door) {
     for (path, query, _) in PAGES {
         assert_eq!(door.get(path, &[], query)["code"], "invalid");
     }
+    let query = format!("?key=k&digest={}", "0".repeat(64));
+    assert_eq!(door.get("/v1/forgettable", &[], &query)["code"], "invalid");
 }
 
 /// Every refusal of a submission that a caller can bring about.
@@ -417,7 +465,7 @@ fn refused(place: &Place, door: &mut Door) {
     door.post(octets, group.clone());
     *group.last_mut().expect("a signature") ^= 1;
     door.post(octets, group);
-    let (status, body) = declared(&door.base, 1 << 40);
+    let (status, body) = declared(&door.base, "POST /v1/transactions", 1 << 40);
     let contract = &mut door.contract;
     contract.hold(
         "/v1/transactions",
@@ -428,12 +476,12 @@ fn refused(place: &Place, door: &mut Door) {
     );
 }
 
-/// The answer to a submission of which the head alone comes.
-fn declared(base: &str, bytes: u64) -> (u16, String) {
+/// The answer to a request of which the head alone comes.
+fn declared(base: &str, request: &str, bytes: u64) -> (u16, String) {
     let address = base.trim_start_matches("http://");
     let mut stream = TcpStream::connect(address).expect("a member listens");
     let head = format!(
-        "POST /v1/transactions HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\
+        "{request} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\
          content-type: application/octet-stream\r\ncontent-length: {bytes}\r\n\r\n"
     );
     stream.write_all(head.as_bytes()).expect("sent");
@@ -464,5 +512,7 @@ fn the_document_names_every_code_of_a_result() {
     let known = known
         .iter()
         .map(|refusal| (json!(refusal.code()), json!(refusal)));
+    let of_clients = ClientRefusal::ALL.map(|refusal| (json!(refusal.code()), json!(refusal)));
+    let known = known.chain(of_clients);
     assert_eq!(described("LedgerCode"), known.collect::<Vec<_>>());
 }

@@ -84,7 +84,7 @@ fn events_say_when_and_who_and_are_chosen_by_prefix_and_signer() {
     let last: Vec<Value> = (2..12).map(|number| json!(format!("c/{number}"))).collect();
     assert_eq!(subjects(&place, &["--prefix", "c/"]), last);
     assert_eq!(subjects(&place, &[]), last);
-    for words in [&["--signer", "a b"][..], &["--prefix", "x", "--hex"]] {
+    for words in [&["--signer", ""][..], &["--prefix", "x", "--hex"]] {
         let refused = place.run(&[&["tail", "--dir", "ledger"], words].concat());
         assert_eq!(code(&refused), 2, "{words:?}");
     }

@@ -51,7 +51,7 @@ class Records(Ledger):
             lambda: ledger.put("k" * 1025, "x"),
             lambda: ledger.list(limit=1001),
             lambda: ledger.list(at=1 << 40),
-            lambda: next(ledger.events(signer="a b")),
+            lambda: next(ledger.events(signer="a" * 200)),
         ]
         for call in calls:
             self.assertRaises(Refused, call)

@@ -83,6 +83,7 @@ async fn described_parameters_are_taken() {
         let given = |parameter: &Json| {
             let name = parameter["name"].as_str().expect("a name");
             let value = parameter["schema"].get("default").cloned();
+            let value = value.or(parameter.get("example").cloned());
             let value = value.unwrap_or(json!(0)).to_string();
             format!("&{name}={}", value.trim_matches('"'))
         };

@@ -139,7 +139,7 @@ async fn what_a_filter_passes_over_is_an_id_alone_and_the_stream_lives_on() {
         "{text}"
     );
     for query in [
-        "signer=a%20b",
+        "signer=a%0Ab",
         "signer=",
         "prefix=x&encoding=hex",
         "format=xml",

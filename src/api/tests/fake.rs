@@ -268,6 +268,20 @@ fn checkpoint(height: Height) -> CheckpointEntry {
     }
 }
 
+impl ForgettableHost for Fake {
+    fn keep(&self, _: Bytes, _: [u8; 32], _: Bytes) -> Answer<'_, Holding<Digest>> {
+        self.answer(Holding::Held(Digest::ZERO))
+    }
+
+    fn give(&self, _: Bytes, _: Digest) -> Answer<'_, Holding<ForgettableValue>> {
+        self.answer(Holding::Held(ForgettableValue {
+            salt: Digest::ZERO.to_string(),
+            value: "hello".into(),
+            encoding: Encoding::Utf8,
+        }))
+    }
+}
+
 impl Host for Fake {
     fn views(&self, from: ViewId, limit: u32) -> Answer<'_, Views> {
         self.asked().views.push((from, limit));
@@ -453,6 +467,10 @@ impl Host for Fake {
             page: serde_json::Map::new(),
             proof: None,
         })
+    }
+
+    fn forgettable(&self) -> Option<&dyn ForgettableHost> {
+        Some(self)
     }
 
     fn behind(&self) -> Option<String> {

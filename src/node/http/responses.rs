@@ -23,7 +23,7 @@ use crate::blocks::{Body, Step};
 use crate::committee::{Height, MemberId, ViewId};
 use crate::consortium::{Block, Outcome};
 use crate::crypto::Digest;
-use crate::membership::register::{self, Ballot, Entry, Member, Register};
+use crate::membership::register::{self, Act, Ballot, Entry, Member, Register};
 use crate::node::handle::Parts;
 use crate::node::store::index::Kept;
 use crate::node::store::proofs::{self, LookError};
@@ -428,10 +428,13 @@ fn read_events(
     }
 }
 
-/// The keys that an operation is about.
+/// The keys that an operation is about; of a motion, those of the operation that it moves.
 fn keys(parts: &Parts, operation: &[u8]) -> Vec<Bytes> {
-    match register::is_own(operation) {
-        true => Vec::new(),
-        false => parts.application.keys(operation),
+    if !register::is_own(operation) {
+        return parts.application.keys(operation);
+    }
+    match Act::from_bytes(operation) {
+        Ok(Act::MoveApplication(moved)) => parts.application.keys(&moved),
+        Ok(Act::ListClient(..) | Act::StrikeClient(_)) | Err(_) => Vec::new(),
     }
 }
