@@ -512,7 +512,9 @@ fn the_document_names_every_code_of_a_result() {
     let known = known
         .iter()
         .map(|refusal| (json!(refusal.code()), json!(refusal)));
-    let of_clients = ClientRefusal::ALL.map(|refusal| (json!(refusal.code()), json!(refusal)));
+    let of_clients = ClientRefusal::ALL
+        .iter()
+        .map(|refusal| (json!(refusal.code()), json!(refusal)));
     let known = known.chain(of_clients);
     assert_eq!(described("LedgerCode"), known.collect::<Vec<_>>());
 }

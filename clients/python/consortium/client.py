@@ -9,7 +9,7 @@ import re
 import secrets
 import ssl
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any, Generic, Self, TypeVar, cast
@@ -25,6 +25,7 @@ from .records import MODES, Difference, Entry, Item, Moment, Query, Space, stand
 T = TypeVar("T", bound=Item)
 Proved = TypeVar("Proved", Value, Page[Item])
 
+STAND_IN = re.compile(b"forgettable:([0-9a-f]{64})")
 EXPIRY_BLOCKS = 5000
 EVENT_BYTES_MAX = 8 << 20
 SILENCE = 12.0
@@ -53,6 +54,8 @@ class Client:
         self.key = key
         # The highest height that was proved to this client: no read goes back behind it.
         self._seen = 0
+        # Whether each space that was met is forgettable: no space ends, and that never changes.
+        self._spaces: dict[bytes, bool] = {}
 
     def _fetch(self, chain: str) -> Genesis:
         if not re.fullmatch("[0-9a-fA-F]{64}", chain):
@@ -68,6 +71,7 @@ class Client:
     # --- Writes. With an `id` one executes once, whichever process of this home makes the call. ---
 
     def put(self, key: Text, value: Text, *, id: str | None = None) -> Result:
+        self._keep_out([(key, value)])
         return self.submit(b"\1" + part(key) + part(value), id=id)
 
     def delete(self, key: Text, *, id: str | None = None) -> Result:
@@ -75,6 +79,7 @@ class Client:
 
     def cas(self, key: Text, old: Text | None, new: Text, *, id: str | None = None) -> Result:
         """Sets `key` to `new` where it holds `old`; None stands for absent."""
+        self._keep_out([(key, old), (key, new)])
         return self.submit(b"\4" + part(key) + some(old, part) + part(new), id=id)
 
     def transact(
@@ -86,6 +91,7 @@ class Client:
         id: str | None = None,
     ) -> Result:
         """Makes all `changes` or none; as a value None deletes a key, or wants it absent."""
+        self._keep_out([*changes.items(), *(if_value or {}).items()])
         conditions = [part(key) + some(it, part) for key, it in (if_value or {}).items()]
         conditions += [part(key) + b"\2" + u(64, it) for key, it in (if_version or {}).items()]
         writes = [part(key) + some(value, part) for key, value in changes.items()]
@@ -129,6 +135,8 @@ class Client:
     def put_forgettable(self, key: Text, value: Text) -> Result:
         """Puts a salted digest, then gives the value to the members. After an error, put again."""
         key, value, salt = raw(key), raw(value), secrets.token_bytes(32)
+        if not self._forgettable([key]):
+            raise Error(f"{key!r} is in no forgettable space: put it")
         result = self.put(key, stand_in(key, salt, value))
         path = f"/v1/forgettable?encoding=hex&key={key.hex()}"
         members = self._members
@@ -138,6 +146,27 @@ class Client:
 
         members.ask(give, len(members.order), members.one_correct)
         return result
+
+    def _keep_out(self, pairs: Iterable[tuple[Text, Text | None]]) -> None:
+        """A forgettable space rejects a plain value, but by then that stands in a block."""
+        plain = [
+            raw(key) for key, it in pairs if it is not None and not STAND_IN.fullmatch(raw(it))
+        ]
+        for key in self._forgettable(plain):
+            raise Error(f"{key!r} is in a forgettable space: use put_forgettable; nothing was sent")
+
+    def _forgettable(self, keys: Sequence[bytes]) -> Sequence[bytes]:
+        """Those of `keys` that are in a forgettable space."""
+        known = self._spaces
+        unknown = [key for key in keys if not key.startswith(tuple(known))]
+        if unknown and self.genesis.parameters["application"] == "records":
+            shared, last = min(unknown), max(unknown)
+            while not last.startswith(shared):
+                shared = shared[:-1]
+            found = self.spaces(shared, limit=1000)
+            self._spaces = known = known | {it.prefix: it.forgettable for it in found}
+        forgettable = tuple(prefix for prefix, is_it in known.items() if is_it)
+        return [key for key in keys if key.startswith(forgettable)]
 
     def forget(self, key: Text, *, id: str | None = None) -> Result:
         """Has every value erased that `key` has held so far; the space's owner may."""
@@ -200,7 +229,7 @@ class Client:
             need(isinstance(shown, Value) and shown.key == key, "a proof of something else")
             return cast(Value, shown)
 
-        return self._read(f"/v1/kv?certified=true&encoding=hex&key={key.hex()}", check, None)
+        return self._read(f"/v1/kv/{key.hex()}?certified=true&encoding=hex", check, None)
 
     def entry(self, key: Text, at: Moment | None = None) -> Entry | None:
         """What `key` holds or held, with version, time and signer; None before its first."""
@@ -219,7 +248,7 @@ class Client:
             raise Error(f"that version of {entry.key!r} is kept no longer")
         if entry.value is None:
             return None
-        found = re.fullmatch(b"forgettable:([0-9a-f]{64})", entry.value)
+        found = STAND_IN.fullmatch(entry.value)
         if not found:
             raise Error(f"{entry.key!r} holds an ordinary value: get it")
         path = f"/v1/forgettable?encoding=hex&key={entry.key.hex()}&digest={found[1].decode()}"

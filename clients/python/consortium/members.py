@@ -92,7 +92,10 @@ def refusal(problem: Json) -> Refused:
 
 def stays(error: Exception) -> bool:
     """Whether asking this member again is of no use."""
-    return isinstance(error, Refused) and error.status < 500 and error.status not in (404, 408, 429)
+    if not isinstance(error, Refused) or error.status >= 500:
+        return False
+    # What one member does not have yet it may have in a moment.
+    return error.status not in (408, 429) and error.code not in ("absent", "not_found")
 
 
 class Members:

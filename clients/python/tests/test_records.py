@@ -140,7 +140,10 @@ class Records(Ledger):
     def test_a_forgettable_value_is_read_until_it_is_forgotten(self) -> None:
         alice, reader = self.member(0), self.client(self.urls[::-1])
         alice.create_space("people/", ["alice"], forgettable=True)
-        self.assertEqual(self.rejected(lambda: alice.put("people/1", "x")).code, "forgettable")
+        self.assertRaisesRegex(Error, "nothing was sent", alice.put, "people/1", "x")
+        both = {"open": "x", "people/1": "x"}
+        self.assertRaisesRegex(Error, "nothing was sent", self.member(0).transact, both)
+        self.assertRaisesRegex(Error, "no forgettable space", alice.put_forgettable, "open", "x")
         first = alice.put_forgettable("people/1", b"\xff\0Ada")
         alice.put_forgettable("people/1", "Grace")
         self.assertNotIn(b"Ada", first.operation)
