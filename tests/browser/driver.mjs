@@ -3,7 +3,7 @@
 // Source: W3C WebDriver. Holds: the browser keeps to a folder of its own, and ends with `stop`.
 
 import { spawn } from "node:child_process";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
@@ -16,17 +16,18 @@ const FLAGS = `headless disable-gpu disable-quic no-first-run no-proxy-server di
 
 export class Browser {
   folder = mkdtempSync(join(tmpdir(), "consortium-browser-"));
+  downloads = join(this.folder, "Downloads");
 
   async start() {
+    mkdirSync(this.downloads);
     const home = { HOME: this.folder, XDG_CONFIG_HOME: this.folder, XDG_CACHE_HOME: this.folder };
     this.driver = spawn("chromedriver", ["--port=0"], { env: { ...process.env, ...home } });
     const [, port] = await says(this.driver, /started successfully on port (\d+)\./);
     const args = [...FLAGS, `user-data-dir=${join(this.folder, "profile")}`];
     // As root it does not start otherwise.
     if (process.getuid() === 0) args.push("no-sandbox");
-    const prefs = { "download.default_directory": this.folder };
     const alwaysMatch = {
-      "goog:chromeOptions": { args, prefs },
+      "goog:chromeOptions": { args },
       "goog:loggingPrefs": { browser: "ALL" },
     };
     this.url = `http://127.0.0.1:${port}/session`;
@@ -87,6 +88,12 @@ export class Browser {
       ["keyDown", "keyUp"].map((type) => ({ type, value })),
     );
     return this.send("/actions", { actions: [{ type: "key", id: "keyboard", actions }] });
+  }
+
+  /** Pastes `text` where the focus is, and presses Enter. */
+  async enter(text) {
+    await this.devtools("Input.insertText", { text });
+    await this.press(ENTER);
   }
 
   screen(width, height) {

@@ -44,7 +44,8 @@ async function visit(place, pattern, url = `${front.url}/`) {
 
 async function search(typed, pattern) {
   await visit("about", /What is checked/);
-  await browser.press(`/${typed}${ENTER}`);
+  await browser.press("/");
+  await browser.enter(typed);
   await browser.sees(/These results/);
   return browser.sees(pattern);
 }
@@ -52,7 +53,7 @@ async function search(typed, pattern) {
 async function trust(digest) {
   if (!(await browser.run(() => document.querySelector("#chain")))) await browser.click("Change");
   await browser.run(() => document.querySelector("#chain").select());
-  await browser.press(digest + ENTER);
+  await browser.enter(digest);
 }
 
 /** Waits until the member of the page has certified what was written. */
@@ -112,7 +113,7 @@ test("below a path without its slash the overview follows, and keeps the focus",
 test("nothing is called checked without the reader's digest, or with another", async () => {
   assert.doesNotMatch(await visit(placeOf(paid), /Not checked/), CHECKED);
   await trust("12ab");
-  await browser.sees(/The digest has 64 digits/);
+  await browser.sees(/A chain id has 64 digits/);
   await trust("00".repeat(32));
   assert.doesNotMatch(await browser.sees(/This is another ledger/), /paid|Checked/);
   await browser.picture("another");
@@ -144,14 +145,14 @@ test("a history has names and times, and saved proofs convince the program", asy
   ]) {
     await visit(place, CHECKED);
     await browser.click("Save proof");
-    const isSaved = (file) => file.startsWith(name) && file.endsWith(".proof");
-    const file = await until("the file", () => readdirSync(browser.folder).find(isSaved));
+    const isSaved = (file) => file.startsWith(name) && file.endsWith(".proof.json");
+    const file = await until("the file", () => readdirSync(browser.downloads).find(isSaved));
     await ledger.run(
       "verify",
       "--genesis",
       "ledger/genesis.json",
       "--proof",
-      join(browser.folder, file),
+      join(browser.downloads, file),
     );
   }
 });
@@ -185,6 +186,7 @@ test("the search takes keys, prefixes, clients, heights and digests", async () =
   );
   await search(block.transactions[0].digest.slice(0, 12), /Transactions.*put invoices/s);
   await search(paid.client.slice(0, 16), /Client\s+alice\/billing.*create space invoices/s);
+  assert.equal((await browser.sees(/Client/)).match(/^Client\s/gm).length, 1);
   await browser.picture("search");
   await search("nothing", /Nothing was found/);
   await search("carol", /Member\s+carol/);
@@ -304,7 +306,8 @@ test("nothing was asked outside of the path, and the policy had nothing to stop"
   );
   const log = await browser.send("/se/log", { type: "browser" });
   const isUsual = ({ source, message }) =>
-    (source === "network" && message.startsWith(front.url)) || /insecure connection/.test(message);
+    (source === "network" && message.startsWith(front.url)) ||
+    /^chrome:|insecure connection/.test(message);
   assert.deepEqual(
     log.filter((entry) => !isUsual(entry)),
     [],

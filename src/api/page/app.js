@@ -4,6 +4,7 @@
 // than the reader named; a view that follows the ledger leaves focus and selection where they are.
 
 import { block, blocks } from "./blocks.js";
+import { text } from "./bytes.js";
 import { asking, button, el, facts, heading, link, nodes, note } from "./dom.js";
 import { key, keys, spaces } from "./entries.js";
 import { LedgerError, ProofError } from "./errors.js";
@@ -87,6 +88,8 @@ async function show(takesFocus) {
   for (const item of menu) {
     item.ariaCurrent = item.getAttribute("href") === to(place.view) ? "page" : null;
   }
+  const field = /** @type {HTMLInputElement} */ (document.getElementById("search"));
+  field.value = (place.view === "search" && text(place.subject)) || "";
   main.ariaBusy = "true";
   for (let isFirst = true; !signal.aborted; isFirst = false) {
     const { content, goesOn } = await look(place, signal).catch(trouble);
@@ -142,8 +145,9 @@ async function look(place, signal) {
   }
   const [trusted, { chain }] = [trustedChain(), member.genesis];
   if (trusted && trusted !== chain) {
-    const why = "Either the digest is mistyped or outdated, or this member serves another ledger.";
-    const both = facts({ "Your digest": digest(trusted), "This member's": digest(chain) });
+    const why =
+      "Either your chain id is mistyped or outdated, or this member serves another ledger.";
+    const both = facts({ "Your chain id": digest(trusted), "This member's": digest(chain) });
     return {
       content: [
         heading("", "This is another ledger"),
@@ -165,7 +169,7 @@ function trouble(error) {
   const said = words(error.message);
   if (error instanceof ProofError) {
     const rest = ". Nothing of it is shown. Ask another member, and tell its operator.";
-    return { content: told("The proof does not hold", "bad", "This member sent", said, rest) };
+    return { content: told("The proof does not hold", "bad", "The check found", said, rest) };
   }
   if (!(error instanceof LedgerError))
     return { content: told("This cannot be shown", "bad", "Why:", said) };

@@ -42,7 +42,7 @@ export async function search(member, place) {
     return [it.digest, it.body, it.state, it.receipts.root].some(begins(digits));
   });
   const client = look?.found.find(({ transaction }) => begins(digits)(transaction.client));
-  if (client) named.push(["Client", show.signer(client.transaction)]);
+  if (client && named.length === 0) named.push(["Client", show.signer(client.transaction)]);
   const found = [
     table(["What", "Found"], named),
     section("Keys", keys),

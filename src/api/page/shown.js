@@ -96,7 +96,11 @@ export function time(when) {
 /** Who signed: by name where it has one. @param {{client: string, signer?: string | null}} by */
 export function signer({ client, signer: name }) {
   if (/^0+$/.test(client)) return soft("the members' vote");
-  return el("a", { href: to("client", client), title: client }, name ? words(name) : short(client));
+  return el(
+    "a",
+    { href: to("client", client), title: client, class: "signer" },
+    name ? words(name) : short(client),
+  );
 }
 
 /** @param {number} code @param {string} [name] */

@@ -59,7 +59,7 @@ export async function transaction(member, { subject }) {
     Object.values(besidesFacts).some(Boolean) && [
       el("h2", {}, "Beside the proof"),
       facts(besidesFacts),
-      hearsay("Beside the proof"),
+      hearsay("From its block"),
     ],
   ].flat();
 }

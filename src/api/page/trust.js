@@ -48,21 +48,21 @@ export function trustBar(changed) {
       changed();
     });
     const where = isPinned ? ", pinned in this browser." : ", for this tab.";
-    const words = el("span", {}, "Proofs are held against your digest ", short(trusted), where);
+    const words = el("span", {}, "You trust the chain id ", short(trusted), where);
     return el("div", { class: "row" }, words, forget);
   }
   const [pin, wrong] = [el("input", { type: "checkbox" }), el("p", { role: "alert" })];
-  const name = "Digest of the genesis document";
+  const name = "Chain id: the digest of the genesis document";
   const form = asking({ id: "chain", "aria-label": name, placeholder: name }, "Check", (typed) => {
     const digest = typed.replace(/\s/g, "").toLowerCase();
     if (/^[0-9a-f]{64}$/.test(digest)) {
       trust(digest, pin.checked);
       changed();
-    } else wrong.textContent = "The digest has 64 digits, 0 to 9 and a to f.";
+    } else wrong.textContent = "A chain id has 64 digits, 0 to 9 and a to f.";
   });
   form.lastChild?.before(el("label", {}, pin, " Pin in this browser"));
   const how = [
-    "Enter the ledger's chain id, from somebody you trust, and your browser checks every proof. ",
+    "To check proofs in your browser, enter the chain id from a source that you trust. ",
     link(to("about"), "How it works"),
   ];
   return note("open", "You see this member's word.", how, form, wrong);
@@ -83,8 +83,9 @@ export function verdict({ genesis }, { certified, proof }, file) {
     ? el("span", {}, el("strong", {}, "✓ Checked in your browser."), " ", ...how, when)
     : el("span", {}, el("strong", {}, "Not checked."), " It has a proof, as of block ", when);
   const save = button("Save proof", () => {
-    const href = URL.createObjectURL(new Blob([proof], { type: "application/octet-stream" }));
-    el("a", { href, download: `${file}-${height}.proof` }).click();
+    const href = URL.createObjectURL(new Blob([proof], { type: "application/json" }));
+    // At `http://` Chromium holds a file back unless it ends as JSON or text does.
+    el("a", { href, download: `${file}-${height}.proof.json` }).click();
     setTimeout(() => URL.revokeObjectURL(href), 60000);
   });
   return el("div", { class: `verdict note row ${isChecked ? "good" : "plain"}` }, said, save);
