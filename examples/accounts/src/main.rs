@@ -2,14 +2,19 @@
 //!
 //! Source: `docs/use/write-an-application.md`, which walks through this file.
 //! In: operations. Out: balances, which anybody can read with a proof.
-//! Holds: a transfer neither makes money nor loses any.
+//! Holds: a transfer neither makes money nor loses any, and only who opened an account, or the
+//! members by their vote, move money out of it.
 
 use std::process::ExitCode;
 
 use bytes::Bytes;
-use consortium::application::kv::KEY_BYTES_MAX;
-use consortium::application::{CheckError, Handled, Handler, Outcome, Plugin, Registration, State};
+use consortium::application::{
+    CheckError, Handled, Handler, Outcome, Plugin, Registration, Signer, State,
+};
 use serde::{Deserialize, Serialize};
+
+/// Bytes of the name of an account, at most.
+const NAME_BYTES_MAX: usize = 256;
 
 /// What people submit, such as `{"open": {"account": "ada", "balance": 10}}`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -33,6 +38,7 @@ enum Refusal {
     NoAccount = 2,
     Overdraft = 3,
     TooMuch = 4,
+    NotOwner = 5,
 }
 
 fn refuse(code: Refusal, reason: String) -> Outcome {
@@ -52,6 +58,28 @@ fn balance(state: &State<'_>, account: &str) -> Result<u64, Outcome> {
     })
 }
 
+/// Where the owner of `account` stands: no text has the byte 255, so no account is there.
+fn owner_key(account: &str) -> Vec<u8> {
+    [&[255], account.as_bytes()].concat()
+}
+
+/// What a signer owns by: first its name, which outlasts a change of keys, then its key.
+fn titles(signer: &Signer) -> impl Iterator<Item = String> {
+    let key = signer.key().map(ToString::to_string);
+    signer.name().into_iter().chain(key)
+}
+
+/// Refuses everybody but the owner of `account` and the members' vote.
+fn check_owner(state: &State<'_>, account: &str) -> Result<(), Outcome> {
+    let owner = state.get(&owner_key(account)).cloned().unwrap_or_default();
+    if *state.signer() == Signer::Vote || titles(state.signer()).any(|title| title == owner) {
+        return Ok(());
+    }
+    let owner = String::from_utf8_lossy(&owner);
+    let reason = format!("'{account}' belongs to {owner}: sign as its owner");
+    Err(refuse(Refusal::NotOwner, reason))
+}
+
 #[derive(Clone, Debug)]
 struct Accounts;
 
@@ -61,8 +89,8 @@ impl Handler for Accounts {
     fn check(&self, operation: &Operation) -> Result<(), CheckError> {
         let reason = match operation {
             Operation::Open { account, .. } if account.is_empty() => "name the account".to_owned(),
-            Operation::Open { account, .. } if account.len() > KEY_BYTES_MAX => {
-                format!("give the account a name of at most {KEY_BYTES_MAX} bytes")
+            Operation::Open { account, .. } if account.len() > NAME_BYTES_MAX => {
+                format!("give the account a name of at most {NAME_BYTES_MAX} bytes")
             }
             Operation::Transfer { from, to, .. } if from == to => {
                 "name two accounts: a transfer goes from one to another".to_owned()
@@ -79,11 +107,13 @@ impl Handler for Accounts {
                     let reason = format!("'{account}' is open already: choose another name");
                     return Err(refuse(Refusal::Exists, reason));
                 }
+                let owner = titles(state.signer()).next();
+                state.put(owner_key(&account), owner.unwrap_or("the members".into()))?;
                 state.put(&account, balance.to_string())?;
             }
-            // Nothing says who signed: anybody may move anybody's money.
             Operation::Transfer { from, to, amount } => {
                 let (has, gets) = (balance(state, &from)?, balance(state, &to)?);
+                check_owner(state, &from)?;
                 let left = has.checked_sub(amount).ok_or_else(|| {
                     let reason = format!("'{from}' has {has}: transfer at most that");
                     refuse(Refusal::Overdraft, reason)

@@ -32,6 +32,8 @@ fn the_page_opens_accounts_moves_money_and_proves_a_balance() {
     };
     let overdraft = after("\"amount\": 70");
     assert!(overdraft.contains("code 3 'ada' has 3"), "{overdraft}");
+    let stranger = after("--key mallory");
+    assert!(stranger.contains("code 5 'ada' belongs to"), "{stranger}");
     assert_eq!(after("get --certified --proof bea.proof bea"), "7");
     assert!(!after("verify --genesis").is_empty());
 }

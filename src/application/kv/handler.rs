@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::super::{
     Application, Block, Change, CheckError, Chunks, Executed, Outcome, Reader, RestoreError,
-    Snapshot, TableEntries, VerifyError,
+    Signer, Signers, Snapshot, TableEntries, VerifyError,
 };
 use super::{Code, KEY, Kv, VALUE, ValueRef, entry_bytes, key_path, outcome};
 use crate::crypto::Digest;
@@ -62,16 +62,21 @@ pub trait Handler: Send + Sync + 'static {
 pub struct State<'a> {
     kv: &'a Kv,
     timestamp_us: u64,
+    signer: &'a Signer,
     changes: BTreeMap<Bytes, Option<Bytes>>,
     /// What the whole state counts with these changes.
     bytes: u64,
 }
 
+/// When an operation executes, and who asks for it.
+type Asked<'a> = (u64, &'a Signer);
+
 impl<'a> State<'a> {
-    fn new(kv: &'a Kv, timestamp_us: u64) -> Self {
+    fn new(kv: &'a Kv, (timestamp_us, signer): Asked<'a>) -> Self {
         Self {
             kv,
             timestamp_us,
+            signer,
             changes: BTreeMap::new(),
             bytes: kv.bytes,
         }
@@ -80,6 +85,11 @@ impl<'a> State<'a> {
     /// The timestamp of the block in microseconds: the only clock that members share.
     pub fn timestamp_us(&self) -> u64 {
         self.timestamp_us
+    }
+
+    /// Who asks for this operation: a key, with its name where it has one, or the members' vote.
+    pub fn signer(&self) -> &'a Signer {
+        self.signer
     }
 
     /// The value of `key`.
@@ -158,12 +168,12 @@ fn unreadable(error: serde_json::Error) -> CheckError {
 }
 
 /// Does one operation on `kv`: all of it, or nothing.
-fn apply<H: Handler>(handler: &H, kv: &mut Kv, operation: &[u8], timestamp_us: u64) -> Outcome {
+fn apply<H: Handler>(handler: &H, kv: &mut Kv, operation: &[u8], asked: Asked<'_>) -> Outcome {
     let Ok(operation) = read(handler, operation) else {
         // Members let no such operation pass.
         return refused(UNFIT, "it is no operation".to_owned());
     };
-    let mut state = State::new(kv, timestamp_us);
+    let mut state = State::new(kv, asked);
     match handler.apply(operation, &mut state) {
         Ok(bytes) => {
             let changes = state.changes;
@@ -183,8 +193,16 @@ impl<H: Handler> Application for Handled<H> {
     }
 
     fn execute(&mut self, block: &Block<'_>) -> Executed {
-        let (Self { handler, kv }, time) = (self, block.timestamp_us);
-        kv.execute_by(block, |kv, operation| apply(handler, kv, operation, time))
+        self.execute_signed(block, &Signers::default())
+    }
+
+    fn execute_signed(&mut self, block: &Block<'_>, signers: &Signers) -> Executed {
+        let (Self { handler, kv }, mut index) = (self, 0);
+        kv.execute_by(block, |kv, operation| {
+            let asked = (block.timestamp_us, signers.of(index));
+            index += 1;
+            apply(handler, kv, operation, asked)
+        })
     }
 
     fn operation_to_json(&self, operation: &[u8]) -> Value {
