@@ -83,6 +83,10 @@ pub(crate) struct SimulateArgs {
     /// The engine that orders in the committee, with its parameters if any.
     #[arg(long, value_name = "ENGINE")]
     committee_engine: Option<String>,
+    /// The state machine; with `records` the ledger is of format 2, and clients use spaces, names
+    /// and votes.
+    #[arg(long, default_value = "kv", value_parser = ["kv", "records"])]
+    application: String,
     /// Runs every scenario of one doubled seat among four instead of a seed.
     #[arg(long, conflicts_with_all = ["seed", "seeds", "faults", "villain"])]
     twins: bool,
@@ -122,6 +126,7 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
         villain,
         group_engine: args.group_engine.clone(),
         committee_engine: args.committee_engine.clone(),
+        records: args.application == "records",
         plant: plant(args)?,
     };
     if options.members == 0 || options.members > 100 {

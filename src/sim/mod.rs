@@ -74,6 +74,9 @@ pub struct Options {
     pub group_engine: Option<String>,
     /// The same for the engine that orders in the committee.
     pub committee_engine: Option<String>,
+    /// Whether the ledger is of version 2 and runs `records`, with spaces, names and votes; else it
+    /// is of version 1 and runs `kv`.
+    pub records: bool,
     /// Test only: the bug that its machines have; only with the feature `plants`.
     pub plant: Option<Mutant>,
 }
@@ -95,6 +98,7 @@ impl Options {
             villain,
             group_engine,
             committee_engine,
+            records,
             plant,
         } = self;
         let mut replay = format!(
@@ -128,6 +132,9 @@ impl Options {
         if let Some(engine) = group_engine {
             replay += &format!(" --group-engine {engine}");
         }
+        if *records {
+            replay += " --application records";
+        }
         if let Some(plant) = plant {
             replay += &format!(" --plant {}", plant.name());
         }
@@ -151,6 +158,7 @@ impl Default for Options {
             villain: None,
             group_engine: None,
             committee_engine: None,
+            records: false,
             plant: None,
         }
     }

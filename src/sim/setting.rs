@@ -17,8 +17,9 @@ use super::links::{Spread, Weather};
 use super::rng::Rng;
 use super::villain::{self, VillainKind};
 use super::world::BEGINNING_US;
+use crate::application::{kv, records};
 use crate::blocks::{
-    Call, CheckpointRules, Clients, FORMAT_VERSION, Founder, Genesis, Parameters, ViewRules,
+    Call, CheckpointRules, Clients, Founder, GENESIS_VERSION, Genesis, Parameters, ViewRules,
 };
 use crate::bootstrap::Leases;
 use crate::committee::{KeyProof, MemberId, View, ViewId};
@@ -180,6 +181,11 @@ impl Setting {
         (0..5).map(|n| self.client_secret(n)).collect()
     }
 
+    /// The founders' identity keys.
+    pub(crate) fn identities(&self) -> Vec<SecretKey> {
+        (0..self.founders).map(|n| self.secret(0, n)).collect()
+    }
+
     pub(crate) fn client_secret(&self, n: usize) -> SecretKey {
         self.secret(2, n)
     }
@@ -203,7 +209,7 @@ impl Setting {
             }
         });
         let genesis = Genesis {
-            version: FORMAT_VERSION,
+            version: if options.records { GENESIS_VERSION } else { 1 },
             name: "simulated".into(),
             founded_us: 1_600_000_000_000_000,
             parameters: self.parameters.clone(),
@@ -286,7 +292,12 @@ fn parameters(rng: &mut Rng, options: &Options) -> Parameters {
     let seal_every = [1, 3, 8, 16][rng.index(4)];
     let committee_engine = options.committee_engine.clone();
     let group_engine = options.group_engine.clone();
+    let application = match options.records {
+        true => records::PLUGIN.name,
+        false => kv::PLUGIN.name,
+    };
     Parameters {
+        application: application.into(),
         clients: Clients::Open,
         committee_engine: committee_engine.unwrap_or(Parameters::default().committee_engine),
         group_engine: group_engine.unwrap_or(Parameters::default().group_engine),

@@ -133,12 +133,16 @@ impl World {
         let (setting, genesis) = (&ground.setting, &ground.genesis);
         let rng = |part| Rng::new(options.seed, part);
         let parameters = genesis.parameters.clone();
+        let mut clients = Clients::new(genesis, setting.client_secrets(), setting.large, rng(3));
+        if options.records {
+            clients.use_spaces(setting.identities());
+        }
         let faulty: Vec<bool> = members.iter().map(|m| m.villain.is_some()).collect();
         Self {
             now: BEGINNING_US,
             queue: Queue::default(),
             net: Net::new(setting.weather, members.len(), rng(2)),
-            clients: Clients::new(genesis, setting.client_secrets(), setting.large, rng(3)),
+            clients,
             oracle: Oracle::new(ground.view.clone(), ground.verifier, parameters, faulty),
             promises: Promises::default(),
             known: HashSet::new(),

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::spaces::Spaces;
 use crate::application::kv::Operation;
 use crate::blocks::{Genesis, Group, INLINE_BYTES_MAX, SignedGroup, Transaction};
 use crate::committee::Height;
@@ -68,6 +69,8 @@ pub(crate) struct Clients {
     rng: Rng,
     /// Operations of a thousand that are large.
     large: u64,
+    /// None where the application is `kv`.
+    spaces: Option<Spaces>,
     /// What was submitted, by group.
     sent: BTreeMap<Digest, (Vec<Name>, Height)>,
     pub(crate) admitted: Vec<Admitted>,
@@ -88,11 +91,24 @@ impl Clients {
             genesis: genesis.clone(),
             rng,
             large,
+            spaces: None,
             sent: BTreeMap::new(),
             admitted: Vec::new(),
             submitted: 0,
             denied: 0,
         }
+    }
+
+    /// From here on they use spaces, and the founders submit too, by their `identities`.
+    pub(crate) fn use_spaces(&mut self, identities: Vec<SecretKey>) {
+        let secrets = self.clients.iter().map(|client| client.secret.clone());
+        self.spaces = Some(Spaces::new(&self.genesis, secrets.collect()));
+        let founders = identities.into_iter().map(|secret| Client {
+            secret,
+            next: 0,
+            past: Vec::new(),
+        });
+        self.clients.extend(founders);
     }
 
     /// The next group, made where the chain stands at `height`.
@@ -114,7 +130,7 @@ impl Clients {
             6 if has_past => {
                 let mut other = self.past(who);
                 for transaction in &mut other {
-                    transaction.operation = self.operation();
+                    transaction.operation = self.operation(who);
                 }
                 other
             }
@@ -156,7 +172,7 @@ impl Clients {
         let ahead = u64::from(self.genesis.parameters.expiry_blocks_max);
         let mut transactions = Vec::new();
         for _ in 0..count {
-            let operation = self.operation();
+            let operation = self.operation(who);
             let expiry = height.plus(self.rng.within(ahead / 2, ahead - ahead / 8));
             let client = &mut self.clients[who];
             transactions.push(Transaction {
@@ -169,7 +185,11 @@ impl Clients {
         transactions
     }
 
-    fn operation(&mut self) -> Bytes {
+    fn operation(&mut self, who: usize) -> Bytes {
+        let spaces = self.spaces.as_mut();
+        if let Some(operation) = spaces.and_then(|spaces| spaces.operation(who, &mut self.rng)) {
+            return operation;
+        }
         let key = [b'k', u8::try_from(self.rng.below(KEYS)).expect("few keys")];
         let key = &key[..];
         let length = if self.rng.chance(self.large) {

@@ -9,6 +9,7 @@ pub(super) mod membership_plan;
 pub(super) mod newcomers;
 pub(super) mod operators;
 pub(super) mod prefetched_blocks;
+pub(super) mod spaces;
 pub(super) mod state_sync;
 pub(super) mod threshold_keys;
 pub(super) mod view_keys;

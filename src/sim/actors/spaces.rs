@@ -1,0 +1,144 @@
+//! What clients submit in a world whose application is `records`: spaces, names and votes.
+//!
+//! In: chance, who signs. Out: operations. Holds: few prefixes, names and motions, so that they
+//! meet: keys are overwritten, names change hands, ballots pass and fall.
+//! Elsewhere: groups, repeats and expiry (`clients`).
+
+use bytes::Bytes;
+
+use crate::application::kv;
+use crate::application::records::{
+    Condition, Keep, Mode, Operation, Rules, SpaceChange, Transaction, Who,
+};
+use crate::blocks::Genesis;
+use crate::crypto::{Digest, SecretKey};
+use crate::membership::register::{self, Act, Consent};
+use crate::sim::rng::Rng;
+
+/// Prefixes that become spaces.
+const SPACES: u8 = 4;
+/// Keys under each.
+const KEYS: u64 = 6;
+/// What members call their clients.
+const NAMES: [&str; 2] = ["billing", "audit"];
+
+/// The operations of such a world.
+pub(crate) struct Spaces {
+    chain: Digest,
+    /// The founders' names.
+    members: Vec<String>,
+    /// The keys that members list.
+    clients: Vec<SecretKey>,
+    /// Spaces that were asked for: a prefix that is written to before that becomes none.
+    asked: u8,
+}
+
+impl Spaces {
+    pub(crate) fn new(genesis: &Genesis, clients: Vec<SecretKey>) -> Self {
+        Self {
+            chain: genesis.chain(),
+            members: genesis.founders.iter().map(|f| f.name.clone()).collect(),
+            clients,
+            asked: 0,
+        }
+    }
+
+    /// An operation of signer `who`: the clients come first, then the founders. None where it is to
+    /// be one of `kv` outside of every space.
+    pub(crate) fn operation(&mut self, who: usize, rng: &mut Rng) -> Option<Bytes> {
+        let founder = who.checked_sub(self.clients.len());
+        if founder.is_some() && self.asked < SPACES {
+            self.asked += 1;
+            return Some(self.create(self.asked - 1, rng));
+        }
+        match (founder, rng.below(4)) {
+            (Some(founder), 1..) => Some(self.govern(founder, rng)),
+            (None, 0) => None,
+            (Some(_) | None, _) => (self.asked > 0).then(|| self.write(rng)),
+        }
+    }
+
+    fn create(&self, space: u8, rng: &mut Rng) -> Bytes {
+        let rules = Rules {
+            writers: (0..3).map(|_| self.somebody(rng)).collect(),
+            mode: [Mode::Change, Mode::Once][usize::from(space % 2)],
+            keep: Keep {
+                versions: [0, 2, 5][rng.index(3)],
+                seconds: [0, 5, 60][rng.index(3)],
+            },
+            is_forgettable: false,
+        };
+        bytes_of(&Operation::CreateSpace(prefix(space), rules))
+    }
+
+    fn somebody(&self, rng: &mut Rng) -> Who {
+        let member = self.members[rng.index(self.members.len())].clone();
+        match rng.below(4) {
+            0 => Who::Client(member, NAMES[rng.index(NAMES.len())].into()),
+            1 => Who::Key(self.clients[rng.index(self.clients.len())].public()),
+            _ => Who::Member(member),
+        }
+    }
+
+    /// What only a member does.
+    fn govern(&self, founder: usize, rng: &mut Rng) -> Bytes {
+        let (name, space) = (NAMES[rng.index(NAMES.len())], self.space(rng));
+        let change = |change| bytes_of(&Operation::ChangeSpace(prefix(space), change));
+        let mode = |mode| SpaceChange {
+            mode: Some(mode),
+            ..SpaceChange::default()
+        };
+        let loosening = Act::MoveApplication(change(mode(Mode::Change)));
+        let own = match rng.below(12) {
+            0 => return self.create(space, rng),
+            1 => return change(mode([Mode::Change, Mode::Grow][rng.index(2)])),
+            2 => {
+                return change(SpaceChange {
+                    add_writers: [self.somebody(rng)].into(),
+                    ..SpaceChange::default()
+                });
+            }
+            3..=5 => {
+                let client = &self.clients[rng.index(self.clients.len())];
+                let consent = Consent::make(&self.chain, &self.members[founder], name, client);
+                Act::ListClient(name.into(), consent).to_bytes()
+            }
+            6 => Act::StrikeClient(name.into()).to_bytes(),
+            7 => register::Operation::Reject(loosening.ballot().expect("it is moved")).to_bytes(),
+            _ => loosening.to_bytes(),
+        };
+        own.into()
+    }
+
+    fn write(&self, rng: &mut Rng) -> Bytes {
+        let space = self.space(rng);
+        let mut key = || Bytes::from(format!("s{space}/{}", rng.below(KEYS)));
+        let (key, other) = (key(), key());
+        let value = rng.below(1_000).to_string();
+        let plain = match rng.below(6) {
+            0 if key != other => {
+                let condition = Condition::Version(rng.below(3));
+                let both = Transaction::default().only_if(key.clone(), condition);
+                return bytes_of(&Operation::Transact(both.put(key, value).delete(other)));
+            }
+            1 => kv::Operation::Delete { key: &key },
+            _ => kv::Operation::Put {
+                key: &key,
+                value: value.as_bytes(),
+            },
+        };
+        plain.to_bytes().expect("within every bound").into()
+    }
+
+    fn space(&self, rng: &mut Rng) -> u8 {
+        u8::try_from(rng.below(self.asked.into())).expect("few spaces")
+    }
+}
+
+fn prefix(space: u8) -> Bytes {
+    format!("s{space}/").into()
+}
+
+fn bytes_of(operation: &Operation) -> Bytes {
+    operation.to_bytes().expect("within every bound").into()
+}
