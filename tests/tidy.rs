@@ -110,6 +110,10 @@ const SIGNERS: &[(&str, &str)] = &[
         "src/sim/actors/clients.rs",
         "groups of clients that do wrong",
     ),
+    (
+        "src/membership/register/act.rs",
+        "a client's consent to its name",
+    ),
     ("src/membership/shared/proposal.rs", "edits of a list"),
     (
         "src/consensus/quorum_broadcast/mod.rs",

@@ -21,8 +21,9 @@ use super::output::{Output, pairs, say};
 use super::target::read_text;
 use super::{documents, node_access, ports, tools};
 use crate::blocks::{Clients, Founder, GENESIS_VERSION, Genesis, Parameters};
-use crate::committee::MemberId;
+use crate::committee::{Height, MemberId};
 use crate::crypto::{Digest, PublicKey};
+use crate::membership::register::Register;
 use crate::node::shell_quoting::word;
 
 pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<ExitCode, Failure> {
@@ -209,6 +210,7 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure
             (args.out.clone(), genesis)
         }
     };
+    note_numbered(&genesis);
     let made = Made {
         chain: genesis.chain(),
         name: genesis.name.clone(),
@@ -236,6 +238,20 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure
             .to_owned(),
     });
     Ok(ExitCode::SUCCESS)
+}
+
+/// Says which founders are not called as they asked, while the document can still be made anew.
+fn note_numbered(genesis: &Genesis) {
+    let register = Register::genesis(genesis);
+    for Founder { name, identity, .. } in &genesis.founders {
+        let called = register.signer(identity, Height(0)).name();
+        if let Some(called) = called.filter(|called| called != name) {
+            say(format!(
+                "note: the name {name:?} is taken or could be mistaken, so applications call that \
+                 founder {called}; another: consortium key show --name NAME --dir FOLDER"
+            ));
+        }
+    }
 }
 
 /// Reads founders' public files.

@@ -9,6 +9,7 @@ mod forms;
 mod generation;
 mod land;
 mod misuse;
+mod names;
 mod sequences;
 
 use self::land::{Land, open, secret};

@@ -8,7 +8,7 @@ use crate::membership::register::{Done, Motion, Operation, Refusal, Status};
 
 const WORLD: Digest = Digest([0xee; 32]);
 
-fn secret(number: u8) -> SecretKey {
+pub(super) fn secret(number: u8) -> SecretKey {
     SecretKey::simulated([number; 32], WORLD)
 }
 

@@ -6,7 +6,7 @@
 
 use super::super::*;
 use crate::blocks::body::{Body, NextSeat, Reconfiguration};
-use crate::blocks::{FORMAT_VERSION, Founder, Link, Parameters};
+use crate::blocks::{Founder, Link, Parameters};
 use crate::crypto::SecretKey;
 
 pub(super) const WORLD: Digest = Digest([0xee; 32]);
@@ -42,14 +42,19 @@ pub(super) struct Land {
 
 impl Land {
     pub(super) fn of(founders: u16) -> Self {
-        Self::with(founders, Clients::Open)
+        Self::with(founders, Clients::Open, 1)
     }
 
     pub(super) fn listed(founders: u16) -> Self {
-        Self::with(founders, Clients::Listed(Vec::new()))
+        Self::with(founders, Clients::Listed(Vec::new()), 1)
     }
 
-    fn with(founders: u16, clients: Clients) -> Self {
+    /// Of a ledger of version 2.
+    pub(super) fn second(founders: u16) -> Self {
+        Self::with(founders, Clients::Open, 2)
+    }
+
+    fn with(founders: u16, clients: Clients, version: u8) -> Self {
         let zero = Digest::ZERO;
         let founder = |n: u16| Founder {
             name: format!("founder-{n}"),
@@ -64,7 +69,7 @@ impl Land {
             address: format!("a:{n}"),
         };
         let genesis = Genesis {
-            version: FORMAT_VERSION,
+            version,
             name: "land".into(),
             founded_us: 1,
             parameters: Parameters {
