@@ -275,7 +275,7 @@ fn the_largest_roster_fits_its_rows_and_forgets_the_oldest_names_first() {
 
     let (rows, pieces) = (register.to_rows(), register.to_table_rows());
     assert!(pieces.is_sorted_by_key(|(key, _)| *key));
-    let fits = |(_, piece): &(_, Vec<u8>)| piece.len() <= crate::storage::VALUE_BYTES_MAX;
+    let fits = |(_, piece): &(_, Vec<u8>)| piece.len() <= 1 << 20;
     assert!(pieces.iter().all(fits));
     let of_clients = pieces
         .iter()
