@@ -11,6 +11,7 @@ import {
   part,
   Reader,
   same,
+  startsWith,
   text,
   timeOf,
   uint,
@@ -44,6 +45,12 @@ export class Client {
   #key;
   /** The newest certified block that was seen. */
   #seen;
+  /**
+   * The spaces that were met, by prefix in hex: none ends, and none becomes forgettable or stops
+   * being so. A ledger has 16,384 at most.
+   * @type {Map<string, import("./records.js").Space>}
+   */
+  #spaces = new Map();
 
   /** Take `connect`. @param {Members} members @param {Verifier} verifier @param {Key} [key] */
   constructor(members, verifier, key) {
@@ -143,6 +150,9 @@ export class Client {
     salt ??= crypto.getRandomValues(new Uint8Array(32));
     // Before the digest is in the ledger, where it would stand for nothing.
     operations.put(key, value);
+    if ((await this.#forgettable([bytes(key)])).length === 0) {
+      throw new LedgerError("no_space", "this key is in no forgettable space", "Take put.");
+    }
     const proved = await this.put(key, operations.standIn(key, salt, value), { id });
     const given = { key: bytes(key), salt, value: bytes(value) };
     return { ...proved, holders: await handOver(this.#members, this.#convincing(), given) };
@@ -169,6 +179,11 @@ export class Client {
    */
   async sign(operation, { id } = {}) {
     const key = this.#ownKey();
+    // The ledger would refuse such a value too, but by then it stands in a block.
+    if ((await this.#forgettable(operations.plainKeys(operation))).length > 0) {
+      const message = "a plain value for a forgettable space; nothing was sent";
+      throw new LedgerError("forgettable", message, "Take putForgettable.");
+    }
     const { chain, expiryBlocksMax } = this.verifier.genesis;
     const client = unhex(key.public);
     const sequence = sequenceOf(client, id);
@@ -347,6 +362,24 @@ export class Client {
     if (proved.certified.height < floor) throw behind();
     if (proved.certified.height > this.#seen.height) this.#seen = proved.certified;
     return proved;
+  }
+
+  /** Those of `keys` that are in a forgettable space. @param {Uint8Array[]} keys */
+  async #forgettable(keys) {
+    if (this.verifier.genesis.application !== "records") return [];
+    const spaceOf = (/** @type {Uint8Array} */ key) =>
+      [...this.#spaces.values()].find(({ prefix }) => startsWith(key, prefix));
+    const unknown = keys.filter((key) => !spaceOf(key));
+    if (unknown.length > 0) {
+      let shared = unknown[0];
+      for (const key of unknown) while (!startsWith(key, shared)) shared = shared.subarray(0, -1);
+      for await (const { spaces } of this.spaces(shared, { limit: 1000 })) {
+        // A copy, so that the proof is not kept with it.
+        for (const it of spaces)
+          this.#spaces.set(hex(it.prefix), { ...it, prefix: it.prefix.slice() });
+      }
+    }
+    return keys.filter((key) => spaceOf(key)?.forgettable);
   }
 
   #ownKey() {

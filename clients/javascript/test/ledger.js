@@ -245,6 +245,12 @@ test("an id means the same here and on the command line", async () => {
 
 test("a forgettable value is read until its owner has it erased", async () => {
   await billing.createSpace("people/", { writers: ["alice"], forgettable: true });
+  const both = { do: ["open", "people/1"].map((key) => ({ key, value: "Ann" })) };
+  const unsent = { code: "forgettable", proved: undefined };
+  await assert.rejects(billing.put("people/1", "Ann"), unsent);
+  await client.put("open", "fresh");
+  await assert.rejects(client.transact(both), unsent);
+  await assert.rejects(billing.putForgettable("open", "Ann"), { code: "no_space" });
   const options = { id: "ann", salt: randomBytes(32) };
   assert.ok((await billing.putForgettable("people/1", "Ann", options)).holders >= 2);
   await billing.putForgettable("people/1", "Ann", options);
