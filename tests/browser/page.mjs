@@ -339,12 +339,13 @@ test("a member that starts, is down, or has pruned gets a helpful word", async (
 });
 
 test("a ledger that runs kv has values with proofs, and says what it lacks", async (t) => {
-  const kv = await Ledger.start("--members", "1", "--application", "kv");
+  const kv = await Ledger.start("--members", "1", "--application", "kv", "--format", "1");
   t.after(() => kv.stop());
   await (await kv.client()).put("greeting", "hello");
   const url = `${kv.apis[0]}/`;
   await visit("keys", /Only records has lists/, url);
   await trust(kv.chain);
   await visit("key/greeting", /Checked.*hello.*keeps no history/s, url);
+  await visit("search/greeting", /Keys.*greeting\s+hello/s, url);
   await visit("key/other", /Checked.*Absent/s, url);
 });

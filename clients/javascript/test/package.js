@@ -11,7 +11,9 @@ import { exec, Ledger } from "./support.js";
 const source = fileURLToPath(new URL("..", import.meta.url));
 
 test("the packed package installs, and the programs of its pages run", async (t) => {
-  const ledger = await Ledger.start("--members", "1");
+  // With the parameters that are under the chain id only where they are not the usual ones.
+  const unusual = ["--everyone-below", "50", "--checkpoint-blocks", "5000"];
+  const ledger = await Ledger.start("--members", "1", ...unusual);
   t.after(() => ledger.stop());
   const cwd = ledger.folder;
   const npm = (...words) =>

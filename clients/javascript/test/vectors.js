@@ -47,6 +47,12 @@ test("digests are the frozen ones", () => {
 test("the chain id is of what a document says, with all 64 bits", () => {
   const chainOf = (json) => new Verifier(json).genesis.chain;
   const document = JSON.parse(golden("genesis.json"));
+  const [chain, digest, state] = ["01", "03", "04"].map((byte) => byte.repeat(32));
+  const successor = {
+    ...document,
+    successor_of: { chain, height: 2, digest, state_digest: state },
+  };
+  assert.equal(chainOf(JSON.stringify(successor)), vectors["chain.successor"]);
   delete document.parameters.window;
   assert.equal(chainOf(`\uFEFF${JSON.stringify(document)}`), vectors.chain);
   const risking = (digits) =>
