@@ -57,6 +57,8 @@ pages! {
     use_forgetting: "docs/use/forgetting.md",
     use_client: "docs/use/write-a-client.md",
     use_python: "docs/use/python.md",
+    use_javascript: "docs/use/javascript.md",
+    use_page: "docs/use/page.md",
     use_engines: "docs/use/choose-an-engine.md",
     operate_install: "docs/operate/install.md",
     operate_configure: "docs/operate/configure.md",

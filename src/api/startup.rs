@@ -3,7 +3,7 @@
 //!
 //! Source: `src/api/openapi.json`. In: a [`StartupHost`], and later a [`Host`].
 //! Out: a router over both. Holds: before the host is there nothing is answered but status, health,
-//! metrics and the document; everything else is one refusal, whatever was sent.
+//! metrics, the document and the page; all else is one refusal, whatever was sent.
 //! Elsewhere: what a start does (`node`), the routes of a running member (`routes`).
 
 use std::sync::{Arc, OnceLock};
@@ -24,6 +24,7 @@ use super::data::{MemberName, ReadyCheck, Status};
 use super::events;
 use super::extract::Ask;
 use super::host::Host;
+use super::page;
 use super::problem::Problem;
 use super::reads::{self, NoQuery, ReadyQuery};
 use super::routes::{Door, Limits, router, uncached};
@@ -236,6 +237,8 @@ fn front(startup: Arc<dyn StartupHost>) -> Router {
     Router::new()
         .route("/v1/status", get(status))
         .route("/v1/openapi.json", get(reads::openapi))
+        .route("/", get(page::index))
+        .route("/page/{file}", get(page::file))
         .route("/livez", get(reads::live))
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics))

@@ -383,7 +383,14 @@ async fn a_wait_that_runs_out_says_that_it_may_still_commit() {
 #[tokio::test]
 async fn unknown_paths_and_methods_are_problems_too() {
     let door = Running::start(Script::default(), Limits::default()).await;
-    for path in ["/", "/v1", "/v1/kv/", "/v2/status", "/v1/status/", "/%00"] {
+    for path in [
+        "/page/",
+        "/v1",
+        "/v1/kv/",
+        "/v2/status",
+        "/v1/status/",
+        "/%00",
+    ] {
         problem(door.get(path).await, 404, "unknown_path").await;
     }
     let delete = door.client.delete(door.url("/v1/status")).send().await;

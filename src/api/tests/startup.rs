@@ -62,8 +62,10 @@ async fn what_starts_says_how_far_it_is_and_refuses_the_rest() {
     let (status, body) = json(get(&client, format!("{base}/v1/status")).await).await;
     let starting: Starting = serde_json::from_value(body).expect("it reads back");
     assert_eq!((status, starting), (200, Waiting.starting()));
-    let live = get(&client, format!("{base}/livez")).await;
-    assert_eq!(live.status(), 200);
+    for path in ["/livez", "/", "/page/app.js"] {
+        let answer = get(&client, format!("{base}{path}")).await;
+        assert_eq!(answer.status(), 200, "{path}");
+    }
     let metrics = get(&client, format!("{base}/metrics")).await;
     let metrics = metrics.text().await.expect("text");
     assert!(metrics.contains("consortium_bootstrapping 1"));
