@@ -17,7 +17,7 @@ use super::args::Common;
 use super::documents;
 use super::failure::Failure;
 use crate::api::{MemberName, Standing};
-use crate::application::kv;
+use crate::application::records;
 use crate::blocks::{Genesis, Parameters, saved_text};
 use crate::client::{
     Api, AskError, CertifiedValue, Client, ClientError, Doors, Members, Options, Roots, Rules, Tail,
@@ -218,11 +218,11 @@ impl Targets {
         Ok(Self::new(members, Some(genesis), limit))
     }
 
-    /// The name of the ledger's application; without a genesis document that of the key-value
-    /// machine.
+    /// The name of the ledger's application; without a genesis document `records`, which reads the
+    /// operations of `kv` too.
     pub(crate) fn application(&self) -> &str {
         let genesis = self.genesis.as_ref();
-        genesis.map_or(kv::PLUGIN.name, |genesis| &genesis.parameters.application)
+        genesis.map_or(records::PLUGIN.name, |genesis| &genesis.parameters.application)
     }
 
     /// The doors of those that may order; observers pass submissions on, and are asked as well.
