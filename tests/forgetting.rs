@@ -4,6 +4,7 @@
 //! Holds: erasure is judged by searching every file for the value and its salt.
 //! Elsewhere: one member's files and whom it asks (`node::forgettable`).
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,11 +17,15 @@ use consortium::client::{Api, Client, Doors, Forgettable, Keystore, Options, Rul
 use consortium::node::keys;
 use rotating::Ledger;
 use serde_json::{Value, json};
+use stores::Store;
 use support::{Dev, Place, code, err, with_changed};
 
 #[expect(dead_code, reason = "each test file uses a part")]
 #[path = "support/rotating.rs"]
 mod rotating;
+#[expect(dead_code, reason = "each test file uses a part")]
+#[path = "support/stores.rs"]
+mod stores;
 #[expect(dead_code, reason = "each test file uses a part")]
 mod support;
 
@@ -155,6 +160,37 @@ fn a_value_reaches_every_member_and_the_archive_and_is_erased_from_all() {
     let from = ["--dir", "ledger/member-0", "--founder", "other.json"];
     place.done(&[&restore[..], &from, &["--out", "next.json"]].concat());
     assert_eq!(holding(&place.path("next.forgettable"), b"stays").len(), 1);
+}
+
+#[test]
+fn every_kind_of_store_keeps_a_value_until_it_is_forgotten() {
+    let installed = [Store::s3(), Store::azure(), Some(Store::google())];
+    let (ledger, member) = (four(), "ledger/member-0");
+    let place = &ledger.place;
+    for key in ["people/17", "people/18"] {
+        place.done(&["submit", "--dir", member, "put", key, SECRET]);
+    }
+    // `archive` fails where an object that it removed is still there.
+    let restored = |round: &str| {
+        let stores = installed.iter().flatten().enumerate();
+        let counts = stores.map(|(number, store)| {
+            let dir = format!("{round}-{number}");
+            let restore = ["restore", "--genesis", "ledger/genesis.json", "--dir", &dir];
+            let restore = [&restore[..], &["--archive", store.url]].concat();
+            for words in [&["archive", store.url, "--dir", member][..], &restore] {
+                let output = place.program(words).envs(store.settings.clone()).output();
+                let output = output.expect("the program runs");
+                assert_eq!(code(&output), 0, "{words:?}: {}", err(&output));
+            }
+            holding(&place.path(&dir), SECRET.as_bytes()).len()
+        });
+        counts.collect::<BTreeSet<usize>>()
+    };
+    assert_eq!(restored("before"), [2].into());
+    place.done(&[&["forget", "people/17"], &OWNER[..]].concat());
+    let left = || holding(&place.path(member), SECRET.as_bytes()).len();
+    place.until("erasure", || (left() == 1).then_some(()));
+    assert_eq!(restored("after"), [1].into());
 }
 
 #[test]

@@ -329,6 +329,14 @@ impl Objects {
             Ok(()) | Err(ObjectsError::Missing { .. }) => {}
             Err(error) => return Err(error),
         }
+        // A server that knows no deleting may say of the request that it is not found.
+        if self.act("look at", name, self.version(&key))?.is_some() {
+            return Err(ObjectsError::Failed {
+                act: "remove",
+                name: name.into(),
+                what: "it is still there".into(),
+            });
+        }
         let Some((mut file, path)) = file.zip(path) else {
             return Ok(());
         };

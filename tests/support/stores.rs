@@ -234,7 +234,7 @@ fn generations() -> SocketAddr {
     listener.set_nonblocking(true).expect("a socket");
     let routes = Router::new()
         .route("/kept", get(list))
-        .route("/kept/{name}", get(read).put(write))
+        .route("/kept/{name}", get(read).put(write).delete(remove))
         .layer(DefaultBodyLimit::disable())
         .with_state(Held::default());
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -296,6 +296,11 @@ async fn write(
     }
     held.insert(name, (generation + 1, bytes));
     marks(generation + 1).into_response()
+}
+
+async fn remove(State(held): State<Held>, Path(name): Path<String>) -> StatusCode {
+    let removed = held.lock().expect("no panic").remove(&name);
+    removed.map_or(StatusCode::NOT_FOUND, |_| StatusCode::NO_CONTENT)
 }
 
 /// What stands beside every object.
