@@ -4,12 +4,12 @@
 //! Holds: a put succeeds only once f + 1 members, or all that were named, hold the bytes; nothing
 //! is read that is not what the ledger's stand-in names. Elsewhere: what is signed (`salting`).
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::salting::Salted;
@@ -227,10 +227,11 @@ impl Client {
         let (shared, limit) = (&self.shared, self.shared.options.limit);
         let _place = shared.deliveries.acquire().await;
         let doors = shared.transport.doors();
-        let (needed, is_enough) = (doors.len().min(shared.rules.faults() + 1), false.into());
+        let needed = doors.len().min(shared.rules.faults() + 1);
+        let is_enough = watch::Sender::new(false);
         let mut offers = FuturesUnordered::new();
         for api in doors {
-            offers.push(offer(api, salted, (limit, &is_enough)));
+            offers.push(offer(api, salted, (limit, is_enough.subscribe())));
         }
         let (mut holders, mut last) = (0, AskError::Silent);
         let gathered = async {
@@ -258,7 +259,7 @@ impl Client {
             () = unwanted => return Ok(()),
         }
         if holders >= needed {
-            is_enough.store(true, Ordering::Relaxed);
+            is_enough.send_replace(true);
             timeout(GRACE, offers.count()).await.ok();
             return Ok(());
         }
@@ -325,15 +326,14 @@ const NO_SPACE: &str = "the key is in no forgettable space";
 async fn offer(
     api: &Api,
     salted: &Salted,
-    (limit, is_enough): (Duration, &AtomicBool),
+    (limit, mut is_enough): (Duration, watch::Receiver<bool>),
 ) -> Result<(), AskError> {
     let body = Bytes::from([&salted.salt[..], &salted.value].concat());
     let (path, mut pause, mut last) = (path(&salted.key), PAUSES.0, AskError::Silent);
     let offers = async {
         while let Err(heard) = api.put(&path, body.clone(), limit).await {
             last = heard;
-            sleep(pause).await;
-            if is_enough.load(Ordering::Relaxed) {
+            if timeout(pause, is_enough.changed()).await.is_ok() {
                 return false;
             }
             pause = PAUSES.1.min(pause * 2);
