@@ -4,14 +4,19 @@
 //! Holds: each shape has every field of the plain one, and reads what a member of an earlier
 //! release writes. Elsewhere: the plain shapes (`data`), who a key is (`membership::register`).
 
+use std::fmt;
+use std::str::FromStr;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::data::{Block, BlockKind, BlockTransaction, Event};
-use crate::application::records::Who;
 use crate::blocks::{Header, time};
 use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey};
+
+/// Bytes of a member's name, a slash and a client's name, at most.
+const NAME_BYTES_MAX: usize = 129;
 
 /// An executed transaction with its time and its signer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,16 +75,16 @@ pub struct EventFilter {
     /// One of the keys that the application names for the operation begins with it; empty for any
     /// operation.
     pub prefix: Bytes,
-    /// Who signed; a member stands for its clients too.
-    pub signer: Option<Who>,
+    /// Who signed.
+    pub signer: Option<Whose>,
 }
 
 impl EventFilter {
     /// The events about keys below `prefix` that `signer` signed.
-    pub fn new(prefix: impl Into<Bytes>, signer: Option<Who>) -> Self {
+    pub fn new(prefix: impl Into<Bytes>, signer: Option<Whose>) -> Self {
         Self {
             prefix: prefix.into(),
-            signer: signer.filter(|who| *who != Who::Everybody),
+            signer,
         }
     }
 
@@ -90,15 +95,52 @@ impl EventFilter {
 
     /// Whether it takes an operation about `keys` that `client` signed, who is called `name`.
     pub fn takes(&self, keys: &[Bytes], client: &PublicKey, name: Option<&str>) -> bool {
-        let name = name.map(|name| name.split_once('/').unwrap_or((name, "")));
+        let member = name.and_then(|name| name.split('/').next());
         let is_signer = match &self.signer {
-            None | Some(Who::Everybody) => true,
-            Some(Who::Key(key)) => key == client,
-            Some(Who::Member(wanted)) => name.is_some_and(|(member, _)| member == wanted),
-            Some(Who::Client(member, client)) => name == Some((member, client)),
+            None => true,
+            Some(Whose::Key(key)) => key == client,
+            Some(Whose::Name(wanted)) => [name, member].contains(&Some(wanted.as_str())),
         };
         let is_below = |key: &Bytes| key.starts_with(&self.prefix);
         is_signer && (self.prefix.is_empty() || keys.iter().any(is_below))
+    }
+}
+
+/// The signer whose events are wanted.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+#[non_exhaustive]
+pub enum Whose {
+    /// 64 hex digits: one key.
+    Key(PublicKey),
+    /// `alice`, a member with its clients, or `alice/billing`, one of them.
+    Name(String),
+}
+
+impl FromStr for Whose {
+    type Err = &'static str;
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.parse() {
+            Ok(key) => Ok(Self::Key(key)),
+            Err(_) if is_line(text) && text.len() <= NAME_BYTES_MAX => Ok(Self::Name(text.into())),
+            Err(_) => Err("write MEMBER, MEMBER/CLIENT, or a key of 64 hex digits"),
+        }
+    }
+}
+
+impl TryFrom<String> for Whose {
+    type Error = &'static str;
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
+    }
+}
+
+impl fmt::Display for Whose {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Key(key) => key.fmt(f),
+            Self::Name(name) => f.write_str(name),
+        }
     }
 }
 
@@ -198,9 +240,9 @@ mod tests {
         let (ours, theirs) = (key.to_string(), other.to_string());
         let keys = [Bytes::from_static(b"a/1"), Bytes::from_static(b"b/\xff")];
         for (prefix, signer, name, want) in [
-            (&b""[..], "everybody", None, true),
-            (b"b/\xff", "everybody", None, true),
-            (b"a/12", "everybody", None, false),
+            (&b""[..], "", None, true),
+            (b"b/\xff", "", None, true),
+            (b"a/12", "", None, false),
             (b"a/", ours.as_str(), None, true),
             (b"a/", theirs.as_str(), Some("alice"), false),
             (b"", "alice", Some("alice"), true),
@@ -212,7 +254,7 @@ mod tests {
             (b"", "alice/billing", Some("bob/billing"), false),
             (b"c", "alice", Some("alice"), false),
         ] {
-            let filter = EventFilter::new(prefix, Some(signer.parse().expect("somebody")));
+            let filter = EventFilter::new(prefix, signer.parse().ok());
             assert_eq!(
                 filter.takes(&keys, &key, name),
                 want,

@@ -23,13 +23,12 @@ use tokio::time::{Instant, sleep};
 
 use super::cloud_event::CloudEvent;
 use super::data::Encoding;
-use super::detailed::{Chosen, DetailedEvent, EventFilter};
+use super::detailed::{Chosen, DetailedEvent, EventFilter, Whose};
 use super::extract::Ask;
 use super::host::ChosenEvents;
 use super::problem::{Problem, Refusal};
 use super::reads::within;
 use super::routes::{Door, closed};
-use crate::application::records::Who;
 use crate::blocks::{Chance, WithChance};
 use crate::crypto::Digest;
 
@@ -58,7 +57,7 @@ pub(super) struct EventsQuery {
     prefix: String,
     #[serde(default)]
     encoding: Encoding,
-    signer: Option<Who>,
+    signer: Option<Whose>,
     #[serde(default)]
     format: Format,
 }

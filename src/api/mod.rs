@@ -46,7 +46,7 @@ pub use data::{
     SeatEntry, Settled, Status, Submitted, Tip, Transaction, Value, ViewEntry, ViewStatus, Views,
     Wait, reply_statement,
 };
-pub use detailed::{Chosen, DetailedBlock, DetailedEvent, DetailedTransaction, EventFilter};
+pub use detailed::{Chosen, DetailedBlock, DetailedEvent, DetailedTransaction, EventFilter, Whose};
 pub use forgettable::{ForgettableHost, ForgettableValue, Holding};
 pub use host::{Answer, ChosenEvents, Events, Host};
 pub use problem::{Problem, Refusal};

@@ -19,8 +19,7 @@ use super::super::output::{Output, say, short};
 use super::super::records::key_of;
 use super::super::submit::shown;
 use super::super::target::{OTHER_LEDGER, QUICK, Targets};
-use crate::api::{Chosen, CloudEvent, DetailedEvent, Event, EventFilter};
-use crate::application::records::Who;
+use crate::api::{Chosen, CloudEvent, DetailedEvent, Event, EventFilter, Whose};
 use crate::client::AskError;
 use crate::crypto::Digest;
 
@@ -46,7 +45,7 @@ pub(crate) struct TailArgs {
     hex: bool,
     /// Only those of a member with its clients, of MEMBER/CLIENT, or of a key in hex.
     #[arg(long, value_name = "WHO")]
-    signer: Option<Who>,
+    signer: Option<Whose>,
     /// Prints each in a form that other programs know, whatever --output says.
     #[arg(long, value_enum)]
     format: Option<Form>,
