@@ -22,6 +22,7 @@ import { follow } from "./events.js";
 import { fetchValue, handOver } from "./forgettable.js";
 import { statement } from "./genesis.js";
 import { hash } from "./hashes.js";
+import { randomBytes } from "./key.js";
 import { Members } from "./members.js";
 import * as operations from "./operations.js";
 import { Verifier } from "./proofs.js";
@@ -30,6 +31,7 @@ import { faultsOf } from "./views.js";
 
 /** @import { Data } from "./bytes.js" */
 /** @import { Key } from "./key.js" */
+/** @import { Ask } from "./members.js" */
 /** @import { Proved, ProvedPage } from "./proofs.js" */
 /** @import { Query, When } from "./queries.js" */
 /** @typedef {{id?: string}} Once With an id a write executes once, however often it is made. */
@@ -147,9 +149,10 @@ export class Client {
     if (id !== undefined && !salt) {
       throw new TypeError("with an id give a salt of 32 random bytes, and the same one each time");
     }
-    salt ??= crypto.getRandomValues(new Uint8Array(32));
+    salt ??= await randomBytes(32);
     // Before the digest is in the ledger, where it would stand for nothing.
     operations.put(key, value);
+    await this.#present();
     if ((await this.#forgettable([bytes(key)])).length === 0) {
       throw new LedgerError("no_space", "this key is in no forgettable space", "Take put.");
     }
@@ -179,20 +182,15 @@ export class Client {
    */
   async sign(operation, { id } = {}) {
     const key = this.#ownKey();
+    const { chain, expiryBlocksMax } = this.verifier.genesis;
+    const client = unhex(key.public);
+    const sequence = await sequenceOf(client, id);
+    const height = await this.#present();
     // The ledger would refuse such a value too, but by then it stands in a block.
     if ((await this.#forgettable(operations.plainKeys(operation))).length > 0) {
       const message = "a plain value for a forgettable space; nothing was sent";
       throw new LedgerError("forgettable", message, "Take putForgettable.");
     }
-    const { chain, expiryBlocksMax } = this.verifier.genesis;
-    const client = unhex(key.public);
-    const sequence = sequenceOf(client, id);
-    const height = await this.#members.any(async (ask) => {
-      const { json } = await ask("v1/status");
-      need(json.chain === chain, "a member of another ledger");
-      if (!Number.isSafeInteger(json.height)) throw behind();
-      return Math.max(json.height, this.#seen.height);
-    });
     const ahead = Math.min(EXPIRY_BLOCKS, Math.ceil(0.9 * expiryBlocksMax));
     const group = join([
       uint(64, 1),
@@ -319,7 +317,7 @@ export class Client {
     return follow(this.#members.urls, following);
   }
 
-  /** @param {import("./members.js").Ask} ask @param {string} client @param {bigint} sequence */
+  /** @param {Ask} ask @param {string} client @param {bigint} sequence */
   async #transaction(ask, client, sequence) {
     const { json } = await ask(`v1/transactions/${client}/${sequence}?proof=true`);
     return this.#fresh(this.verifier.transaction(json.proof, client, sequence), 0);
@@ -364,7 +362,39 @@ export class Client {
     return proved;
   }
 
-  /** Those of `keys` that are in a forgettable space. @param {Uint8Array[]} keys */
+  /**
+   * A height that faulty members can neither raise nor lower. Where the application proves its
+   * state, no later read is of an older one.
+   */
+  async #present() {
+    const { chain, application } = this.verifier.genesis;
+    const convincing = this.#convincing();
+    if (operations.hasKeys(application)) {
+      // Any proof will do: none is of a block to come, and a correct member gives its newest.
+      const prove = async (/** @type {Ask} */ ask) => {
+        const { json } = await ask("v1/kv?certified=true&encoding=hex&key=00");
+        this.#fresh(this.verifier.check(json.proof), 0);
+      };
+      await this.#members.several(convincing, prove, convincing);
+      return this.#seen.height;
+    }
+    const tell = async (/** @type {Ask} */ ask) => {
+      const { json } = await ask("v1/status");
+      need(json.chain === chain, "a member of another ledger");
+      if (!Number.isSafeInteger(json.height)) throw behind();
+      return json.height;
+    };
+    // The middle one of 2f + 1 is between the words of two correct members.
+    const wanted = Math.min(2 * convincing - 1, this.#members.urls.length);
+    const heights = await this.#members.several(wanted, tell, convincing);
+    return Math.max(heights.sort((a, b) => a - b)[(wanted - 1) >> 1], this.#seen.height);
+  }
+
+  /**
+   * Those of `keys` that are in a forgettable space. Call `#present` first: a proof from before a
+   * space was made is a true one too.
+   * @param {Uint8Array[]} keys
+   */
   async #forgettable(keys) {
     if (this.verifier.genesis.application !== "records") return [];
     const spaceOf = (/** @type {Uint8Array} */ key) =>
@@ -389,7 +419,9 @@ export class Client {
 
   /** So many members have a correct one among them, or are all that this client knows. */
   #convincing() {
-    return Math.min(faultsOf(this.#seen.seats) + 1, this.#members.urls.length);
+    // The seats that it has seen may be those of a smaller, earlier view.
+    const named = this.#members.urls.length;
+    return Math.min(faultsOf(Math.max(this.#seen.seats, named)) + 1, named);
   }
 }
 
@@ -418,8 +450,8 @@ function behind() {
  * @param {Uint8Array} client
  * @param {string} [id]
  */
-function sequenceOf(client, id) {
-  if (id === undefined) return littleEndian(crypto.getRandomValues(new Uint8Array(8)));
+async function sequenceOf(client, id) {
+  if (id === undefined) return littleEndian(await randomBytes(8));
   if (bytes(id).length > ID_BYTES_MAX)
     throw new RangeError(`an id has at most ${ID_BYTES_MAX} bytes`);
   return littleEndian(hash("operation", bytes("id\0"), client, bytes(id)).subarray(0, 8));

@@ -31,6 +31,8 @@ const SILENCE_MS = 15000;
 const OPENING_MS = 5000;
 /** Characters of one event, at most. */
 const EVENT_LENGTH_MAX = 16 << 20;
+/** Events that one message passes over, at most: they are of one block. */
+const PASSED_MAX = 1 << 20;
 
 /**
  * Goes on until `signal`, or until every member refuses, as when the events are pruned.
@@ -53,13 +55,17 @@ export async function* follow(urls, { from = 0, prefix, signer, signal }) {
         if (fields.event === "error") throw refusalOf(503, fields.data);
         if (fields.data) {
           const event = eventOf(url, fields.data);
-          if (event.sequence < next || (isWhole && event.sequence > next)) break;
+          if (event.sequence !== next) break;
           [next, failures, refusals] = [event.sequence + 1, 0, 0];
           yield event;
           if (signal?.aborted) return;
         } else if (!fields.retry) {
-          // Under a filter a sign of life may say how far the member has looked.
-          if (!isWhole && Number(fields.id) >= next) next = Number(fields.id) + 1;
+          if ("id" in fields) {
+            // An id alone is the last of the events that the filter passed over.
+            const passed = /^\d+$/.test(fields.id) ? Number(fields.id) + 1 - next : 0;
+            if (isWhole || passed < 1 || passed > PASSED_MAX) break;
+            next += passed;
+          }
           [failures, refusals] = [0, 0];
           // An idle member may be one that is cut off from the others.
           if (urls.length > 1 && "" in fields) break;

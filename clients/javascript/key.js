@@ -8,6 +8,17 @@ import { hex, join, unhex } from "./bytes.js";
 const PKCS8 = "302e020100300506032b657004220420";
 const HEAD = "consortium client key 1";
 
+/** Where Node 18 has Web Cryptography; by a name, so that no bundler looks for it. */
+const NODE = "node:crypto";
+
+/** @returns {Promise<Crypto>} */
+const platform = async () => globalThis.crypto ?? (await import(NODE)).webcrypto;
+
+/** @param {number} count */
+export async function randomBytes(count) {
+  return (await platform()).getRandomValues(new Uint8Array(count));
+}
+
 export class Key {
   #secret;
 
@@ -19,8 +30,8 @@ export class Key {
   }
 
   /** A new key; `toText` keeps it. */
-  static generate() {
-    const seed = crypto.getRandomValues(new Uint8Array(32));
+  static async generate() {
+    const seed = await randomBytes(32);
     return Key.fromText(`${HEAD}\nsecret ${hex(seed)}\n`);
   }
 
@@ -28,24 +39,26 @@ export class Key {
   static async fromText(file) {
     const [, digits] = new RegExp(`^${HEAD}\\s+secret ([0-9a-f]{64})\\s*$`).exec(file) ?? [];
     if (!digits) throw new TypeError(`the text of a key file begins with "${HEAD}"`);
-    if (!globalThis.crypto?.subtle) {
-      throw new TypeError("signing needs Node 20, or a page at https:// or on loopback");
-    }
+    const { subtle } = await platform();
+    if (!subtle)
+      throw new TypeError("in a browser, signing needs a page at https:// or on loopback");
     const seed = join([unhex(PKCS8), unhex(digits)]);
-    const secret = await crypto.subtle.importKey("pkcs8", seed, "Ed25519", true, ["sign"]);
-    const { x } = await crypto.subtle.exportKey("jwk", secret);
+    const secret = await subtle.importKey("pkcs8", seed, "Ed25519", true, ["sign"]);
+    const { x } = await subtle.exportKey("jwk", secret);
     return new Key(secret, hexOf(x));
   }
 
   /** The text of its file. It is the secret: let nobody else read it. */
   async toText() {
-    const { d } = await crypto.subtle.exportKey("jwk", this.#secret);
+    const { subtle } = await platform();
+    const { d } = await subtle.exportKey("jwk", this.#secret);
     return `${HEAD}\nsecret ${hexOf(d)}\n`;
   }
 
   /** @param {Uint8Array<ArrayBuffer>} message */
   async sign(message) {
-    return new Uint8Array(await crypto.subtle.sign("Ed25519", this.#secret, message));
+    const { subtle } = await platform();
+    return new Uint8Array(await subtle.sign("Ed25519", this.#secret, message));
   }
 }
 

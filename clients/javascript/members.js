@@ -82,8 +82,10 @@ export function refusalOf(status, body) {
     const help = "See that the member runs, and that the proxy before it leads there.";
     return new LedgerError("unreachable", `HTTP ${status}, and no member's answer`, help);
   }
-  const error = new LedgerError(said.code, String(said.message), String(said.help));
-  return Object.assign(error, { status, retryAfterMs: Number(said.retry_after_ms) || 0 });
+  const words = (/** @type {unknown} */ it) => (typeof it === "string" ? it : "");
+  const error = new LedgerError(said.code, words(said.message) || said.code, words(said.help));
+  const retryAfterMs = Number.isFinite(said.retry_after_ms) ? said.retry_after_ms : 0;
+  return Object.assign(error, { status, retryAfterMs });
 }
 
 /**
@@ -136,6 +138,19 @@ export class Members {
    *   stands once a round has brought nothing better.
    */
   async any(attempt, refusalsNeeded) {
+    return (await this.several(1, attempt, refusalsNeeded))[0];
+  }
+
+  /**
+   * As `any`, of `wanted` different members: fewer are no answer.
+   * @template T
+   * @param {number} wanted
+   * @param {(ask: Ask) => Promise<T>} attempt
+   * @param {number} [refusalsNeeded]
+   */
+  async several(wanted, attempt, refusalsNeeded) {
+    /** By place, in the order in which they came. @type {Map<number, T>} */
+    const answers = new Map();
     const deadline = performance.now() + this.timeoutMs;
     const leftMs = () => Math.ceil(deadline - performance.now());
     /** What each member said last. @type {(LedgerError | ProofError)[]} */
@@ -144,6 +159,7 @@ export class Members {
       const first = this.#first;
       for (let step = 0; step < this.urls.length && leftMs() > 0; step++) {
         const place = (first + step) % this.urls.length;
+        if (answers.has(place)) continue;
         /** @type {Ask} */
         const ask = (path, init) => {
           const ms = Math.max(1, Math.min(PATIENCE_MS * 2 ** round, leftMs()));
@@ -153,9 +169,11 @@ export class Members {
           });
         };
         try {
-          const answer = await attempt(ask);
-          this.#first = place;
-          return answer;
+          answers.set(place, await attempt(ask));
+          delete failures[place];
+          if (answers.size === 1) this.#first = place;
+          if (answers.size < wanted) continue;
+          return [...answers.values()];
         } catch (error) {
           if (!(error instanceof LedgerError || error instanceof ProofError)) throw error;
           failures[place] = error;
@@ -174,7 +192,8 @@ export class Members {
       await pause(Math.min(backoffMs(round, Math.max(...wishes.flat())), leftMs()));
     }
     const said = failures.flatMap((error, place) => `${this.urls[place].host}: ${error.message}`);
-    const message = `no answer within ${this.timeoutMs} ms (${said.join("; ")})`;
+    const got = answers.size > 0 ? `${answers.size} of ${wanted} needed answers` : "no answer";
+    const message = `${got} within ${this.timeoutMs} ms (${said.join("; ")})`;
     const help = "A write may still execute: send it again with the same id, or the same bytes.";
     throw new LedgerError("timed_out", message, help, {
       cause: new AggregateError(failures.flat()),

@@ -48,6 +48,11 @@ export class Verifier {
    * @type {Map<string, {after: string, view: View}>}
    */
   #steps = new Map();
+  /**
+   * The last block of each view that is known to have ended, by the view's number.
+   * @type {import("./genesis.js").Link[]}
+   */
+  #ends = [];
 
   /**
    * @param {string | Uint8Array} genesis The content of `genesis.json`.
@@ -74,6 +79,8 @@ export class Verifier {
       need(header.chain === this.genesis.chain, "a proof of another ledger");
       need(views.length === header.view, "steps to another view");
       const view = this.walk(views);
+      const end = this.#ends.at(view.number);
+      need(!end || header.height <= end.height, "a block above the end of its view");
       const certified = {
         height: header.height,
         time: timeOf(header.timestamp_us),
@@ -110,12 +117,6 @@ export class Verifier {
     const proved = this.check(proof);
     need(proved.kind === "page", "a proof of something else than a page");
     need(same(writeQuery(proved.query), writeQuery(query)), "the answer to another question");
-    // A height that lies ahead would be answered with the present, and later otherwise.
-    for (const field of Object.values(query)) {
-      const isAhead =
-        field instanceof Object && "height" in field && field.height > proved.certified.height;
-      need(!isAhead, "an answer from before the height that was asked for");
-    }
     return proved;
   }
 
@@ -129,6 +130,8 @@ export class Verifier {
       const [known, after] = [this.#steps.get(step), view.opened.digest];
       if (known?.after === after) return known.view;
       const next = nextView(view, step);
+      this.#ends[view.number] ??= next.opened;
+      need(this.#ends[view.number].digest === next.opened.digest, "a view that ended twice");
       this.#steps.set(step, { after, view: next });
       return next;
     }, this.#founding);
@@ -226,12 +229,18 @@ function transactionIn({ receipt: written, path, group, outcome }, header, appli
 }
 
 /** @param {any} proof @param {import("./genesis.js").Header} header @param {string} application */
-function stateIn(proof, { state }, application) {
+function stateIn(proof, { state, height }, application) {
   need(state !== null && hasKeys(application), "a state that is not one of kv or records");
   const [key, way] = [unhex(proof.key), unhex(proof.map)];
   if (key.length > 0) {
     return { kind: /** @type {const} */ ("value"), key, value: mapValue(state, key, way) };
   }
   need(application === "records", "a page of a ledger that has none");
-  return { kind: /** @type {const} */ ("page"), ...checkAnswer(state, way) };
+  const answer = checkAnswer(state, way);
+  // Nobody signs the query. A height that lies ahead would be answered with the present.
+  for (const field of Object.values(answer.query)) {
+    const isAhead = field instanceof Object && "height" in field && field.height > height;
+    need(!isAhead, "an answer from before the height that was asked for");
+  }
+  return { kind: /** @type {const} */ ("page"), ...answer };
 }

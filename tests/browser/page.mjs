@@ -175,6 +175,23 @@ test("words beside a proof are not shown; a changed or other proof is refused", 
   await visit(placeOf(paid), /a proof of another transaction/);
 });
 
+test("who may write stands below the block of its own proof", async () => {
+  let old;
+  front.meddle = (path, forward) => {
+    if (!path.startsWith("/v1/spaces")) return forward();
+    old ??= forward();
+    return old;
+  };
+  await visit("key/late/1", /in no space/);
+  const { height } = JSON.parse((await old).body).proof.header;
+  const made = await billing.createSpace("late/", { writers: ["alice"] });
+  await shown(made);
+  const text = await visit("key/late/1", /in no space/);
+  const [, history, space] = /in block (\d+).*Who may write.*in block (\d+)/s.exec(text);
+  assert.ok(Number(history) >= made.height);
+  assert.equal(Number(space), height);
+});
+
 test("the search takes keys, prefixes, clients, heights and digests", async () => {
   const block = await (await fetch(`${ledger.apis[0]}/v1/blocks/${paid.height}`)).json();
   await search("invoices/", /invoices\/2026-0417\s+paid/);

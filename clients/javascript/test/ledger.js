@@ -6,10 +6,12 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 
-import { bytes, hex, text } from "../bytes.js";
+import { bytes, hex, part, text } from "../bytes.js";
+import { hash } from "../hashes.js";
 import { Client, Key, ProofError, Verifier } from "../index.js";
 import { put } from "../operations.js";
-import { all, chance, changed, changing, Front, Ledger, until } from "./support.js";
+import { writeQuery } from "../queries.js";
+import { all, chance, changed, changing, Front, Ledger, PATIENCE_MS, until } from "./support.js";
 
 let ledger, client, billing, front;
 
@@ -27,6 +29,14 @@ after(async () => {
 const textAt = async (key, by = client) => text((await by.get(key)).value);
 const entriesOf = async (pages) => (await all(pages)).flatMap(({ entries }) => entries);
 const pairs = (entries) => entries.map(({ key, value }) => `${text(key)}=${text(value)}`);
+
+/** Waits until a member has certified what `client` and `billing` wrote. */
+async function reaches(members) {
+  const heightAt = async (by) => (await by.get("b")).certified.height;
+  const height = Math.max(await heightAt(client), await heightAt(billing));
+  const there = await ledger.client({ members });
+  await until("that member", async () => (await heightAt(there)) >= height);
+}
 
 /** Has the program check a proof that the client gave. */
 async function verify({ proof }) {
@@ -219,6 +229,81 @@ test("one member's refusal of a write does not stand", async () => {
     ledger.apis.slice(1),
   );
   assert.equal((await writer.put("r", "1")).code, 0);
+});
+
+test("old proofs of one member bring no plain value into a forgettable space", async () => {
+  const old = new Map();
+  const replay = (path, forward) => {
+    if (!path.includes("certified=")) return forward();
+    if (!old.has(path)) old.set(path, forward());
+    return old.get(path);
+  };
+  await (await meddled(replay)).sign(put("late/1", "Ann"));
+  await billing.createSpace("late/", { writers: ["alice"], forgettable: true });
+  const others = ledger.apis.slice(1);
+  for (const members of others) await reaches(members);
+  const writer = await meddled(replay, others);
+  await assert.rejects(writer.put("late/1", "Ann"), { code: "forgettable", proved: undefined });
+  // Nor where it is the only one that answers.
+  const members = [front.url, `${front.url}/nothing`];
+  const alone = await ledger.client({ members, timeoutMs: 1000 });
+  await assert.rejects(alone.sign(put("late/1", "Ann")), { code: "timed_out" });
+});
+
+test("one member's height does not move the expiry", async (t) => {
+  const expiryOf = (signed) => Number(Buffer.from(signed).readBigUInt64LE(56));
+  const telling = (height) =>
+    changing((body) => body.replaceAll(/"height":\d+/g, `"height":${height}`));
+  const { height } = await client.put("e", "1");
+  for (const members of ledger.apis) await reaches(members);
+  // An application without proofs of its state, of which the members tell their status.
+  const document = JSON.parse(ledger.genesis);
+  document.parameters.application = "accounts";
+  const genesis = JSON.stringify(document);
+  const { chain } = new Verifier(genesis).genesis;
+  const status = (height) => () => ({ status: 200, body: JSON.stringify({ chain, height }) });
+  const honest = Object.assign(await Front.before(ledger.apis[0]), { meddle: status(70) });
+  t.after(() => honest.stop());
+  const members = [front.url, ...["a", "b", "c"].map((path) => `${honest.url}/${path}`)];
+  for (const lie of [0, 900000000]) {
+    const writer = await meddled(telling(lie), ledger.apis.slice(1));
+    const expiry = expiryOf(await writer.sign(put("e", "2")));
+    assert.ok(expiry >= height + 5000 && expiry < height + 5100, `${expiry} after ${lie}`);
+    front.meddle = status(lie);
+    const other = await ledger.client({ members, genesis });
+    assert.equal(expiryOf(await other.sign(bytes("any"))), 5070);
+  }
+});
+
+test("a refusal of any form leads to another member", async () => {
+  const odd = { toString: 1, valueOf: 1 };
+  for (const field of ["code", "message", "help", "retry_after_ms"]) {
+    const body = JSON.stringify({ code: "x", message: "", help: "", [field]: odd });
+    const reader = await meddled(() => ({ status: 400, body }), [ledger.apis[0]]);
+    assert.equal(await textAt("b", reader), "true");
+  }
+});
+
+test("no message moves a reader of events beyond what a block can hold", async () => {
+  const far = 'data: {"sequence": 999999999, "client_sequence": 1}';
+  const first = async (reader) => {
+    const signal = AbortSignal.timeout(PATIENCE_MS);
+    for await (const event of reader.events({ prefix: "t/b", signal })) return event;
+  };
+  const due = await first(client);
+  for (const message of ["id: 999999999", `id: ${2 ** 20}`, "id: 1e3", far]) {
+    const lie = () => ({ status: 200, body: `retry: 1000\n\n${message}\n\n` });
+    assert.deepEqual(await first(await meddled(lie, [ledger.apis[1]])), due, message);
+  }
+});
+
+test("a proof whose query was changed to a later height is refused", async () => {
+  const { height } = (await client.get("b")).certified;
+  const { value: page } = await client.list("t/", { at: height }).next();
+  const asked = (query) => hex(hash("map", [7], writeQuery(query))) + hex(part(writeQuery(query)));
+  const ahead = { ...page.query, at: { height: page.certified.height + 1 } };
+  const file = page.proof.replace(asked(page.query), asked(ahead));
+  assert.throws(() => client.verifier.check(file), /before the height that was asked for/);
 });
 
 test("an answer that is lost makes the same bytes go out again, which execute once", async () => {

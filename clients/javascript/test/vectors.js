@@ -7,7 +7,7 @@ import { test } from "node:test";
 
 import { bytes, hex, join, parseExactly, Reader, text, uint, unhex } from "../bytes.js";
 import { isSigned } from "../ed25519.js";
-import { headerDigest } from "../genesis.js";
+import { headerDigest, statement } from "../genesis.js";
 import { hash, sha256, sha512 } from "../hashes.js";
 import { Key, ProofError, Verifier } from "../index.js";
 import * as operations from "../operations.js";
@@ -122,6 +122,30 @@ test("frozen steps lead to their view, and no changed one does", () => {
     const at = draw(views[1].length);
     assert.throws(() => verifier.walk([views[0], changed(views[1], at)]), ProofError, `at ${at}`);
   }
+});
+
+test("a view that is known to have ended certifies nothing above its end", async () => {
+  const verifier = new Verifier(golden("proof-genesis.json"));
+  /** The frozen proof in a block of `height`, signed with the founders' frozen keys. */
+  const certifiedAt = async (height) => {
+    const proof = JSON.parse(golden("transaction.proof.json"));
+    proof.header.height = height;
+    const digest = headerDigest(proof.header);
+    const fields = [uint(64, 0), uint(64, 0), uint(64, height), unhex(digest)];
+    const signing = ["20", "21", "22"].map(async (byte) => {
+      const key = await Key.fromText(`consortium client key 1\nsecret ${byte.repeat(32)}`);
+      return hex(await key.sign(statement("persist", proof.header.chain, fields)));
+    });
+    Object.assign(proof.certificate, { signers: "07", signatures: await Promise.all(signing) });
+    Object.assign(proof.certificate.ballot, { height, digest });
+    return proof;
+  };
+  const [last, above] = [await certifiedAt(10), await certifiedAt(11)];
+  assert.equal(verifier.check(above).certified.height, 11);
+  const { views } = JSON.parse(golden("view-2.proof.json"));
+  assert.equal(verifier.walk(views.slice(0, 1)).opened.height, 10);
+  assert.equal(verifier.check(last).certified.height, 10);
+  assert.throws(() => verifier.check(above), /above the end of its view/);
 });
 
 test("a certificate needs a quorum of different seats, and a view each step to it", () => {

@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
+from statistics import median_low
 from typing import Any, Generic, Self, TypeVar, cast
 from urllib.parse import urlencode
 
@@ -19,15 +20,18 @@ from .encoding import Text, part, raw, u
 from .errors import Error, Forgotten, ProofError, Refused, Rejected, Unreachable, need
 from .keys import Key
 from .members import FAILURES, PAUSE, Member, Members, read, refusal
-from .proofs import Genesis, Json, Page, Result, Value, read_group
+from .proofs import Genesis, Json, Page, Result, Value, faults, read_group
 from .records import MODES, Difference, Entry, Item, Moment, Query, Space, stand_in
 
 T = TypeVar("T", bound=Item)
 Proved = TypeVar("Proved", Value, Page[Item])
+Pairs = Iterable[tuple[Text, Text | None]]
 
 STAND_IN = re.compile(b"forgettable:([0-9a-f]{64})")
 EXPIRY_BLOCKS = 5000
 EVENT_BYTES_MAX = 8 << 20
+PASSED_MAX = 1 << 20
+"""Events that one message passes over, at most: they are of one block."""
 SILENCE = 12.0
 """Seconds after which a stream is dead: members show a sign of life every ten."""
 
@@ -71,16 +75,15 @@ class Client:
     # --- Writes. With an `id` one executes once, whichever process of this home makes the call. ---
 
     def put(self, key: Text, value: Text, *, id: str | None = None) -> Result:
-        self._keep_out([(key, value)])
-        return self.submit(b"\1" + part(key) + part(value), id=id)
+        return self._write(b"\1" + part(key) + part(value), [(key, value)], id)
 
     def delete(self, key: Text, *, id: str | None = None) -> Result:
         return self.submit(b"\3" + part(key), id=id)
 
     def cas(self, key: Text, old: Text | None, new: Text, *, id: str | None = None) -> Result:
         """Sets `key` to `new` where it holds `old`; None stands for absent."""
-        self._keep_out([(key, old), (key, new)])
-        return self.submit(b"\4" + part(key) + some(old, part) + part(new), id=id)
+        operation = b"\4" + part(key) + some(old, part) + part(new)
+        return self._write(operation, [(key, old), (key, new)], id)
 
     def transact(
         self,
@@ -91,12 +94,12 @@ class Client:
         id: str | None = None,
     ) -> Result:
         """Makes all `changes` or none; as a value None deletes a key, or wants it absent."""
-        self._keep_out([*changes.items(), *(if_value or {}).items()])
         conditions = [part(key) + some(it, part) for key, it in (if_value or {}).items()]
         conditions += [part(key) + b"\2" + u(64, it) for key, it in (if_version or {}).items()]
         writes = [part(key) + some(value, part) for key, value in changes.items()]
         lists = (u(16, len(each)) + b"".join(each) for each in (conditions, writes))
-        return self.submit(b"\x10" + b"".join(lists), id=id)
+        pairs = [*changes.items(), *(if_value or {}).items()]
+        return self._write(b"\x10" + b"".join(lists), pairs, id)
 
     def create_space(
         self,
@@ -135,6 +138,7 @@ class Client:
     def put_forgettable(self, key: Text, value: Text) -> Result:
         """Puts a salted digest, then gives the value to the members. After an error, put again."""
         key, value, salt = raw(key), raw(value), secrets.token_bytes(32)
+        self._present()
         if not self._forgettable([key]):
             raise Error(f"{key!r} is in no forgettable space: put it")
         result = self.put(key, stand_in(key, salt, value))
@@ -147,7 +151,10 @@ class Client:
         members.ask(give, len(members.order), members.one_correct)
         return result
 
-    def _keep_out(self, pairs: Iterable[tuple[Text, Text | None]]) -> None:
+    def _write(self, operation: bytes, pairs: Pairs, id: str | None) -> Result:
+        return self.send(self._sign(operation, pairs, id))
+
+    def _keep_out(self, pairs: Pairs) -> None:
         """A forgettable space rejects a plain value, but by then that stands in a block."""
         plain = [
             raw(key) for key, it in pairs if it is not None and not STAND_IN.fullmatch(raw(it))
@@ -156,7 +163,10 @@ class Client:
             raise Error(f"{key!r} is in a forgettable space: use put_forgettable; nothing was sent")
 
     def _forgettable(self, keys: Sequence[bytes]) -> Sequence[bytes]:
-        """Those of `keys` that are in a forgettable space."""
+        """Those of `keys` that are in a forgettable space.
+
+        Call `_present` first: a proof from before a space was made is a true one too.
+        """
         known = self._spaces
         unknown = [key for key in keys if not key.startswith(tuple(known))]
         if unknown and self.genesis.parameters["application"] == "records":
@@ -178,18 +188,42 @@ class Client:
 
     def sign(self, operation: bytes, *, id: str | None = None) -> bytes:
         """The bytes for `send`, which hold for some thousand blocks."""
+        return self._sign(operation, (), id)
+
+    def _sign(self, operation: bytes, pairs: Pairs, id: str | None) -> bytes:
         if self.key is None:
             raise Error("this client has no key: pass Key.named(NAME)")
+        present = self._present()
+        self._keep_out(pairs)
+        ahead = min(EXPIRY_BLOCKS, max(self.genesis.parameters["expiry_blocks_max"] * 9 // 10, 1))
+        return self.key.sign(self.genesis.chain, operation, present, ahead, id)
 
-        def height(member: Member, seconds: float) -> int:
+    def _present(self) -> int:
+        """A height that faulty members can neither raise nor lower.
+
+        Where the application proves its state, no later read is of an older one.
+        """
+        members, named = self._members, len(self._members.order)
+        faulty = faults(max(self.genesis.seats, named))
+
+        def prove(member: Member, seconds: float) -> int:
+            told = member.ask("/v1/kv/00?certified=true&encoding=hex", seconds)
+            return self.genesis.check(told["proof"]).height
+
+        def tell(member: Member, seconds: float) -> int:
             status = member.ask("/v1/status", seconds)
             need(status["chain"] == self.genesis.chain.hex(), f"it serves chain {status['chain']}")
             return int(status["height"])
 
-        # The lowest of f + 1: no faulty member can push it beyond what a correct one says.
-        present = max(min(self._members.ask(height, self._members.one_correct)), self._seen)
-        ahead = min(EXPIRY_BLOCKS, max(self.genesis.parameters["expiry_blocks_max"] * 9 // 10, 1))
-        return self.key.sign(self.genesis.chain, operation, present, ahead, id)
+        if self.genesis.parameters["application"] in ("kv", "records"):
+            # Any proof will do: none is of a block to come, and a correct member gives its newest.
+            wanted = min(faulty + 1, named)
+            proved = max(members.ask(prove, wanted, wanted))
+            self._seen = max(self._seen, proved)
+            return self._seen
+        # The middle one of 2f + 1 is between the words of two correct members.
+        wanted = min(2 * faulty + 1, named)
+        return max(median_low(members.ask(tell, wanted, wanted)), self._seen)
 
     def send(self, signed: bytes) -> Result:
         """Has what `sign` gave executed once, however often it is sent, and proves the result."""
@@ -449,7 +483,7 @@ class Events:
             raise refusal(json.loads(fields[b"data"]))
         if b"data" not in fields:
             last = int(fields[b"id"])
-            if not self._chosen or last < self.position:
+            if not self._chosen or not 0 <= last - self.position < PASSED_MAX:
                 raise ProofError(f"event {self.position} was passed over")
             return None, last + 1
         told = json.loads(fields[b"data"])

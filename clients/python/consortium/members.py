@@ -84,9 +84,14 @@ def read(response: HTTPResponse, seconds: float) -> Json:
 
 
 def refusal(problem: Json) -> Refused:
-    message = f"{problem['message']}. {problem['help']}"
-    refused = Refused(int(problem["status"]), str(problem["code"]), message)
-    refused.retry_after = min(max(float(problem.get("retry_after_ms", 0)) / 1000, 0.0), 5.0)
+    status, code, message, advice = (
+        problem.get(it) for it in ("status", "code", "message", "help")
+    )
+    if not (isinstance(status, int) and isinstance(code, str) and isinstance(message, str)):
+        raise Unreachable("a refusal in another form")
+    refused = Refused(status, code, f"{message}. {advice}" if isinstance(advice, str) else message)
+    if isinstance(ms := problem.get("retry_after_ms"), int):
+        refused.retry_after = min(max(ms, 0), 5000) / 1000
     return refused
 
 
@@ -149,4 +154,4 @@ class Members:
             raise lies[0]
         if is_late:
             each = "; ".join(f"{member.host}: {error}" for member, error in errors.items())
-            raise Unreachable(f"no answer within {self.timeout} s ({each})")
+            raise Unreachable(f"too few answers within {self.timeout} s ({each})")

@@ -125,6 +125,11 @@ class Genesis:
         with open(path, "rb") as file:
             return cls(json.load(file))
 
+    @property
+    def seats(self) -> int:
+        """How many the newest view has that was proved."""
+        return len(self._views[-1].keys)
+
     def check(self, proof: Json) -> Result | Value | Page[Item]:
         """What the content of a proof file shows. Raises `ProofError` where it shows nothing."""
         try:

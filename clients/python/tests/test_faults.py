@@ -1,8 +1,10 @@
-"""Members that lose answers, hang, die and come back."""
+"""Members that lie, lose answers, hang, die and come back."""
 
+import json
 import signal
 
-from consortium import Unreachable
+from consortium import Client, Error, Genesis, Key, Unreachable
+from consortium.proofs import read_group
 
 from .ledger import Ledger
 
@@ -31,6 +33,69 @@ class Faults(Ledger):
         listing = self.client([forgets]).list("held/", limit=1)
         ledger.transact({"held/2": None, "held/3": "new"})
         self.assertEqual([it.value for it in listing], [b"old"] * 3)
+
+
+class Lies(Ledger):
+    def saying(self, answer: bytes, path: str = "/v1/status") -> str:
+        """A member that gives this answer to everything, with the HTTP status of `path`."""
+        return self.liar(lambda _: path, lambda *_: answer)
+
+    def everywhere(self, height: int) -> None:
+        """Waits until each member has certified that block."""
+        for url in self.urls:
+            while self.client([url]).get("any").height < height:
+                pass
+
+    def test_old_proofs_bring_no_plain_value_into_a_forgettable_space(self) -> None:
+        old: dict[str, bytes] = {}
+        stale = self.liar(tell=lambda at, it: old.setdefault(at, it) if "certified" in at else it)
+        alone = [stale, *(self.saying(b"") for _ in "abc")]
+        self.client([stale]).sign(b"any")
+        self.client([stale]).spaces("people/1", limit=1000)
+        self.everywhere(self.member(0).create_space("people/", ["alice"], forgettable=True).height)
+        for urls in ([stale, *self.urls[1:]], [stale, self.urls[1]]):
+            with self.assertRaisesRegex(Error, "nothing was sent"):
+                self.client(urls).put("people/1", "Ann")
+        with self.assertRaises(Unreachable) as caught:
+            self.client(alone, timeout=2).put("people/1", "Ann")
+        self.assertIsNone(caught.exception.signed)
+
+    def test_the_height_of_one_member_does_not_move_the_expiry(self) -> None:
+        def expiry(ledger: Client) -> int:
+            return read_group(ledger.sign(b"any")[40:-64])[0][1]
+
+        height = self.client().put("expiry", "1").height
+        self.everywhere(height)
+        # An application without proofs of its state, of which the members tell their status.
+        document = json.loads((self.folder / "ledger/genesis.json").read_text())
+        document["parameters"]["application"] = "accounts"
+        other, key = Genesis(document), Key.named("python", self.folder / "home")
+
+        def status(genesis: Genesis, height: int) -> str:
+            return self.saying(
+                json.dumps({"chain": genesis.chain.hex(), "height": height}).encode()
+            )
+
+        honest = [status(other, 70) for _ in "abc"]
+        for lie in (0, 900_000_000):
+            ledger = self.client([status(self.genesis(), lie), *self.urls[1:]])
+            self.assertIn(expiry(ledger) - height, range(5000, 5100))
+            self.assertEqual(expiry(Client([status(other, lie), *honest], other, key)), 5070)
+
+    def test_a_refusal_of_any_form_is_one_members_failure(self) -> None:
+        usual = {"status": 503, "code": "x", "message": "", "help": ""}
+        for name in (*usual, "retry_after_ms"):
+            for odd in ({"toString": 1}, float("nan")):
+                liar = self.saying(json.dumps(usual | {name: odd}).encode(), "/v1/nothing")
+                self.assertIsNone(self.client([liar, self.urls[1]]).get("absent").value)
+                self.assertRaises(Unreachable, self.client([liar], timeout=0.3).get, "absent")
+
+    def test_no_message_moves_a_reader_beyond_what_a_block_can_hold(self) -> None:
+        due = self.client().put("chosen", "1").event
+        for last in (999_999_999, 1 << 20):
+            ledger = self.client([self.saying(b"id: %d\n\n" % last), *self.urls[1:]])
+            events = ledger.events(0, due + 1, prefix="chosen")
+            self.assertEqual([it.sequence for it in events], [due])
 
 
 class Restarts(Ledger):

@@ -92,6 +92,7 @@ export async function key(member, { subject, options }) {
       Older: typeof page.next === "number" && to("key", subject, { from: page.next }),
     }),
     el("h2", {}, "Who may write"),
+    verdict(member, spaces, "space"),
     space
       ? spaceFacts(space)
       : el("p", { class: "note" }, "Every client: this key is in no space."),
