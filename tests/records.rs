@@ -10,7 +10,7 @@ use bytes::Bytes;
 use consortium::application::records::{Condition, Moment, Query, Range, Transaction};
 use consortium::blocks::{Genesis, time};
 use consortium::client::{Api, Client, ClientError, Doors, Options, Page, Rules};
-use consortium::crypto::SecretKey;
+use consortium::crypto::{Digest, Domain, SecretKey};
 use serde_json::{Value, json};
 use support::{Dev, Place, code, err};
 
@@ -105,6 +105,8 @@ fn a_space_refuses_others_and_its_history_is_proved_offline() {
         ("get invoices/17 --at 99999", 1, "lies ahead"),
         ("get invoices/17 --at noon", 2, "2026-12-25T18:30:00Z"),
         ("history nothing", 1, "no such version"),
+        ("space remove invoices/", 1, "needs_vote"),
+        ("space remove invoice --vote", 1, "no space has this prefix"),
         ("space create invoices/old/ --writers bob", 1, "occupied"),
         (
             "space create x/ --writers alcie",
@@ -141,6 +143,30 @@ fn a_space_refuses_others_and_its_history_is_proved_offline() {
 }
 
 #[test]
+fn a_proof_says_nothing_of_what_came_after_its_state() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--members", "1"]);
+    let height = submit(&place, "put k 1");
+    place.done(&words(&format!("get k --at {height} --proof p")));
+    // Whoever holds a proof can put another query into it.
+    let [asked, ahead] = [height, height + 100].map(|height| {
+        let query = Query::Get("k".into(), Some(Moment::Height(height)));
+        let query = query.to_bytes().expect("in bounds");
+        let digest = Digest::of(Domain::Map, &[&[7], &query[..]].concat());
+        hex::encode([&digest.0[..], &(query.len() as u32).to_le_bytes(), &query].concat())
+    });
+    let proof = fs::read_to_string(place.path("p")).expect("written");
+    fs::write(place.path("p"), proof.replace(&asked, &ahead)).expect("written");
+    let verify = ["verify", "--genesis", "ledger/genesis.json", "--proof", "p"];
+    let refused = place.run(&verify);
+    assert_eq!(code(&refused), 4);
+    let said = err(&refused) + &String::from_utf8_lossy(&refused.stdout);
+    assert!(said.contains("above its state"), "{said}");
+    place.done(&words("get k --at 9999-01-01 --proof p"));
+    assert!(place.done(&verify).contains("as far as known at"));
+}
+
+#[test]
 fn every_form_writes_every_key_and_tables_show_it_as_text() {
     let place = Place::new();
     let _dev = Dev::start(&place, &["--members", "1"]);
@@ -151,6 +177,13 @@ fn every_form_writes_every_key_and_tables_show_it_as_text() {
     assert_eq!(place.done(&words(&format!("get --hex {key}"))), "a\nb\n");
     let listed = place.json(&words("list --hex ff00"));
     assert_eq!(column(&listed["entries"], "key"), json!([key]));
+    let by_words = submit(&place, &format!("--hex cas {key} 610a62 610a62"));
+    assert_eq!(place.json(&words("list"))["entries"][0]["height"], by_words);
+    let lossy = reqwest::get(format!("{}/v1/record?key=%ff", doors(&place)[0]));
+    let lossy = tokio::runtime::Runtime::new()
+        .expect("a runtime")
+        .block_on(lossy);
+    assert_eq!(lossy.expect("it answers").status(), 400);
     let table = place.done(&words("list"));
     assert_eq!(table.lines().count(), 2, "{table}");
     assert!(table.contains(&format!("hex:{key}")) && table.contains(r#""a\nb""#));

@@ -31,6 +31,15 @@ pub(super) struct Ask<T>(pub(super) T);
 impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Ask<T> {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        // Else such bytes would be read as U+FFFD, and another key be answered.
+        let raw = parts.uri.query().unwrap_or_default();
+        if percent_encoding::percent_decode_str(raw)
+            .decode_utf8()
+            .is_err()
+        {
+            let message = "the query is not UTF-8: give such a key in hex, with encoding=hex";
+            return Err(Problem::malformed(message));
+        }
         let query = Query::try_from_uri(&parts.uri);
         let Query(query) = query.map_err(|why| Problem::malformed(why.body_text()))?;
         Ok(Self(query))

@@ -73,6 +73,14 @@ pub(super) async fn read(
         state: parameters.state.map(Height),
         is_certified: parameters.certified,
     });
-    let page = within(door.limits.read, page).await?;
+    let page = within(door.limits.read, page).await.map_err(advised)?;
     Ok(Json(door.with_chance(page)))
+}
+
+/// The usual advice of a refusal is about transactions.
+fn advised(mut problem: Problem) -> Problem {
+    if problem.status == 422 {
+        problem.help = "GET /v1/genesis names the application, GET /v1/status the height.".into();
+    }
+    problem
 }

@@ -304,6 +304,9 @@ pub(crate) struct SubmitArgs {
     /// Blocks from now after which it must not execute any more.
     #[arg(long, value_name = "BLOCKS", default_value_t = crate::client::EXPIRY_BLOCKS)]
     pub(crate) expiry: u64,
+    /// Keys and values of put, del and cas are given in hex digits.
+    #[arg(long)]
+    pub(crate) hex: bool,
     /// `cas`: the key must be absent.
     #[arg(long)]
     pub(crate) absent: bool,

@@ -21,7 +21,7 @@ pub(crate) struct Signing {
     /// The client's key: a file in $CONSORTIUM_HOME, made on first use.
     #[arg(long, value_name = "NAME")]
     pub(crate) key: Option<String>,
-    /// Signs with the identity key of this member, whose folder is --dir or in it.
+    /// Signs with the identity key of this member, whose folder is --dir or in it; not with --key.
     #[arg(long = "as", value_name = "MEMBER")]
     pub(crate) member: Option<String>,
 }
@@ -30,6 +30,9 @@ impl Signing {
     /// The key that is named; the one called `default` where none is.
     pub(crate) fn secret(&self, common: &Common) -> Result<SecretKey, Failure> {
         if let Some(name) = &self.member {
+            if self.key.is_some() {
+                say(format!("note: {name} signs, not the key that --key names"));
+            }
             return identity(&folder_of(common, name)?);
         }
         let name = self.key.as_deref().unwrap_or("default");

@@ -13,6 +13,7 @@ use super::chance;
 use super::failure::Failure;
 use super::forgettable;
 use super::output::{Output, pairs, say};
+use super::records::key_of;
 use super::submit_line::operation_of_json;
 use super::submit_lines::{self, Sender};
 use super::target::Targets;
@@ -44,8 +45,12 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         _ => None,
     };
     let mut operation = match is_lines || as_json.is_some() {
+        true if args.hex => {
+            let next = r#"in JSON write "encoding": "hex" beside the key"#;
+            return Err(Failure::usage("--hex is of one operation in words", next));
+        }
         true => None,
-        false => Some(operation_of(&args.words, args.absent)?),
+        false => Some(operation_in(&args.words, args.absent, args.hex)?),
     };
     let targets = Targets::find(common)?;
     if let Some(text) = as_json {
@@ -123,27 +128,29 @@ fn name_of(outcome: &Outcome) -> String {
 
 /// The operation that `words` say.
 pub(crate) fn operation_of(words: &[String], is_absent: bool) -> Result<Bytes, Failure> {
+    operation_in(words, is_absent, false)
+}
+
+/// As [`operation_of`], where keys and values may be hex digits.
+fn operation_in(words: &[String], is_absent: bool, is_hex: bool) -> Result<Bytes, Failure> {
+    let parts = words.iter().skip(1).map(|word| key_of(word, is_hex));
+    let parts = parts.collect::<Result<Vec<_>, _>>()?;
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let raw;
-    let operation = match words.as_slice() {
-        ["put", key, value] => Operation::Put {
-            key: key.as_bytes(),
-            value: value.as_bytes(),
+    let operation = match (words.as_slice(), parts.as_slice()) {
+        (["put", ..], [key, value]) => Operation::Put { key, value },
+        (["del", ..], [key]) => Operation::Delete { key },
+        (["cas", ..], [key, old, new]) if !is_absent => Operation::CompareAndSet {
+            key,
+            old: Some(old),
+            new,
         },
-        ["del", key] => Operation::Delete {
-            key: key.as_bytes(),
-        },
-        ["cas", key, old, new] if !is_absent => Operation::CompareAndSet {
-            key: key.as_bytes(),
-            old: Some(old.as_bytes()),
-            new: new.as_bytes(),
-        },
-        ["cas", key, new] if is_absent => Operation::CompareAndSet {
-            key: key.as_bytes(),
+        (["cas", ..], [key, new]) if is_absent => Operation::CompareAndSet {
+            key,
             old: None,
-            new: new.as_bytes(),
+            new,
         },
-        ["raw", digits] => {
+        (["raw", digits], _) => {
             raw = hex::decode(digits).map_err(|error| {
                 Failure::usage(format!("raw: {error}"), "give pairs of hex digits")
             })?;

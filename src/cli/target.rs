@@ -222,7 +222,9 @@ impl Targets {
     /// operations of `kv` too.
     pub(crate) fn application(&self) -> &str {
         let genesis = self.genesis.as_ref();
-        genesis.map_or(records::PLUGIN.name, |genesis| &genesis.parameters.application)
+        genesis.map_or(records::PLUGIN.name, |genesis| {
+            &genesis.parameters.application
+        })
     }
 
     /// The doors of those that may order; observers pass submissions on, and are asked as well.

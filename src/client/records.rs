@@ -52,6 +52,9 @@ impl Page {
             false => header.state.unwrap_or_default(),
         };
         let (query, answer) = check_answer(&root, &state.map).map_err(unproved)?;
+        if query.height() > Some(header.height.0) {
+            return Err(unproved("it speaks of a height above its state"));
+        }
         Ok(Self {
             query,
             answer,
@@ -67,9 +70,8 @@ impl Page {
         let bad = |reason: &str| AskError::Malformed(reason.to_owned());
         let proof = records.proof.ok_or_else(|| bad("it holds no proof"))?;
         let page = Self::of(proof, rules).map_err(|error| bad(&error.to_string()))?;
-        let is_asked = page.query == ask.query
-            && ask.state.is_none_or(|height| height == page.height)
-            && ask.query.height().is_none_or(|at| at <= page.height.0);
+        let is_asked =
+            page.query == ask.query && ask.state.is_none_or(|height| height == page.height);
         let other = || bad("its proof is of something else");
         is_asked.then_some(page).ok_or_else(other)
     }
@@ -95,7 +97,7 @@ impl Proved for Page {
     }
 
     fn has_absence(&self) -> bool {
-        self.answer == Answer::default()
+        self.answer == Answer::default() || self.query.looks_beyond(self.time_us)
     }
 }
 

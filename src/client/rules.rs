@@ -10,11 +10,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 
-use super::ClientError;
 use super::checked::Checked;
 use super::route::Parcel;
+use super::{ClientError, Page};
 use crate::api::{Outcome, Submitted, Wait, reply_statement};
-use crate::application::Registry;
+use crate::application::{Registry, records};
 use crate::blocks::proof::{Proof, ProofError, Proved, StateProof, TransactionProof};
 use crate::blocks::receipts::{Receipt, outcome_digest, verify_inclusion};
 use crate::blocks::{Genesis, ViewChain, codec};
@@ -351,10 +351,16 @@ fn shown(proof: &Proof, genesis: &Genesis, checked: &Checked) -> Result<Shown, C
             let (header, root) = (&proof.header, certified_root(proof, genesis, checked)?);
             let registry = Registry::standard().map_err(unproved)?;
             let plugin = registry.get(&genesis.parameters.application);
-            let application = (plugin.map_err(unproved)?.make)();
+            let plugin = plugin.map_err(unproved)?;
+            let application = (plugin.make)();
             let value = application
                 .verify(&root, &proof.key, &proof.map)
                 .map_err(unproved)?;
+            if plugin.name == records::PLUGIN.name && proof.key.is_empty() {
+                // The application knows no heights; the certificate was checked above.
+                let rules = Rules::unchecked(header.chain, 1);
+                Page::of(Proof::State(proof.clone()), &rules)?;
+            }
             Ok(Shown::State {
                 key: proof.key.clone(),
                 value,

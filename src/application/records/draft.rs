@@ -134,6 +134,26 @@ impl Draft {
         self.set_head(key, &head);
     }
 
+    /// Removes a deleted key with all its versions.
+    pub(super) fn purge(&mut self, key: &[u8], mut head: Head) {
+        while head.oldest < head.version.number {
+            self.drop_oldest(key, &mut head);
+        }
+        self.set(rows::row(ENTRY, key), None);
+    }
+
+    /// Gives `each` the rows that begin with `prefix` as the last operation left them, in no
+    /// order, as long as it asks for more.
+    pub(super) fn rows_of(&self, prefix: &Bytes, mut each: impl FnMut(Bytes, Bytes) -> bool) {
+        let waiting = self.rows.range::<Bytes, _>(prefix..);
+        let waiting = waiting.take_while(|(key, _)| key.starts_with(prefix));
+        let mut waiting = waiting.filter_map(|(key, body)| Some((key.clone(), body.clone()?)));
+        if waiting.all(|(key, body)| each(key, body)) {
+            let stored = |key: Bytes, body| self.rows.contains_key(&key) || each(key, body);
+            self.state.tree.scan(prefix, stored);
+        }
+    }
+
     /// Lets go what has been kept long enough, before a block of so many operations.
     pub(super) fn expire<'a>(
         &mut self,
@@ -167,7 +187,7 @@ impl Draft {
         }
         // Outside of spaces a deleted key goes too, or keys that come and go would fill the state.
         if next.is_none() && space.is_none() && head.version.value.is_none() {
-            return self.set(rows::row(ENTRY, key), None);
+            return self.purge(key, head);
         }
         head.is_due = next.is_some();
         if let Some(at) = next {

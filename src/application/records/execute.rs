@@ -13,7 +13,7 @@ use super::draft::Draft;
 use super::operation::{Code, Condition, Operation, Transaction};
 use super::rights::{Spaces, refused};
 use super::rows::{self, ENTRY, Head, SPACE, Version};
-use super::space::Space;
+use super::space::{Keep, Space};
 use crate::crypto::{Digest, PublicKey};
 
 /// Deleted keys under a prefix, at most, for it to become a space: each is looked at.
@@ -86,12 +86,17 @@ impl Step<'_> {
             Operation::Transact(transaction) => self.transact(transaction)?,
             Operation::CreateSpace(prefix, rules) => {
                 let space = self.spaces.created((prefix, rules), signer, signers)?;
-                self.check_empty(&space.prefix)?;
+                self.clear(&space.prefix)?;
                 self.set_space(space);
             }
             Operation::ChangeSpace(prefix, change) => {
                 let space = self.spaces.changed((&prefix, &change), signer, signers)?;
                 self.set_space(space);
+            }
+            Operation::RemoveSpace(prefix) => {
+                let was_written = self.heads(&prefix, 1).pop().is_some();
+                self.spaces.remove((&prefix, was_written), signer)?;
+                self.draft.set(rows::row(SPACE, &prefix), None);
             }
             Operation::Forget(key) => {
                 self.spaces.check_forget(&key, signer)?;
@@ -157,23 +162,34 @@ impl Step<'_> {
         self.draft.write((key, self.spaces.of(key)), head, next);
     }
 
-    /// Refuses a prefix with entries: a space would lend them its owner's name, whoever wrote them.
-    fn check_empty(&mut self, prefix: &[u8]) -> Result<(), Outcome> {
-        self.draft.apply();
-        let (mut deleted, mut is_free) = (0, true);
-        self.draft
-            .state
-            .tree
-            .scan(&rows::row(ENTRY, prefix), |_, body| {
-                deleted += 1;
-                is_free = deleted <= DELETED_MAX && value(&Head::from_body(&body).ok()).is_none();
-                is_free
-            });
-        if !is_free {
-            let why = "the prefix has entries, or more than 1024 deleted ones";
+    /// Refuses a prefix with entries, and drops the history of deleted ones: a space would lend
+    /// them its owner's name, whoever wrote them.
+    fn clear(&mut self, prefix: &[u8]) -> Result<(), Outcome> {
+        let found = self.heads(prefix, DELETED_MAX + 1);
+        let stays = |(_, head): &(Bytes, Head)| {
+            let earlier = head.version.number - head.oldest;
+            head.version.value.is_some() || earlier >= Keep::OUTSIDE.versions.into()
+        };
+        if found.len() > DELETED_MAX || found.iter().any(stays) {
+            let why = "the prefix has entries, or too many deleted ones";
             return Err(refused(Code::Occupied, why));
         }
+        for (key, head) in found {
+            self.draft.purge(&key, head);
+        }
         Ok(())
+    }
+
+    /// At most `count` keys of `prefix`, and none after one that has a value.
+    fn heads(&self, prefix: &[u8], count: usize) -> Vec<(Bytes, Head)> {
+        let mut found = Vec::new();
+        self.draft.rows_of(&rows::row(ENTRY, prefix), |row, body| {
+            let head = Head::from_body(&body).ok();
+            let is_deleted = value(&head).is_none();
+            found.extend(head.map(|head| (row.slice(1..), head)));
+            is_deleted && found.len() < count
+        });
+        found
     }
 
     fn set_space(&mut self, space: Space) {

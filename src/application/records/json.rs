@@ -19,7 +19,13 @@ use super::space::{Keep, Mode, Rules, Space, Who};
 use crate::blocks::time;
 
 /// What [`Form`] is tagged with.
-const NAMES: [&str; 4] = ["transact", "create_space", "change_space", "forget"];
+const NAMES: [&str; 5] = [
+    "transact",
+    "create_space",
+    "change_space",
+    "remove_space",
+    "forget",
+];
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
@@ -60,6 +66,11 @@ enum Form {
         keep_versions: Option<u32>,
         #[serde(skip_serializing_if = "Option::is_none")]
         keep_seconds: Option<u32>,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+    RemoveSpace {
+        prefix: String,
         #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
         encoding: Encoding,
     },
@@ -113,6 +124,10 @@ pub(super) fn operation(operation: &Operation) -> Value {
                 keep_seconds: change.keep_seconds,
                 encoding,
             }
+        }
+        Operation::RemoveSpace(prefix) => {
+            let (prefix, encoding) = named(&prefix);
+            Form::RemoveSpace { prefix, encoding }
         }
         Operation::Forget(key) => {
             let (key, encoding) = named(&key);
@@ -228,6 +243,7 @@ fn read(form: Form) -> Result<Operation, CheckError> {
             };
             Operation::ChangeSpace(bytes(encoding, prefix)?, change)
         }
+        Form::RemoveSpace { prefix, encoding } => Operation::RemoveSpace(bytes(encoding, prefix)?),
         Form::Forget { key, encoding } => Operation::Forget(bytes(encoding, key)?),
     })
 }

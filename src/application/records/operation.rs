@@ -19,6 +19,7 @@ const TRANSACT: u8 = 0x10;
 const CREATE_SPACE: u8 = 0x11;
 const CHANGE_SPACE: u8 = 0x12;
 const FORGET: u8 = 0x13;
+const REMOVE_SPACE: u8 = 0x14;
 
 const PREFIX: Bound = Bound {
     field: "prefix",
@@ -37,6 +38,9 @@ pub enum Operation {
     ChangeSpace(Bytes, SpaceChange),
     /// Has every value erased that a key of a forgettable space has held so far; by its owner.
     Forget(Bytes),
+    /// Ends the space of a prefix: by its owner while nothing was written there, else by a vote,
+    /// which leaves its entries open to everybody. A forgettable one with entries stays.
+    RemoveSpace(Bytes),
 }
 
 /// Changes that happen together, if all conditions hold and the signer may make each.
@@ -183,7 +187,10 @@ impl Operation {
     pub fn keys(&self) -> Vec<Bytes> {
         match self {
             Self::Transact(all) => all.changes.iter().map(|(key, _)| key.clone()).collect(),
-            Self::CreateSpace(key, _) | Self::ChangeSpace(key, _) | Self::Forget(key) => {
+            Self::CreateSpace(key, _)
+            | Self::ChangeSpace(key, _)
+            | Self::Forget(key)
+            | Self::RemoveSpace(key) => {
                 vec![key.clone()]
             }
         }
@@ -209,6 +216,10 @@ impl Operation {
                 PREFIX.write(prefix, &mut out)?;
                 change.write(&mut out)?;
             }
+            Self::RemoveSpace(prefix) => {
+                out.push(REMOVE_SPACE);
+                PREFIX.write(prefix, &mut out)?;
+            }
             Self::Forget(key) => {
                 out.push(FORGET);
                 KEY.write(key, &mut out)?;
@@ -226,6 +237,7 @@ impl Operation {
             TRANSACT => Self::Transact(Transaction::read(cursor)?),
             CREATE_SPACE => Self::CreateSpace(copy(cursor, PREFIX)?, Rules::read(cursor)?),
             CHANGE_SPACE => Self::ChangeSpace(copy(cursor, PREFIX)?, SpaceChange::read(cursor)?),
+            REMOVE_SPACE => Self::RemoveSpace(copy(cursor, PREFIX)?),
             FORGET => Self::Forget(copy(cursor, KEY)?),
             value => return Err(unknown("operation", value).into()),
         };

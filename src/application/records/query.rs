@@ -140,18 +140,27 @@ impl Query {
         bytes.first() >= Some(&GET)
     }
 
-    /// The highest height that it names.
-    pub fn height(&self) -> Option<u64> {
-        let moments = match self {
+    fn moments(&self) -> [Option<Moment>; 2] {
+        match self {
             Self::Get(_, at) | Self::List(_, at) => [*at, None],
             Self::Diff(_, since, until) => [Some(*since), *until],
             Self::History { .. } | Self::Spaces(_) => [None; 2],
-        };
+        }
+    }
+
+    /// Whether it names a time after `time_us`, so that a later block may change its answer.
+    pub fn looks_beyond(&self, time_us: u64) -> bool {
+        let is_beyond = |moment| matches!(moment, Some(Moment::Time(time)) if time > time_us);
+        self.moments().into_iter().any(is_beyond)
+    }
+
+    /// The highest height that it names.
+    pub fn height(&self) -> Option<u64> {
         let height = |moment| match moment {
             Some(Moment::Height(height)) => Some(height),
             Some(Moment::Time(_)) | None => None,
         };
-        moments.into_iter().filter_map(height).max()
+        self.moments().into_iter().filter_map(height).max()
     }
 
     /// The same with another limit.

@@ -14,6 +14,7 @@ use super::super::{Outcome, Signer, Signers, kv};
 use super::forgettable::digest_in;
 use super::operation::{Code, SpaceChange};
 use super::space::{Mode, Rules, Space, WRITERS_MAX, Who};
+use crate::crypto::{Digest, PublicKey};
 
 /// Spaces of one ledger, at most; a further one is `Full`.
 pub const SPACES_MAX: usize = 16_384;
@@ -78,9 +79,7 @@ impl Spaces {
         signer: &Signer,
         signers: &Signers,
     ) -> Result<Space, Outcome> {
-        let none = || refused(Code::NoSpace, "no space has this prefix");
-        let before = self.0.get(prefix).ok_or_else(none)?;
-        before.check_owner(signer)?;
+        let before = self.owned(prefix, signer)?;
         let mut space = before.clone();
         let Space { owner, rules, .. } = &mut space;
         *owner = change.owner.as_ref().unwrap_or(owner).clone();
@@ -103,6 +102,30 @@ impl Spaces {
         Ok(space)
     }
 
+    /// Ends the space of `prefix`, if `signer` may.
+    pub(super) fn remove(
+        &mut self,
+        (prefix, was_written): (&[u8], bool),
+        signer: &Signer,
+    ) -> Result<(), Outcome> {
+        let space = self.owned(prefix, signer)?;
+        if was_written && space.rules.is_forgettable {
+            return Err(space.refused(Code::Occupied, "nobody could have its values erased"));
+        }
+        if was_written && *signer != Signer::Vote {
+            return Err(space.refused(Code::NeedsVote, "loosening takes the members' vote"));
+        }
+        self.0.remove(prefix);
+        Ok(())
+    }
+
+    /// The space of `prefix`, if `signer` decides about it.
+    fn owned(&self, prefix: &[u8], signer: &Signer) -> Result<&Space, Outcome> {
+        let none = || refused(Code::NoSpace, "no space has this prefix");
+        let space = self.0.get(prefix).ok_or_else(none)?;
+        space.check_owner(signer).map(|()| space)
+    }
+
     /// Refuses to forget `key` unless `signer` owns a forgettable space that it is in.
     pub(super) fn check_forget(&self, key: &[u8], signer: &Signer) -> Result<(), Outcome> {
         let space = self.of(key).filter(|space| space.rules.is_forgettable);
@@ -117,9 +140,15 @@ fn flaw<'a>(
     named: impl IntoIterator<Item = &'a Who>,
     signers: &Signers,
 ) -> Option<String> {
-    let mut members = named.into_iter().filter_map(Who::member);
-    if let Some(name) = members.find(|name| !signers.is_member(name)) {
-        return Some(format!("no member is called {name}"));
+    for who in named {
+        if let Some(name) = who.member().filter(|name| !signers.is_member(name)) {
+            return Some(format!("no member is called {name}"));
+        }
+        // No client gets such a name, and anybody can sign for the key of zeros.
+        let is_odd = matches!(who, Who::Client(_, name) if name.contains(['/', ',', '#']));
+        if is_odd || *who == Who::Key(PublicKey(Digest::ZERO)) {
+            return Some(format!("nobody can be {who}"));
+        }
     }
     let rules = &space.rules;
     let is_there = |who: &Who| who.member().is_none_or(|name| signers.is_member(name));

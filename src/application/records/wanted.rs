@@ -152,6 +152,8 @@ impl Prefixes {
     fn note(&mut self, row: &[u8], body: &[u8]) {
         if is_forgettable(&row[1..], body) {
             self.0.insert(Bytes::copy_from_slice(&row[1..]));
+        } else {
+            self.0.remove(&row[1..]);
         }
     }
 

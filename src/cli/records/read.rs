@@ -37,20 +37,23 @@ impl Reader {
         Ok(Self { targets, rules })
     }
 
+    /// The first page, of the newest state that a member proves: one alone may lag, or lie so.
     pub(super) async fn first(&self, query: Query) -> Result<Page, Failure> {
-        self.since(Height(0), query).await
-    }
-
-    /// The first page, of a state from `height` on if a member has one.
-    pub(super) async fn since(&self, height: Height, query: Query) -> Result<Page, Failure> {
         let wrong = |why| Failure::usage(why, "a key has 1 to 1024 bytes, a prefix at most 1024");
         query.to_bytes().map_err(wrong)?;
         let page = self
             .targets
             .asks()
-            .query_since(height, query, &self.rules)
+            .query_since(Height(u64::MAX), query, &self.rules)
             .await;
-        page.map_err(|heard| self.targets.in_vain(&heard))
+        let page = page.map_err(|heard| self.targets.in_vain(&heard))?;
+        if page.query.looks_beyond(page.time_us) {
+            let (height, time) = (page.height, time::write(page.time_us));
+            say(format!(
+                "note: this is as of block {height}, the newest, made at {time}"
+            ));
+        }
+        Ok(page)
     }
 
     /// `first` with the items of the pages after it, as many as `how` wants.

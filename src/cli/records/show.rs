@@ -20,15 +20,27 @@ pub(super) fn is_plain(text: &str) -> bool {
 
 /// `bytes` as they are; in quotes with escapes where that would not show them; else as `hex:…`.
 pub(crate) fn text(bytes: &[u8]) -> String {
+    let is_odd = |text: &str| text.is_empty() || text.starts_with('"') || text.starts_with("hex:");
     match str::from_utf8(bytes) {
-        Ok(text) if !text.is_empty() && text.trim() == text && is_plain(text) => text.to_owned(),
+        Ok(text) if !is_odd(text) && text.trim() == text && is_plain(text) => text.to_owned(),
         Ok(text) => format!("{text:?}"),
         Err(_) => format!("hex:{}", hex::encode(bytes)),
     }
 }
 
-/// What was asked, in words.
-pub(crate) fn question(query: &Query) -> String {
+/// What a state of the time `time_us` was asked, in words.
+pub(crate) fn question(query: &Query, time_us: u64) -> String {
+    match query.looks_beyond(time_us) {
+        true => format!(
+            "{}, as far as known at {}",
+            words(query),
+            time::write(time_us)
+        ),
+        false => words(query),
+    }
+}
+
+fn words(query: &Query) -> String {
     let at = |word, at: &Option<_>| {
         at.iter()
             .map(|at| format!(" {word} {at}"))
@@ -164,6 +176,7 @@ mod tests {
             (b"a\nb\x1b[2J", r#""a\nb\u{1b}[2J""#),
             ("a\u{202e}b".as_bytes(), r#""a\u{202e}b""#),
             (b"\xff\x00", "hex:ff00"),
+            (b"hex:ff00", r#""hex:ff00""#),
         ] {
             assert_eq!(text(bytes), want);
         }

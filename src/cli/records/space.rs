@@ -84,6 +84,20 @@ pub(crate) enum SpaceVerb {
         #[command(flatten)]
         terms: Terms,
     },
+    /// Ends a space in which nothing was written; with --vote another, whose entries are then open.
+    #[command(after_help = "Example:  consortium space remove drafts/")]
+    Remove {
+        /// The prefix of the space.
+        prefix: String,
+        /// Puts it to the members' vote.
+        #[arg(long)]
+        vote: bool,
+        /// The prefix is given in hex digits.
+        #[arg(long)]
+        hex: bool,
+        #[command(flatten)]
+        signing: Signing,
+    },
 }
 
 /// What `create` and `change` both understand.
@@ -177,14 +191,44 @@ pub(super) async fn run(common: &Common, verb: &SpaceVerb) -> Result<ExitCode, F
                 return Err(Failure::usage("no change is named", next));
             }
             let prefix = key_of(prefix, terms.hex)?;
-            let operation = bytes_of(&Operation::ChangeSpace(prefix.clone(), change))?;
-            if *vote {
-                return move_application(&terms.signing.of_member(common)?, operation).await;
-            }
-            submit(common, (prefix, operation), &terms.signing).await?;
-            Ok(ExitCode::SUCCESS)
+            let operation = Operation::ChangeSpace(prefix.clone(), change);
+            decide(common, (prefix, operation), &terms.signing, *vote).await
+        }
+        SpaceVerb::Remove {
+            prefix,
+            vote,
+            hex,
+            signing,
+        } => {
+            let prefix = key_of(prefix, *hex)?;
+            let operation = Operation::RemoveSpace(prefix.clone());
+            decide(common, (prefix, operation), signing, *vote).await
         }
     }
+}
+
+/// Submits an operation on the space of `prefix`, or opens a ballot on it.
+async fn decide(
+    common: &Common,
+    (prefix, operation): (Bytes, Operation),
+    signing: &Signing,
+    is_voted: bool,
+) -> Result<ExitCode, Failure> {
+    let operation = bytes_of(&operation)?;
+    if !is_voted {
+        submit(common, (prefix, operation), signing).await?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    // Else only the last one who votes would learn it.
+    let reader = Reader::find(common, false).await?;
+    let found = reader
+        .first(Query::Spaces(Range::of(prefix.clone())))
+        .await?;
+    if found.answer.spaces.iter().all(|it| it.prefix != prefix) {
+        let next = "consortium space show lists the spaces";
+        return Err(Failure::refused("no space has this prefix", next));
+    }
+    move_application(&signing.of_member(common)?, operation).await
 }
 
 fn bytes_of(operation: &Operation) -> Result<Bytes, Failure> {
@@ -218,7 +262,7 @@ async fn submit(
     if let Some(refusal) = submitted.result.as_ref().filter(|result| result.code != 0) {
         return Err(refused(refusal));
     }
-    let after = reader.since(submitted.height, query).await?.answer.spaces;
+    let after = reader.first(query).await?.answer.spaces;
     let document = after.first().map(|space| space.to_json());
     Output::new(common).document(&document, |_| show::spaces(&after))
 }

@@ -25,6 +25,7 @@ fn operations() -> Vec<Value> {
         create("p/", &["everybody", "z", "a/b", &key], rules),
         change("p/", all),
         change("p/", json!({})),
+        json!({"remove_space": {"prefix": "p/"}}),
         json!({"forget": {"key": "ff00", "encoding": "hex"}}),
     ]
 }

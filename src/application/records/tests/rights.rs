@@ -82,6 +82,12 @@ fn a_space_is_made_by_a_member_where_nothing_is_and_locks_nobody_out() {
             "bad_rules",
         ),
         ("bob", create("n/", &["bob"], odd), "bad_rules"),
+        ("bob", create("n/", &["alice/b/c"], json!({})), "bad_rules"),
+        (
+            "bob",
+            create("n/", &[&"0".repeat(64)], json!({})),
+            "bad_rules",
+        ),
         ("bob", del("x/1"), "done"),
         (
             "bob",
@@ -92,6 +98,7 @@ fn a_space_is_made_by_a_member_where_nothing_is_and_locks_nobody_out() {
     ] {
         assert_eq!(ledger.says(who, operation.clone()), want, "{operation}");
     }
+    assert_eq!(ledger.history("x/1").len(), 1, "nothing of the stranger's");
     // What the same block wrote before counts too, and the space holds for the rest of it.
     let block = [
         ("stranger", put("y/1", "forged")),
@@ -157,6 +164,37 @@ fn an_owner_tightens_and_hands_over_and_only_a_vote_loosens() {
         "mode": "grow", "keep_versions": 2, "keep_seconds": 0, "forgettable": false,
     });
     assert_eq!(spaces[0].to_json(), want);
+}
+
+#[test]
+fn an_owner_removes_a_space_without_entries_and_a_vote_one_with() {
+    let mut ledger = Ledger::new();
+    for (prefix, is) in [("empty/", true), ("used/", false), ("secret/", true)] {
+        ledger.does(
+            "alice",
+            create(prefix, &["alice"], json!({"forgettable": is})),
+        );
+    }
+    let remove = |prefix| json!({"remove_space": {"prefix": prefix}});
+    let digest = format!("forgettable:{}", Digest::ZERO);
+    for (who, operation, want) in [
+        ("alice", put("used/1", "1"), "done"),
+        ("alice", del("used/1"), "done"),
+        ("alice", put("secret/1", &digest), "done"),
+        ("bob", remove("empty/"), "denied"),
+        ("alice", remove("empty/"), "done"),
+        ("alice", remove("empty/"), "no_space"),
+        ("alice", remove("used/"), "needs_vote"),
+        ("vote", remove("used/"), "done"),
+        ("vote", remove("secret/"), "occupied"),
+        ("bob", put("used/1", "2"), "done"),
+        ("bob", create("empty/a/", &["bob"], json!({})), "done"),
+    ] {
+        assert_eq!(ledger.says(who, operation.clone()), want, "{operation}");
+    }
+    let spaces = ledger.ask(Query::Spaces(Range::of(""))).spaces.into_iter();
+    assert!(spaces.map(|space| space.prefix).eq(["empty/a/", "secret/"]));
+    assert_eq!(ledger.history("used/1").len(), 3);
 }
 
 #[test]
