@@ -197,16 +197,31 @@ impl<'a> StandIns<'a> {
         digest_in(&Version::read(&body, 0).ok()?.value?)
     }
 
+    /// The highest number whose value the owner had erased.
+    pub(crate) fn forgotten(&self) -> u64 {
+        self.head.forgotten
+    }
+
+    /// Whether a version that was forgotten has `digest`. Anybody sees a stand-in, so a writer who
+    /// puts it again must not bring its bytes back.
+    pub(crate) fn was_forgotten(&self, digest: &Digest) -> bool {
+        self.find_from(self.forgotten(), digest).is_some()
+    }
+
     /// The number of the newest kept version that has `digest`, forgotten or not.
     pub(crate) fn find(&self, digest: &Digest) -> Option<u64> {
+        self.find_from(self.newest(), digest)
+    }
+
+    fn find_from(&self, highest: u64, digest: &Digest) -> Option<u64> {
         let has_it = |version: &Version| {
             let value = version.value.as_deref();
             value.and_then(digest_in).as_ref() == Some(digest)
         };
-        if has_it(&self.head.version) {
+        if highest >= self.newest() && has_it(&self.head.version) {
             return Some(self.newest());
         }
-        let mut next = self.newest() - 1;
+        let mut next = highest.min(self.newest() - 1);
         while next >= self.head.oldest {
             let from = rows::earlier(self.key, next);
             let shared = from.len() - size_of::<u64>();

@@ -2,7 +2,8 @@
 //!
 //! Source: `docs/use/forgetting.md`. In: a member's files. Out: objects with the same names.
 //! Holds: a value goes because a floor says so, never because a member lacks it; floors only rise,
-//! so a member that lags brings nothing back. Elsewhere: names and bytes (`forgettable::files`).
+//! so what a member that lags writes late goes with the next round; a key that fails hinders no
+//! other. Elsewhere: names and bytes (`forgettable::files`).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -37,22 +38,26 @@ impl Mirror {
             return Ok(0);
         }
         let (mut held, mut bytes) = (listed(objects, chain)?, 0);
-        let mut writing = Duration::ZERO;
+        let (mut writing, mut failure) = (Duration::ZERO, None);
+        let mut note = |done: Result<u64, ArchiveError>| match done {
+            Ok(written) => bytes += written,
+            Err(error) => failure = failure.take().or(Some(error)),
+        };
         for place in self.files.places() {
             if let Ok(place) = place.map_err(|source| self.unreadable(source))? {
                 let theirs = held.remove(&place).unwrap_or_default();
                 let ours = self.files.names(&place);
                 let ours = ours.map_err(|source| self.unreadable(source))?;
                 let began = Instant::now();
-                bytes += self.mirror((objects, chain), &place, (&ours, &theirs))?;
+                note(self.mirror((objects, chain), &place, (&ours, &theirs)));
                 writing += began.elapsed();
             }
         }
         for (place, theirs) in &held {
-            self.mirror((objects, chain), place, (&[], theirs))?;
+            note(self.mirror((objects, chain), place, (&[], theirs)));
         }
         self.rests_until = Instant::now() + start.elapsed().saturating_sub(writing) * REST_FACTOR;
-        Ok(bytes)
+        failure.map_or(Ok(bytes), Err)
     }
 
     /// Does it for one key; `theirs` are in order.

@@ -64,9 +64,8 @@ impl Holdings {
     /// Keeps `salted` if the state wants it; it is durable where that gives [`Found::Held`].
     pub(crate) fn take(&self, salted: &Salted) -> io::Result<Found<()>> {
         let (place, digest) = (Place::of(&salted.key), salted.digest());
-        let _lock = self.lock(&place);
-        let number = match self.wanted(&salted.key, &digest) {
-            Ok(number) => number,
+        let (number, _lock) = match self.lock_wanted(&place, &salted.key, &digest) {
+            Ok(locked) => locked,
             Err(found) => return Ok(found),
         };
         if self.checked(&place, (number, digest))?.is_none() {
@@ -78,9 +77,8 @@ impl Holdings {
     /// The value of `key` whose salted digest is `digest`.
     pub(crate) fn read(&self, key: &Bytes, digest: &Digest) -> io::Result<Found<Salted>> {
         let place = Place::of(key);
-        let _lock = self.lock(&place);
-        let number = match self.wanted(key, digest) {
-            Ok(number) => number,
+        let (number, _lock) = match self.lock_wanted(&place, key, digest) {
+            Ok(locked) => locked,
             Err(found) => return Ok(found),
         };
         let was_there = self.has(key, (number, *digest));
@@ -114,6 +112,7 @@ impl Holdings {
             Name::Value(number, digest) => Some((*digest, *number)),
             Name::Floor(_) | Name::Work => None,
         });
+        let values = values.filter(|(_, number)| *number > stand_ins.forgotten());
         let mut values: Vec<(Digest, u64)> = values.collect();
         values.sort_unstable();
         let numbers: BTreeSet<u64> = values.iter().map(|(_, number)| *number).collect();
@@ -121,7 +120,8 @@ impl Holdings {
         let (mut lacking, mut asked) = (Vec::new(), BTreeSet::new());
         let wanted = (floor..=stand_ins.newest()).rev();
         for number in wanted.filter(|number| !numbers.contains(number)) {
-            let Some(digest) = stand_ins.digest(number) else {
+            let digest = stand_ins.digest(number);
+            let Some(digest) = digest.filter(|digest| !stand_ins.was_forgotten(digest)) else {
                 continue;
             };
             match held.get_mut(&digest) {
@@ -139,12 +139,25 @@ impl Holdings {
         Ok(lacking)
     }
 
+    /// [`Holdings::wanted`] under the key's lock. Anybody can ask for a digest that is in none of
+    /// many versions: that search keeps nobody from erasing.
+    fn lock_wanted<T>(
+        &self,
+        place: &Place,
+        key: &[u8],
+        digest: &Digest,
+    ) -> Result<(u64, MutexGuard<'_, ()>), Found<T>> {
+        self.wanted(key, digest)?;
+        let lock = self.lock(place);
+        Ok((self.wanted(key, digest)?, lock))
+    }
+
     /// The number of the version that wants the bytes of `digest`, or why none does.
     fn wanted<T>(&self, key: &[u8], digest: &Digest) -> Result<u64, Found<T>> {
         let state = self.state();
         let stand_ins = StandIns::of(&*state, key).ok_or(Found::Absent)?;
         let number = stand_ins.find(digest).ok_or(Found::Absent)?;
-        let is_wanted = number >= stand_ins.floor();
+        let is_wanted = number >= stand_ins.floor() && !stand_ins.was_forgotten(digest);
         is_wanted.then_some(number).ok_or(Found::Forgotten)
     }
 

@@ -169,6 +169,23 @@ fn what_is_forgotten_is_overwritten_and_never_taken_again() {
 }
 
 #[test]
+fn a_stand_in_that_is_put_again_brings_nothing_back_that_was_forgotten() {
+    for versions in [0, 1] {
+        let (mut member, value) = (Member::new(versions), salted("p/a", 1));
+        member.put_and_take(&value);
+        member.forget("p/a");
+        member.put(&value);
+        // With one version the forgotten one is gone, and the stand-in is as good as new.
+        let (lacking, found) = match versions {
+            0 => (vec![], Found::Forgotten),
+            _ => (vec![2], Found::Lacking),
+        };
+        assert_eq!((member.settle(), member.read(&value)), (lacking, found));
+        assert_eq!(member.names("p/a"), [Name::Floor(2)].into());
+    }
+}
+
+#[test]
 fn what_history_drops_is_erased_unless_a_later_version_has_the_same_stand_in() {
     let (mut member, [one, two]) = (Member::new(2), [1, 2].map(|it| salted("p/a", it)));
     member.put_and_take(&two);
