@@ -80,6 +80,9 @@ struct Words {
     /// What keeps the tables of members; without it what a member chooses.
     #[arg(long, value_name = "ENGINE", global = true)]
     tables: Option<String>,
+    /// What the ledgers run.
+    #[arg(long, default_value = "kv", global = true)]
+    application: String,
     /// The program to run; without it the one that was built beside this.
     #[arg(long, value_name = "FILE", global = true)]
     program: Option<PathBuf>,
@@ -124,6 +127,7 @@ fn main() -> ExitCode {
     let plan = Plan {
         program: words.program.unwrap_or_else(built),
         members: words.members,
+        application: words.application,
         init: Vec::new(),
         tables: words.tables,
         size: Size {
@@ -181,6 +185,7 @@ fn built() -> PathBuf {
 struct Plan {
     program: PathBuf,
     members: usize,
+    application: String,
     /// More words for `init`.
     init: Vec<String>,
     tables: Option<String>,
@@ -198,7 +203,12 @@ impl Plan {
     /// Members in `dir`.
     fn members(&self, dir: &Path) -> Members {
         let (program, count) = (&self.program, self.members);
-        let mut members = Members::make_with(program, dir, count, LOG_FILE_MIB, &self.init);
+        let init = [
+            &["--application".into(), self.application.clone()],
+            &self.init[..],
+        ]
+        .concat();
+        let mut members = Members::make_with(program, dir, count, LOG_FILE_MIB, &init);
         members.tables.clone_from(&self.tables);
         members
     }

@@ -136,7 +136,7 @@ impl Ledger {
         let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
         let folder = folder.expect("a folder");
         let plan = Plan {
-            init: vec!["--application".into(), application.into()],
+            application: application.into(),
             ..plan.clone()
         };
         let mut members = plan.members(&folder.path().join("ledger"));

@@ -50,10 +50,8 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     let start = Instant::now();
     let rotation = words.rotation_blocks.to_string();
     let plan = Plan {
-        program: plan.program.clone(),
         init: vec!["--rotation-blocks".into(), rotation],
-        tables: plan.tables.clone(),
-        ..*plan
+        ..plan.clone()
     };
     let newcomers = plan.members..words.most;
     let run = plan.start("views", |members, _| {

@@ -15,17 +15,17 @@ use crate::membership::register::{ClientRefusal, Refusal};
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Word {
-    OfApplication(&'static str),
-    OfLedger(Refusal),
-    OfClients(ClientRefusal),
+    Application(&'static str),
+    Ledger(Refusal),
+    Clients(ClientRefusal),
 }
 
 impl Word {
     fn of(code: u16) -> Option<Self> {
-        let of_application = || application::code_name(code).map(Self::OfApplication);
+        let of_application = || application::code_name(code).map(Self::Application);
         Refusal::of(code)
-            .map(Self::OfLedger)
-            .or(ClientRefusal::of(code).map(Self::OfClients))
+            .map(Self::Ledger)
+            .or(ClientRefusal::of(code).map(Self::Clients))
             .or_else(of_application)
     }
 }

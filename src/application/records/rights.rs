@@ -1,6 +1,6 @@
 //! Who may do what: the spaces of a ledger, and every refusal that follows from them.
 //!
-//! Source: `docs/reference/records.md`; the words of a refusal are its outcome, a rule of the chain.
+//! Source: `docs/reference/records.md`; the words of a refusal are a rule of the chain.
 //! In: a signer and what it wants. Out: the space as it would be, or the refusal.
 //! Holds: spaces do not overlap; each has a writer and an owner; no owner loosens one alone.
 //! Elsewhere: what a space is (`space`), doing what is allowed (`execute`).

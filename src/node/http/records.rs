@@ -1,6 +1,6 @@
 //! Pages of `records`, each of one certified state; a state is held while its pages are read.
 //!
-//! Source: `src/api/openapi.json`. In: a query. Out: a page, with its proof where that is asked for.
+//! Source: `src/api/openapi.json`. In: a query. Out: a page, with its proof if asked for.
 //! Holds: what is answered was read out of its own proof; at most [`HELD_MAX`] states are held,
 //! each for [`HELD_FOR`] after its last page. Elsewhere: the pages (`application::records`).
 
