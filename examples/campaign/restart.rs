@@ -67,7 +67,11 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     let init = [&init[..], &["--checkpoint-bytes", "0"]].concat();
     let init: Vec<String> = init.into_iter().map(str::to_owned).collect();
     let ledger = dir.join("ledger");
-    let init = [&init[..], &["--application".into(), plan.application.clone()]].concat();
+    let init = [
+        &init[..],
+        &["--application".into(), plan.application.clone()],
+    ]
+    .concat();
     let mut members = Members::make_with(&plan.program, &ledger, 1, super::LOG_FILE_MIB, &init);
     members.tables.clone_from(&plan.tables);
     let made = make(&members, words, words.blocks);

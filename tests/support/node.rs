@@ -18,8 +18,8 @@ pub(crate) fn has(words: &[&str], what: &str, need: &str) -> bool {
 }
 
 pub(crate) fn has_node(what: &str) -> bool {
-    let is_recent = "process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)";
-    has(&["node", "-e", is_recent], what, "Node 20 or later")
+    let is_recent = "process.exit(parseInt(process.versions.node) >= 18 ? 0 : 1)";
+    has(&["node", "-e", is_recent], what, "Node 18 or later")
 }
 
 /// Runs the tests of `file`, behind the words of a command that `wraps` them.
