@@ -49,7 +49,7 @@ fn an_id_that_is_sent_to_every_member_executes_once_and_has_one_answer() {
     let (status, refused) = place.post(DIRS[2], &order("another"));
     assert_eq!((status, &refused["code"]), (409, &json!("conflict")));
     let events = place.done(&["tail", "--dir", "ledger", "--from", "0", "-o", "json"]);
-    assert_eq!(events.matches("greeting").count(), 1, "{events}");
+    assert_eq!(events.matches(r#""key":"greeting""#).count(), 1, "{events}");
 }
 
 #[test]
