@@ -206,5 +206,5 @@ async fn submit_all(clients: &[Client], operations: impl Iterator<Item = Bytes>)
         assert_eq!(result.map(|result| result.code), Some(0));
     };
     let all = stream::iter(clients.iter().cycle().zip(operations));
-    all.for_each_concurrent(UNDER_WAY, |one| submit(one)).await;
+    all.for_each_concurrent(UNDER_WAY, submit).await;
 }
