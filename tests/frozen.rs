@@ -68,7 +68,8 @@ fn a_frozen_leader_costs_a_submission_little_beyond_the_change_of_leader() {
     submit(&place, &["--dir", "ledger"]);
     let leader = roles(&place).iter().position(|role| role == "leader");
     let leader = leader.expect("somebody leads");
-    signal("STOP", Dev::members(&place)[leader]);
+    let frozen = Dev::members(&place)[leader];
+    signal("STOP", frozen);
     // Who asks a member that is awake waits for the change of leader alone.
     let other = format!("ledger/member-{}", (leader + 1) % 4);
     let words = |key| ["--dir", "ledger", "--key", key];
@@ -85,6 +86,8 @@ fn a_frozen_leader_costs_a_submission_little_beyond_the_change_of_leader() {
             assert!(took <= change + MOST, "{took:?}, else {change:?}");
         }
     });
+    // A member that stands still would not notice that `dev` ends.
+    signal("CONT", frozen);
 }
 
 #[test]
