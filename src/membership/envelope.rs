@@ -47,6 +47,40 @@ pub(super) struct Envelope {
     pub(super) signature: Signature,
 }
 
+/// A member's signed word that another did not answer. It means the same on every overlay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Accusation {
+    /// Who says so.
+    pub accuser: MemberId,
+    /// Who did not answer.
+    pub accused: MemberId,
+    /// The accused's newest incarnation that the accuser knew; a higher one refutes it.
+    pub incarnation: u64,
+    /// Of the accuser's identity key.
+    pub signature: Signature,
+}
+
+impl Accusation {
+    /// Whether `key` is the accuser's, and signed it on `chain`.
+    pub fn holds(&self, chain: &Digest, key: &PublicKey, verifier: Verifier) -> bool {
+        let statement = accusing(chain, &self.accuser, &self.accused, self.incarnation);
+        MemberId::of(key) == self.accuser && verifier.is_valid(key, &statement, &self.signature)
+    }
+}
+
+/// The byte that follows the signer in an accusation; those of [`Kind`] are below it.
+const ACCUSES: u8 = 3;
+/// The byte that follows the signer in what [`Seal::say`] signs.
+const SAYS: u8 = 4;
+
+fn accusing(chain: &Digest, accuser: &MemberId, accused: &MemberId, at: u64) -> SignBytes {
+    SignBytes::new(Tag::Overlay, chain)
+        .digest(&accuser.0)
+        .u8(ACCUSES)
+        .digest(&accused.0)
+        .u64(at)
+}
+
 /// Signs and checks the messages of one overlay on one chain.
 #[derive(Clone, Debug)]
 pub(super) struct Seal {
@@ -106,6 +140,49 @@ impl Seal {
         let e = envelope;
         let statement = self.statement(&e.origin, e.kind, e.counter, &e.content);
         self.verifier.is_valid(key, &statement, &e.signature)
+    }
+
+    /// Signs bytes in a form of the overlay's own, which must tell its kinds of message apart.
+    pub(super) fn say(&self, words: &[u8]) -> Signature {
+        self.identity.sign(&self.saying(&self.me, words))
+    }
+
+    /// Whether `who`, the holder of `key`, said `words` on this overlay and chain.
+    pub(super) fn has_said(
+        &self,
+        who: &MemberId,
+        key: &PublicKey,
+        words: &[u8],
+        signature: &Signature,
+    ) -> bool {
+        let statement = self.saying(who, words);
+        self.verifier.is_valid(key, &statement, signature)
+    }
+
+    fn saying(&self, who: &MemberId, words: &[u8]) -> SignBytes {
+        SignBytes::new(Tag::Overlay, &self.chain)
+            .digest(&who.0)
+            .u8(SAYS)
+            .bytes(self.overlay.as_bytes())
+            .bytes(words)
+    }
+
+    /// Signs that `accused` did not answer at `incarnation`.
+    pub(super) fn accuse(&self, accused: MemberId, incarnation: u64) -> Accusation {
+        let statement = accusing(&self.chain, &self.me, &accused, incarnation);
+        Accusation {
+            accuser: self.me,
+            accused,
+            incarnation,
+            signature: self.identity.sign(&statement),
+        }
+    }
+
+    /// Whether the accuser, whose listed key is `key`, signed it.
+    pub(super) fn has_accused(&self, accusation: &Accusation, key: &PublicKey) -> bool {
+        let a = accusation;
+        let statement = accusing(&self.chain, &a.accuser, &a.accused, a.incarnation);
+        self.verifier.is_valid(key, &statement, &a.signature)
     }
 }
 

@@ -8,23 +8,29 @@
 //! A program that is no ledger keeps the same list with [`SharedList`].
 
 mod budget;
+mod choice;
 mod consistency;
 mod envelope;
 mod full_gossip;
 mod list;
+mod notice;
 pub mod register;
 mod registry;
+mod report;
 mod shared;
 
 use bytes::Bytes;
 
+pub use self::choice::{OverlayChoice, OverlayChoiceError};
 pub use self::consistency::Consistency;
-pub use self::envelope::{CONTENT_BYTES_MAX, ENVELOPE_BYTES_MAX};
+pub use self::envelope::{Accusation, CONTENT_BYTES_MAX, ENVELOPE_BYTES_MAX};
 pub use self::list::{
     CHANGES_KEPT_MAX, Change, ChangeKind, List, ListError, Listed, MissedError, Roster,
 };
+pub use self::notice::{Notice, OverlayParameter, TAGS_BYTES_MAX, TAGS_MAX, Tags, TagsError};
 pub use self::register::Status;
 pub use self::registry::{OverlayRegistration, OverlayRegistry, OverlayRegistryError, overlays};
+pub use self::report::{Liveness, Offers, OverlayReport, PeerReport};
 pub use self::shared::{Edit, EditRule, ListOutput, SharedList, SharedListError, SharedListSetup};
 use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey, SecretKey, Verifier};
@@ -40,7 +46,7 @@ pub enum OverlayInput {
     Reachable(MemberId, bool),
     /// Spread this to every listed member; it is not delivered here.
     Broadcast(Bytes),
-    /// A link brought bytes; `from` is authenticated by the link, the bytes are not checked.
+    /// A link or a datagram brought bytes; `from` is authenticated, the bytes are not checked.
     Message {
         /// Who sent it.
         from: MemberId,
@@ -108,6 +114,12 @@ pub enum OverlayFaultKind {
 /// A member's faults are reported this often at most; all are counted.
 pub const FAULT_EVERY: Span = Span::from_ms(10_000);
 
+/// Bytes of a message that travels as a datagram, at most; a longer one takes the link.
+pub const DATAGRAM_BYTES_MAX: usize = 1_300;
+
+/// Bytes that an overlay keeps on disk, at most; more are not written.
+pub const KEPT_BYTES_MAX: usize = 1 << 20;
+
 /// What an overlay did since it was made.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OverlayStats {
@@ -141,6 +153,10 @@ pub struct OverlaySetup {
 }
 
 /// Knows who is reached and spreads messages to everybody who is listed.
+///
+/// A host makes it, calls [`Overlay::set`] for each parameter that the settings give, hands it
+/// the [`Notice`]s that it has, and then the first list. Every method with a default may be left
+/// as it is.
 pub trait Overlay: Send {
     /// The name it is registered under.
     fn name(&self) -> &'static str;
@@ -152,6 +168,62 @@ pub trait Overlay: Send {
 
     /// What it did so far.
     fn stats(&self) -> OverlayStats;
+
+    /// What it can do; the answer never changes once its parameters are set.
+    fn offers(&self) -> Offers {
+        Offers {
+            broadcast: true,
+            ..Offers::default()
+        }
+    }
+
+    /// The numbers that the settings may give it.
+    fn parameters(&self) -> Vec<OverlayParameter> {
+        Vec::new()
+    }
+
+    /// Sets one of [`Overlay::parameters`] to a value in its range, before any input or notice.
+    fn set(&mut self, _name: &str, _value: u64) {}
+
+    /// Takes one notice at `now`, as [`Overlay::handle`] takes an input.
+    fn notice(&mut self, _now: Time, _notice: Notice, _out: &mut Vec<OverlayOutput>) {}
+
+    /// Whether these bytes of one of its own sends may travel as a datagram, and so be lost or
+    /// overtaken while the link stands.
+    ///
+    /// The host still takes the link for more than [`DATAGRAM_BYTES_MAX`], and where datagrams do
+    /// not arrive. It binds each datagram to chain, sender and receiver, and drops one that it saw
+    /// before, so both ways end in [`OverlayInput::Message`].
+    fn is_datagram(&self, _bytes: &[u8]) -> bool {
+        false
+    }
+
+    /// What it knows of a member or an observer, itself included; none where it keeps nothing.
+    fn peer(&self, _id: &MemberId) -> Option<PeerReport> {
+        None
+    }
+
+    /// Its neighbours and its own numbers.
+    fn report(&self) -> OverlayReport {
+        OverlayReport::default()
+    }
+
+    /// Up to `count` distinct peers other than itself, drawn from those that it takes for alive.
+    fn sample(&mut self, _count: usize) -> Vec<MemberId> {
+        Vec::new()
+    }
+
+    /// What it wants back as [`Notice::Kept`] in its next life, where that changed since the last
+    /// call: [`KEPT_BYTES_MAX`] at most. It is asked now and then, so the newest may be lost.
+    fn take_kept(&mut self) -> Option<Bytes> {
+        None
+    }
+
+    /// The accusations of listed members that it holds against `id` and that `id` has not
+    /// refuted, one for each accuser.
+    fn accusations(&self, _id: &MemberId) -> Vec<Accusation> {
+        Vec::new()
+    }
 }
 
 /// An overlay that a node's configuration can name.
