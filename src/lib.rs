@@ -72,6 +72,7 @@ pub mod consensus;
 pub mod consortium;
 pub mod crypto;
 pub mod fsm;
+mod lab;
 pub mod machine;
 pub mod membership;
 pub mod mutants;

@@ -24,7 +24,7 @@ const FLOORS: [&[&str]; 5] = [
     &["fsm", "consensus", "membership", "checkpoint", "bootstrap"],
     &["consortium"],
     &["storage", "net", "api", "application"],
-    &["node", "client", "sim", "cli"],
+    &["node", "client", "sim", "lab", "cli"],
 ];
 
 /// The arrows allowed on one floor.
@@ -40,6 +40,7 @@ const SAME_FLOOR: &[(&str, &str)] = &[
     ("cli", "node"),
     ("cli", "client"),
     ("cli", "sim"),
+    ("cli", "lab"),
 ];
 
 /// Shows every public name that changed under its old one, so all may name it, and it them.
@@ -372,7 +373,8 @@ fn signing(s: &Source) -> Vec<String> {
 }
 
 fn simulated(s: &Source) -> Vec<String> {
-    if s.path.starts_with("src/crypto/") || s.path.starts_with("src/sim/") {
+    let homes = ["src/crypto/", "src/sim/", "src/lab/"];
+    if homes.iter().any(|home| s.path.starts_with(home)) {
         return Vec::new();
     }
     let name = |of: &str| s.sequences_outside_tests(&[of, "::", "simulated"]);

@@ -5,6 +5,7 @@
 //! Elsewhere: how many seats a committee needs (`committee`), measuring a ledger (`bench`).
 
 mod engines;
+mod overlays;
 mod scale;
 mod snowball;
 

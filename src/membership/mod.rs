@@ -10,6 +10,7 @@
 mod budget;
 mod choice;
 mod consistency;
+pub(crate) mod directory;
 mod envelope;
 mod full_gossip;
 mod list;

@@ -1,0 +1,133 @@
+//! One measured number, with what the paper has and what it should be.
+//!
+//! In: a number and its target. Out: a row. Holds: the verdict is computed from the number before
+//! it is rounded; what is no number meets no target.
+
+use std::fmt;
+
+use serde::Serialize;
+
+/// What a figure should be.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Target {
+    /// It is only reported.
+    None,
+    /// This or less.
+    AtMost(f64),
+    /// This or more.
+    AtLeast(f64),
+    /// From the first to the second, both included.
+    Between(f64, f64),
+}
+
+impl Target {
+    /// Within `percent` of `value`.
+    pub(crate) fn near(value: f64, percent: f64) -> Self {
+        let room = value.abs() * percent / 100.0;
+        Self::Between(value - room, value + room)
+    }
+
+    fn is_met_by(self, ours: f64) -> Option<bool> {
+        match self {
+            Self::None => None,
+            Self::AtMost(most) => Some(ours <= most),
+            Self::AtLeast(least) => Some(ours >= least),
+            Self::Between(least, most) => Some((least..=most).contains(&ours)),
+        }
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::None => Ok(()),
+            Self::AtMost(most) => write!(f, "<= {}", number(most)),
+            Self::AtLeast(least) => write!(f, ">= {}", number(least)),
+            Self::Between(least, most) => write!(f, "{} to {}", number(least), number(most)),
+        }
+    }
+}
+
+/// A row of the laboratory's table.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub(crate) struct Figure {
+    /// The number of its experiment.
+    pub(crate) experiment: u32,
+    /// What was measured, in which unit and at which size.
+    pub(crate) figure: String,
+    /// What was found.
+    pub(crate) ours: f64,
+    /// What the paper or another implementation has.
+    pub(crate) paper: String,
+    /// What it should be.
+    pub(crate) target: String,
+    /// None without a target.
+    pub(crate) met: Option<bool>,
+}
+
+impl Figure {
+    /// The heads of [`Figure::cells`].
+    pub(crate) const HEADS: [&str; 6] =
+        ["experiment", "figure", "ours", "paper", "target", "verdict"];
+
+    pub(super) fn new(experiment: u32, what: String, ours: f64, paper: &str, to: Target) -> Self {
+        Self {
+            experiment,
+            figure: what,
+            ours,
+            paper: paper.to_owned(),
+            target: to.to_string(),
+            met: to.is_met_by(ours),
+        }
+    }
+
+    /// Its row in a table or in CSV.
+    pub(crate) fn cells(&self) -> Vec<String> {
+        let verdict = self.met.map(|is_met| if is_met { "met" } else { "MISSED" });
+        vec![
+            self.experiment.to_string(),
+            self.figure.clone(),
+            number(self.ours),
+            self.paper.clone(),
+            self.target.clone(),
+            verdict.unwrap_or_default().to_owned(),
+        ]
+    }
+}
+
+/// Four significant digits, and all before the point; no zeros at the end of decimals.
+pub(super) fn number(value: f64) -> String {
+    let decimals = (3.0 - value.abs().log10().floor()).clamp(0.0, 9.0) as usize;
+    let text = format!("{value:.decimals$}");
+    match text.contains('.') {
+        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
+        false => text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_misses_its_target_is_printed_as_missed() {
+        for (ours, target, cells) in [
+            (
+                2.04,
+                Target::near(2.0, 2.0),
+                ["2.04", "1.96 to 2.04", "met"],
+            ),
+            (2.0401, Target::AtMost(2.04), ["2.04", "<= 2.04", "MISSED"]),
+            (0.0, Target::AtMost(0.0), ["0", "<= 0", "met"]),
+            (
+                f64::NAN,
+                Target::AtLeast(1e6),
+                ["NaN", ">= 1000000", "MISSED"],
+            ),
+            (0.000_92, Target::None, ["0.00092", "", ""]),
+        ] {
+            let row = Figure::new(1, String::new(), ours, "", target).cells();
+            assert_eq!([&row[2], &row[4], &row[5]], cells);
+        }
+    }
+}
