@@ -13,7 +13,7 @@ use super::failure::Failure;
 use super::output::{Output, table};
 use crate::application::Registry;
 use crate::blocks::ViewRules;
-use crate::membership;
+use crate::membership::{self, OverlayChoice};
 
 /// Something that a genesis document or a member's file can name.
 #[derive(Clone, Debug, Serialize)]
@@ -62,12 +62,12 @@ pub(crate) fn applications(common: &Common) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The name of an overlay of this binary.
-pub(crate) fn known_overlay(name: &str) -> Result<String, Failure> {
-    let registry = membership::overlays().map_err(twice)?;
-    let found = registry.get(name);
-    let found = found.map_err(|error| Failure::usage(error, "consortium overlays"))?;
-    Ok(found.name.to_owned())
+/// An overlay of this binary, with parameters that it takes.
+pub(crate) fn known_overlay(text: &str) -> Result<String, Failure> {
+    membership::overlays().map_err(twice)?;
+    let found = OverlayChoice::parse(text).and_then(|choice| choice.specimen());
+    found.map_err(|error| Failure::usage(error, "consortium overlays"))?;
+    Ok(text.to_owned())
 }
 
 /// The name of an application of this binary.

@@ -4,6 +4,7 @@
 //! that the overlay has, and lies in its range. Elsewhere: which names there are (`registry`).
 
 use super::{Overlay, OverlayPlugin, OverlayRegistryError, OverlaySetup, overlays};
+use crate::crypto::{Digest, SecretKey, Verifier};
 
 /// A registered overlay with its parameters.
 #[derive(Clone, Debug)]
@@ -57,6 +58,19 @@ impl<'a> OverlayChoice<'a> {
             overlay.set(name, number);
         }
         Ok(overlay)
+    }
+
+    /// An overlay of a made-up member: good for asking it about itself.
+    ///
+    /// Errors: those of [`OverlayChoice::make`].
+    pub fn specimen(&self) -> Result<Box<dyn Overlay>, OverlayChoiceError> {
+        self.make(OverlaySetup {
+            chain: Digest::ZERO,
+            identity: SecretKey::from_seed([0; 32]),
+            verifier: Verifier::ed25519(),
+            seed: [0; 32],
+            first_counter: 0,
+        })
     }
 
     fn refusal(&self, reason: String) -> OverlayChoiceError {

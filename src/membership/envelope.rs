@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::OverlaySetup;
+use super::{OverlaySetup, UserEvent};
 use crate::blocks::codec;
 use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey, SecretKey, SignBytes, Signature, Tag, Verifier, sha256};
@@ -72,6 +72,8 @@ impl Accusation {
 const ACCUSES: u8 = 3;
 /// The byte that follows the signer in what [`Seal::say`] signs.
 const SAYS: u8 = 4;
+/// The byte that follows the signer in an operator's order to send a user event.
+const ORDERS: u8 = 5;
 
 fn accusing(chain: &Digest, accuser: &MemberId, accused: &MemberId, at: u64) -> SignBytes {
     SignBytes::new(Tag::Overlay, chain)
@@ -79,6 +81,28 @@ fn accusing(chain: &Digest, accuser: &MemberId, accused: &MemberId, at: u64) -> 
         .u8(ACCUSES)
         .digest(&accused.0)
         .u64(at)
+}
+
+impl UserEvent {
+    /// The order that has the member of this `identity` send it: whoever reaches the member's HTTP
+    /// address does not speak in its name.
+    pub fn order(&self, chain: &Digest, identity: &SecretKey) -> Signature {
+        identity.sign(&self.ordering(chain, &identity.public()))
+    }
+
+    /// Whether `order` is that of the member whose identity is `key`.
+    pub fn is_ordered(&self, chain: &Digest, key: &PublicKey, order: &Signature) -> bool {
+        Verifier::ed25519().is_valid(key, &self.ordering(chain, key), order)
+    }
+
+    fn ordering(&self, chain: &Digest, key: &PublicKey) -> SignBytes {
+        SignBytes::new(Tag::Overlay, chain)
+            .digest(&MemberId::of(key).0)
+            .u8(ORDERS)
+            .u64(self.time_us())
+            .bytes(self.name().as_bytes())
+            .bytes(self.text().as_bytes())
+    }
 }
 
 /// Signs and checks the messages of one overlay on one chain.

@@ -19,6 +19,7 @@ pub mod register;
 mod registry;
 mod report;
 mod shared;
+mod user_event;
 
 use bytes::Bytes;
 
@@ -33,6 +34,7 @@ pub use self::register::Status;
 pub use self::registry::{OverlayRegistration, OverlayRegistry, OverlayRegistryError, overlays};
 pub use self::report::{Liveness, Offers, OverlayReport, PeerReport};
 pub use self::shared::{Edit, EditRule, ListOutput, SharedList, SharedListError, SharedListSetup};
+pub use self::user_event::{UserEvent, UserEventError};
 use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey, SecretKey, Verifier};
 use crate::machine::{Span, Time};

@@ -2,5 +2,6 @@
 
 pub(super) mod apply;
 pub(super) mod certify;
+pub(super) mod overlay;
 pub(super) mod plugins;
 pub(super) mod proposal_pacing;

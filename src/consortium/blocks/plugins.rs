@@ -4,27 +4,26 @@
 //! In: block certificates, messages of the group engine and the overlay.
 //! Out: certificates that the whole membership agrees on. Holds: nothing above `ordered` is final
 //! before the engine emits it; what it emitted is never undone.
-//! Elsewhere: the engines (`consensus`), hosting those that agree (`gate`), the overlays
-//! (`membership`).
-
-use std::collections::BTreeSet;
+//! Elsewhere: the engines (`consensus`), hosting those that agree (`gate`) and the overlay
+//! (`overlay`).
 
 use bytes::Bytes;
 
+use super::overlay::HostedOverlay;
 use crate::blocks::codec;
 use crate::committee::{Certificate, Height, MemberId};
 use crate::consensus::{
     Engine, EngineChoice, EngineFault, EngineFaultKind, EngineInput, EngineOutput, EngineSetup,
     Finality, Item, Mark, Participant,
 };
-use crate::consortium::contract::{Change, Event, Fault, FaultKind, Record, Timer};
+use crate::consortium::contract::{Fault, FaultKind, Record, Timer};
 use crate::consortium::forks::block_of;
 use crate::consortium::journal::Entry;
 use crate::consortium::message::{HearError, Message};
 use crate::consortium::replica::{Consortium, Out};
 use crate::machine::{Span, Time, To};
 use crate::membership::register::Register;
-use crate::membership::{List, Overlay, OverlayInput, OverlayOutput, OverlaySetup};
+use crate::membership::{List, OverlayInput};
 
 /// Bytes of an encoded certificate, at most.
 const CERTIFICATE_BYTES_MAX: usize = 64 << 10;
@@ -37,9 +36,7 @@ pub(crate) struct Plugins {
     engine: Option<Box<dyn Engine>>,
     /// What its emissions are worth.
     pub(crate) finality: Finality,
-    overlay: Box<dyn Overlay>,
-    /// Whom the overlay was told of.
-    listed: BTreeSet<MemberId>,
+    pub(crate) overlay: HostedOverlay,
     /// A certificate waits to be spread.
     is_armed: bool,
     /// What the group engine journalled and may not be dropped, each with its place.
@@ -75,20 +72,10 @@ impl Plugins {
             let reason = format!("engine '{name}' does not order inside the committee");
             return Err(PlugError { reason });
         }
-        let overlays = crate::membership::overlays().map_err(PlugError::new)?;
-        let plugin = overlays.get(&options.overlay).map_err(PlugError::new)?;
-        let overlay = (plugin.make)(OverlaySetup {
-            chain: options.genesis.chain(),
-            identity: options.identity.clone(),
-            verifier: options.verifier,
-            seed: options.seed,
-            first_counter: options.first_counter,
-        });
         Ok(Self {
             engine: None,
             finality: Finality::Certificate,
-            overlay,
-            listed: BTreeSet::new(),
+            overlay: HostedOverlay::make(options)?,
             is_armed: false,
             journal: Vec::new(),
         })
@@ -170,21 +157,6 @@ impl Consortium {
         self.tell_members(now, out);
     }
 
-    /// The overlay is told whom the chain lists.
-    fn tell_members(&mut self, now: Time, out: &mut Out) {
-        let members = self.roster.list().identities();
-        let before = std::mem::take(&mut self.plugins.listed);
-        self.plugins.listed = members.iter().map(|(id, _)| *id).collect();
-        self.overlay(now, OverlayInput::Members(members), out);
-        // To whom a link stood before the chain listed it, nobody tells of that again.
-        let connected = self.catchup.connected().iter().copied();
-        let new =
-            |member: &MemberId| self.plugins.listed.contains(member) && !before.contains(member);
-        for member in connected.filter(new).collect::<Vec<_>>() {
-            self.overlay(now, OverlayInput::Reachable(member, true), out);
-        }
-    }
-
     /// The register changed with the block at `height`: so does what others follow.
     pub(crate) fn follow_register(
         &mut self,
@@ -256,41 +228,8 @@ impl Consortium {
         }
     }
 
-    /// Hands one input to the overlay and carries out what it wants.
-    pub(crate) fn overlay(&mut self, now: Time, input: OverlayInput, out: &mut Out) {
-        let mut outputs = Vec::new();
-        self.plugins.overlay.handle(now, input, &mut outputs);
-        for output in outputs {
-            match output {
-                OverlayOutput::Send { to, bytes } => out.send(To::One(to), Message::Overlay(bytes)),
-                OverlayOutput::Arm { timer, after } => out.arm(Timer::Overlay(timer), after),
-                OverlayOutput::Cancel(timer) => out.cancel(Timer::Overlay(timer)),
-                OverlayOutput::Deliver { origin, bytes } => {
-                    self.on_delivery(now, origin, &bytes, out);
-                }
-                OverlayOutput::Suspect(member) => {
-                    out.emit(Event::Changed(Change::Reached(member, false)));
-                }
-                OverlayOutput::Trust(member) => {
-                    out.emit(Event::Changed(Change::Reached(member, true)));
-                }
-                OverlayOutput::Fault(fault) => {
-                    let (who, kind) = (fault.who, FaultKind::BadMessage);
-                    self.fault(
-                        Fault {
-                            who,
-                            kind,
-                            evidence: None,
-                        },
-                        out,
-                    );
-                }
-            }
-        }
-    }
-
     /// A member spread a certificate; the overlay vouches for who said it, not for what it says.
-    fn on_delivery(&mut self, now: Time, who: MemberId, bytes: &[u8], out: &mut Out) {
+    pub(crate) fn on_delivery(&mut self, now: Time, who: MemberId, bytes: &[u8], out: &mut Out) {
         let decoded: Result<Certificate, _> = codec::decode(bytes, CERTIFICATE_BYTES_MAX);
         let is_old = decoded.as_ref().is_ok_and(|c| {
             c.ballot.height <= self.certified() && self.witnessed.rival(block_of(c)).is_none()
