@@ -19,6 +19,7 @@ pub mod register;
 mod registry;
 mod report;
 mod shared;
+pub(crate) mod swim;
 mod user_event;
 
 use bytes::Bytes;

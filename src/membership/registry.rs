@@ -28,6 +28,7 @@ pub struct OverlayRegistry {
 pub fn overlays() -> Result<OverlayRegistry, OverlayRegistryError> {
     let mut registry = OverlayRegistry::default();
     registry.register(&full_gossip::PLUGIN)?;
+    registry.register(&super::swim::PLUGIN)?;
     for OverlayRegistration(plugin) in inventory::iter::<OverlayRegistration> {
         registry.register(plugin)?;
     }

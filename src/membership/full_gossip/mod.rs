@@ -19,8 +19,8 @@
 //! before. An origin that signs two contents under one counter is heard with either. So what is
 //! delivered must prove itself, as certificates do.
 
-mod seen;
-mod store;
+pub(super) mod seen;
+pub(super) mod store;
 mod wants;
 
 use std::collections::BTreeMap;

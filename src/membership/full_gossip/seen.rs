@@ -12,7 +12,7 @@ const WORDS: usize = (SEEN_COUNTERS_MAX / 64) as usize;
 
 /// The window of one origin.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Seen {
+pub(in crate::membership) struct Seen {
     highest: u64,
     /// Bit `counter % 1024` stands for a counter in the window.
     bits: [u64; WORDS],
@@ -20,7 +20,7 @@ pub(super) struct Seen {
 
 impl Seen {
     /// Whether `counter` was not marked and is not below the window; 0 never is fresh.
-    pub(super) fn is_fresh(&self, counter: u64) -> bool {
+    pub(in crate::membership) fn is_fresh(&self, counter: u64) -> bool {
         if counter > self.highest {
             return true;
         }
@@ -29,7 +29,7 @@ impl Seen {
     }
 
     /// Marks a fresh counter; the window slides up to it.
-    pub(super) fn mark(&mut self, counter: u64) {
+    pub(in crate::membership) fn mark(&mut self, counter: u64) {
         assert!(self.is_fresh(counter), "a counter is marked once");
         if counter > self.highest {
             // What enters the window was not seen, whatever its bit said of an older counter.

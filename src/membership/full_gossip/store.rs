@@ -18,18 +18,18 @@ pub(super) const STORE_BYTES_MAX: usize = 16 << 20;
 
 /// One kept message.
 #[derive(Clone, Debug)]
-pub(super) struct Kept {
+pub(in crate::membership) struct Kept {
     /// Its name.
-    pub(super) name: Name,
+    pub(in crate::membership) name: Name,
     /// Whose link brought it; ourselves for our own.
-    pub(super) from: MemberId,
+    pub(in crate::membership) from: MemberId,
     /// As it goes over a link.
-    pub(super) bytes: Bytes,
+    pub(in crate::membership) bytes: Bytes,
 }
 
 /// The kept messages; each has a place that counts every message there ever was.
 #[derive(Debug, Default)]
-pub(super) struct Store {
+pub(in crate::membership) struct Store {
     kept: VecDeque<Kept>,
     places: BTreeMap<Name, u64>,
     first: u64,
@@ -38,17 +38,17 @@ pub(super) struct Store {
 
 impl Store {
     /// The place of the oldest that is kept.
-    pub(super) fn first(&self) -> u64 {
+    pub(in crate::membership) fn first(&self) -> u64 {
         self.first
     }
 
     /// The place of the next message.
-    pub(super) fn end(&self) -> u64 {
+    pub(in crate::membership) fn end(&self) -> u64 {
         self.first + self.kept.len() as u64
     }
 
     /// Keeps a message that is not kept yet.
-    pub(super) fn push(&mut self, kept: Kept) {
+    pub(in crate::membership) fn push(&mut self, kept: Kept) {
         let before = self.places.insert(kept.name, self.end());
         assert!(before.is_none(), "a message is kept once");
         self.bytes += kept.bytes.len();
@@ -64,13 +64,13 @@ impl Store {
     }
 
     /// The bytes of a message, if it is kept.
-    pub(super) fn get(&self, name: &Name) -> Option<&Bytes> {
+    pub(in crate::membership) fn get(&self, name: &Name) -> Option<&Bytes> {
         let place = *self.places.get(name)?;
         self.at(place).map(|kept| &kept.bytes)
     }
 
     /// The messages from `place` on, each with its place.
-    pub(super) fn since(&self, place: u64) -> impl Iterator<Item = (u64, &Kept)> {
+    pub(in crate::membership) fn since(&self, place: u64) -> impl Iterator<Item = (u64, &Kept)> {
         let skipped = place.saturating_sub(self.first);
         let places = (self.first..).zip(&self.kept);
         places.skip(usize::try_from(skipped).unwrap_or(usize::MAX))

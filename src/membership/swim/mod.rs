@@ -1,0 +1,483 @@
+//! The `swim` overlay: each member probes one other in a period, and news rides on the probes.
+//!
+//! Source: SWIM (Das, Gupta and Motivala, 2002); Lifeguard (Dadgar, Phillips and Currey, 2018).
+//! In: the list, notices, messages of known senders. Out: the same, deliveries, who is gone.
+//! Holds: only a member's own signature raises its incarnation; nobody is dead on another's word,
+//! but by a timer that runs here; nothing that an observer says changes the table; all memory is
+//! bounded by the list, the observers and the bounds named here.
+//! Elsewhere: probes (`probes`), suspicion (`news`), broadcasts (`relay`), the whole in words
+//! (`docs/internals/swim.md`).
+
+mod news;
+mod packet;
+mod probes;
+mod queue;
+mod relay;
+mod round_trips;
+mod settings;
+mod table;
+mod turns;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt as _, SeedableRng as _};
+
+use self::news::News;
+use self::packet::{Body, Head, Message, Offer, Record};
+use self::probes::Probes;
+use self::relay::Relay;
+use self::settings::Settings;
+use self::table::Table;
+use super::budget::{Budget, Share};
+use super::directory::{Directory, Place};
+use super::envelope::Seal;
+use super::{
+    Accusation, FAULT_EVERY, Liveness, Notice, Offers, Overlay, OverlayFault, OverlayFaultKind,
+    OverlayInput, OverlayOutput, OverlayParameter, OverlayPlugin, OverlayReport, OverlaySetup,
+    OverlayStats, PeerReport,
+};
+use crate::committee::MemberId;
+use crate::machine::{Span, Time};
+
+/// The registry's entry.
+pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
+    name: "swim",
+    about: "each member probes one other in a period and news rides along; for thousands",
+    make: |setup| Box::new(Swim::new(&setup)),
+};
+
+/// The timer of the next period.
+const PERIOD: u64 = 0;
+/// The timer of the wait for direct answers.
+const ANSWER: u64 = 1;
+/// The timer of the oldest probe that is made for another.
+const ERRAND: u64 = 2;
+/// The timer of the suspicion that is over first.
+const VERDICT: u64 = 3;
+
+/// Signatures that are checked for one sender. Beyond it they are dropped unseen.
+const CHECKED_SHARE: Share = Share {
+    messages: 2_048,
+    bytes: 128 << 20,
+};
+/// What one peer gets for its requests. Beyond it they are not answered.
+const SERVED_SHARE: Share = Share {
+    messages: 512,
+    bytes: 32 << 20,
+};
+
+type Out = Vec<OverlayOutput>;
+
+/// See the module's head.
+#[derive(Debug)]
+pub(crate) struct Swim {
+    seal: Seal,
+    settings: Settings,
+    group: Group,
+    table: Table,
+    probes: Probes,
+    news: News,
+    relay: Relay,
+    /// Only of those who spent something: a probe and its answer cost nobody's share.
+    accounts: BTreeMap<MemberId, Account>,
+    rng: Xoshiro256PlusPlus,
+    stats: OverlayStats,
+    counts: Counts,
+}
+
+/// Who there is.
+#[derive(Debug, Default)]
+struct Group {
+    members: Arc<Directory>,
+    /// Whether this member is among them; otherwise it is an observer.
+    is_member: bool,
+    observers: BTreeSet<MemberId>,
+    /// The members and observers to which a link is known to stand.
+    linked: BTreeSet<MemberId>,
+}
+
+impl Group {
+    fn lists(&self, id: &MemberId) -> bool {
+        self.members.place(id).is_some()
+    }
+
+    fn knows(&self, id: &MemberId) -> bool {
+        self.lists(id) || self.observers.contains(id)
+    }
+}
+
+/// What one peer has used of its shares.
+#[derive(Debug, Default)]
+struct Account {
+    checked: Budget,
+    served: Budget,
+    signed: Budget,
+    faulted: Option<Time>,
+}
+
+/// The counters of [`Overlay::report`].
+#[derive(Debug, Default)]
+struct Counts {
+    probes: u64,
+    probes_late: u64,
+    probes_failed: u64,
+    probes_for_others: u64,
+    suspicions: u64,
+    deaths: u64,
+    refutations: u64,
+    pulls: u64,
+}
+
+/// Who sent what is being read.
+#[derive(Clone, Copy, Debug)]
+struct Sender {
+    id: MemberId,
+    /// Otherwise it is an observer.
+    is_member: bool,
+}
+
+impl Swim {
+    pub(crate) fn new(setup: &OverlaySetup) -> Self {
+        Self {
+            seal: Seal::new(PLUGIN.name, setup),
+            settings: Settings::new(),
+            group: Group::default(),
+            table: Table::default(),
+            probes: Probes::new(setup.first_counter),
+            news: News::default(),
+            relay: Relay::new(setup.first_counter),
+            accounts: BTreeMap::new(),
+            rng: Xoshiro256PlusPlus::from_seed(setup.seed),
+            stats: OverlayStats::default(),
+            counts: Counts::default(),
+        }
+    }
+
+    /// Takes the certified list, as [`OverlayInput::Members`] does, and makes no copy of it.
+    pub(crate) fn list(&mut self, now: Time, members: Arc<Directory>, out: &mut Out) {
+        let is_new = self.group.members != members;
+        self.group.is_member = members.place(&self.seal.me()).is_some();
+        self.group.members = members;
+        if is_new {
+            self.forget_strangers(out);
+            self.probes.begin_pass();
+            self.arm_verdict(now, out);
+        }
+        self.say_what_changed();
+        self.start(out);
+    }
+
+    fn forget_strangers(&mut self, out: &mut Out) {
+        let linked = std::mem::take(&mut self.group.linked).into_iter();
+        self.group.linked = linked.filter(|id| self.group.knows(id)).collect();
+        let group = &self.group;
+        self.accounts.retain(|id, _| group.knows(id));
+        let acquitted = self.table.retain(|id| group.lists(id));
+        out.extend(acquitted.into_iter().map(OverlayOutput::Trust));
+        self.news.queue.retain(|id| self.table.get(id).is_some());
+        self.probes.retain(group);
+        self.relay.retain(group);
+    }
+
+    fn reachable(&mut self, now: Time, id: MemberId, is_up: bool, out: &mut Out) {
+        if id == self.seal.me() || !self.group.knows(&id) {
+            return; // an overlay never widens the list
+        }
+        if is_up {
+            self.group.linked.insert(id);
+            self.greet(now, id, out);
+        } else {
+            self.group.linked.remove(&id);
+            self.link_fell(now, id, out);
+        }
+    }
+
+    fn message(&mut self, now: Time, id: MemberId, bytes: &[u8], out: &mut Out) {
+        let is_member = self.group.lists(&id);
+        if id == self.seal.me() || !(is_member || self.group.observers.contains(&id)) {
+            self.stats.refused += 1;
+            return;
+        }
+        let from = Sender { id, is_member };
+        match Message::read(bytes) {
+            Some(Message::Packet(head, offers, records)) => {
+                if is_member {
+                    self.hear(now, id, &head, records, out);
+                }
+                self.packet(now, from, head, &offers, out);
+            }
+            Some(Message::Payload(until, envelope)) => {
+                self.payload(now, from, until, envelope, out);
+            }
+            None => self.fault(now, id, OverlayFaultKind::BadMessage, out),
+        }
+    }
+
+    /// A packet whose records were heard.
+    fn packet(&mut self, now: Time, from: Sender, head: Head, offers: &[Offer], out: &mut Out) {
+        let is_behind = head.incarnation < self.table.incarnation(&from.id);
+        let is_told = is_behind || self.table.liveness(&from.id) != Liveness::Alive;
+        let ack = |probe| Letter {
+            by_link: head.by_link,
+            tells: is_told,
+            ..Letter::new(from, Body::Ack(probe))
+        };
+        match head.body {
+            Body::Ping(probe) => self.post(now, ack(probe), out),
+            Body::Follow(probe) => {
+                self.feed(now, from);
+                self.post(now, ack(probe), out);
+            }
+            Body::PingFor(probe, target) => self.run_errand(now, from, probe, target, out),
+            Body::Ack(probe) => self.acked(now, from.id, probe, head.by_link, out),
+            Body::Nack(probe) => self.probes.nacked(from.id, probe),
+            Body::Pull(buckets) => self.serve_pull(now, from.id, &buckets, out),
+            Body::Want => return self.serve_want(now, from.id, offers, out),
+            Body::Pulled | Body::News => {}
+        }
+        self.offered(from.id, offers, out);
+    }
+
+    /// Sends a packet with what rides on it. Offers and records have a room each, so neither
+    /// starves the other.
+    fn post(&mut self, now: Time, letter: Letter, out: &mut Out) {
+        let Letter { to, by_link, .. } = letter;
+        let offers = self.riding_offers(now, to);
+        let mut bytes = self.begin(by_link, letter.body, &offers);
+        let first = letter.tells.then_some(to.id);
+        self.riding_records(to, first, self.probes.room(now), &mut bytes);
+        self.send(to.id, bytes.into(), out);
+    }
+
+    /// Sends a packet of just these offers and records, over the link.
+    fn post_bare(
+        &mut self,
+        to: MemberId,
+        body: Body,
+        (offers, records): (&[Offer], &[Record]),
+        out: &mut Out,
+    ) {
+        let mut bytes = self.begin(true, body, offers);
+        for record in records {
+            record.write(self.accusers_max(), &mut bytes);
+        }
+        self.send(to, bytes.into(), out);
+    }
+
+    fn begin(&self, by_link: bool, body: Body, offers: &[Offer]) -> Vec<u8> {
+        let head = Head {
+            by_link,
+            incarnation: self.table.incarnation(&self.seal.me()),
+            summary: self.table.summary(),
+            body,
+        };
+        let mut bytes = Vec::with_capacity(packet::PROBE_BYTES);
+        head.write(offers, &mut bytes);
+        bytes
+    }
+
+    fn send(&mut self, to: MemberId, bytes: Bytes, out: &mut Out) {
+        assert!(to != self.seal.me(), "nothing is sent to oneself");
+        self.stats.sent += 1;
+        out.push(OverlayOutput::Send { to, bytes });
+    }
+
+    /// Whether a signature over so many bytes may be checked for `from`; counts it if not.
+    fn may_check(&mut self, now: Time, from: MemberId, bytes: usize) -> bool {
+        let account = self.accounts.entry(from).or_default();
+        let fits = account.checked.take(now, bytes, CHECKED_SHARE);
+        self.stats.dropped += u64::from(!fits);
+        fits
+    }
+
+    /// Whether so many bytes may be sent at the request of `to`; counts it if not.
+    fn may_serve(&mut self, now: Time, to: MemberId, bytes: usize) -> bool {
+        let account = self.accounts.entry(to).or_default();
+        let fits = account.served.take(now, bytes, SERVED_SHARE);
+        self.stats.dropped += u64::from(!fits);
+        fits
+    }
+
+    fn fault(&mut self, now: Time, who: MemberId, what: OverlayFaultKind, out: &mut Out) {
+        self.stats.refused += 1;
+        let account = self.accounts.entry(who).or_default();
+        if account.faulted.is_none_or(|at| now - at >= FAULT_EVERY) {
+            account.faulted = Some(now);
+            out.push(OverlayOutput::Fault(OverlayFault { who, what }));
+        }
+    }
+
+    /// Up to `count` other members that are taken for alive, drawn by chance.
+    fn draw(&mut self, count: usize) -> Vec<MemberId> {
+        let size = self.group.members.len();
+        // A shuffle that is written down only where it has moved something.
+        let mut moved = BTreeMap::new();
+        let mut drawn = Vec::new();
+        for i in 0..size {
+            if drawn.len() == count {
+                break;
+            }
+            let (pick, here) = (
+                self.rng.random_range(i..size),
+                moved.remove(&i).unwrap_or(i),
+            );
+            let place = match pick == i {
+                true => here,
+                false => moved.insert(pick, here).unwrap_or(pick),
+            };
+            let id = self.group.members.id(place as Place);
+            if id != self.seal.me() && self.table.liveness(&id) == Liveness::Alive {
+                drawn.push(id);
+            }
+        }
+        drawn
+    }
+}
+
+/// A packet on which news may ride.
+#[derive(Debug)]
+struct Letter {
+    to: Sender,
+    body: Body,
+    by_link: bool,
+    /// Whether the receiver's own record goes first.
+    tells: bool,
+}
+
+impl Letter {
+    fn new(to: Sender, body: Body) -> Self {
+        Self {
+            to,
+            body,
+            by_link: false,
+            tells: false,
+        }
+    }
+
+    fn to_member(id: MemberId, body: Body) -> Self {
+        let is_member = true;
+        Self::new(Sender { id, is_member }, body)
+    }
+}
+
+fn arm(timer: u64, after: Span, out: &mut Out) {
+    out.push(OverlayOutput::Arm { timer, after });
+}
+
+impl Overlay for Swim {
+    fn name(&self) -> &'static str {
+        PLUGIN.name
+    }
+
+    fn handle(&mut self, now: Time, input: OverlayInput, out: &mut Out) {
+        match input {
+            OverlayInput::Members(list) => self.list(now, Arc::new(Directory::new(list)), out),
+            OverlayInput::Reachable(id, is_up) => self.reachable(now, id, is_up, out),
+            OverlayInput::Broadcast(content) => self.broadcast(now, content, out),
+            OverlayInput::Message { from, bytes } => self.message(now, from, &bytes, out),
+            OverlayInput::Timer(PERIOD) => self.period(now, out),
+            OverlayInput::Timer(ANSWER) => self.ask_others(now, out),
+            OverlayInput::Timer(ERRAND) => self.report_errands(now, out),
+            OverlayInput::Timer(VERDICT) => self.give_verdicts(now, out),
+            OverlayInput::Timer(_) => {}
+        }
+    }
+
+    fn stats(&self) -> OverlayStats {
+        self.stats
+    }
+
+    fn offers(&self) -> Offers {
+        Offers {
+            failure_detection: true,
+            peer_sampling: true,
+            broadcast: true,
+            observers: true,
+            datagrams: true,
+        }
+    }
+
+    fn parameters(&self) -> Vec<OverlayParameter> {
+        Settings::parameters()
+    }
+
+    fn set(&mut self, name: &str, value: u64) {
+        self.settings.set(name, value);
+    }
+
+    fn notice(&mut self, _now: Time, notice: Notice, out: &mut Out) {
+        match notice {
+            Notice::Kept(_) => {} // the others remember its incarnation
+            Notice::Observers(observers) => {
+                self.group.observers = observers.into_iter().map(|(id, _)| id).collect();
+                self.forget_strangers(out);
+            }
+            Notice::Tags(tags) => {
+                self.news.tags = packet::lines_of(&tags);
+                self.say_what_changed();
+            }
+            Notice::Leave => self.leave(out),
+        }
+    }
+
+    fn is_datagram(&self, bytes: &[u8]) -> bool {
+        packet::is_datagram(bytes)
+    }
+
+    fn peer(&self, id: &MemberId) -> Option<PeerReport> {
+        if !self.group.lists(id) {
+            return None; // observers are not probed
+        }
+        let entry = self.table.entry(*id);
+        let word = entry.record.word.as_ref();
+        Some(PeerReport {
+            liveness: entry.liveness(),
+            incarnation: Some(entry.record.incarnation()),
+            tags: packet::tags_of(word.map_or(&[], |word| &word.tags)),
+            round_trip: self.probes.round_trips.of(id),
+        })
+    }
+
+    fn report(&self) -> OverlayReport {
+        let (counts, members) = (&self.counts, self.group.members.len());
+        let suspicion = self.settings.suspicion_timeout(members, usize::MAX);
+        // Each of the others picks this member for each of its probes with the same chance.
+        let others = members.saturating_sub(1).max(1) as f64;
+        let unprobed = (1.0 - (self.settings.probes as f64 / others).min(1.0)).powf(others);
+        OverlayReport {
+            neighbours: self.probes.feeder.into_iter().collect(),
+            counters: vec![
+                ("probes", counts.probes),
+                ("probes_late", counts.probes_late),
+                ("probes_failed", counts.probes_failed),
+                ("probes_for_others", counts.probes_for_others),
+                ("suspicions", counts.suspicions),
+                ("deaths", counts.deaths),
+                ("refutations", counts.refutations),
+                ("pulls", counts.pulls),
+            ],
+            gauges: vec![
+                ("probe_timeout_us", self.answer_timeout().0),
+                ("probe_chance_percent", (100.0 - 100.0 * unprobed) as u64),
+                ("slowdown", self.probes.slowdown),
+                ("suspicion_min_ms", suspicion.as_ms()),
+                ("transmissions", self.transmissions().into()),
+                ("records", self.table.len() as u64),
+                ("records_queued", self.news.queue.len() as u64),
+            ],
+        }
+    }
+
+    fn sample(&mut self, count: usize) -> Vec<MemberId> {
+        self.draw(count)
+    }
+
+    fn accusations(&self, id: &MemberId) -> Vec<Accusation> {
+        let record = self.table.entry(*id).record;
+        let accusers = record.accusers.iter();
+        accusers.map(|by| news::accusation(&record, by)).collect()
+    }
+}

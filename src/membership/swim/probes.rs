@@ -1,0 +1,446 @@
+//! The failure detector: probes in turn, through others and over the link, and how slow we are.
+//!
+//! Source: SWIM, section 3.1; Lifeguard, 'Local Health Aware Probe' and 'Buddy System'.
+//! In: periods, answers, links that fall. Out: probes, accusations.
+//! Holds: nobody is accused before every way to it was tried; a member probes neither itself nor
+//! an observer, and believes only the answer of its target or of a member that it asked.
+//! Elsewhere: what an accusation leads to (`news`).
+
+use std::collections::VecDeque;
+
+use rand::RngExt as _;
+
+use super::packet::Body;
+use super::round_trips::RoundTrips;
+use super::turns::Turns;
+use super::{ANSWER, ERRAND, Group, Letter, Out, PERIOD, Sender, Swim, arm};
+use crate::committee::MemberId;
+use crate::machine::{Span, Time};
+use crate::membership::{DATAGRAM_BYTES_MAX, Liveness, OverlayOutput};
+
+/// Probes that are made for one other member at a time; it is not answered beyond.
+const ERRANDS_EACH_MAX: usize = 16;
+/// Probes that are made for others at a time; they are not answered beyond.
+const ERRANDS_MAX: usize = 256;
+/// Members that wait for a probe out of turn; further ones wait for their turn.
+const URGENT_MAX: usize = 16;
+/// Turns that are passed over in a period since their members are gone.
+const SKIPPED_MAX: usize = 256;
+
+/// Bytes of a packet that every path carries, with what the host puts around it.
+const SMALL_BYTES: usize = 420;
+/// After so many larger probes in a row without a direct answer, packets are small for a while.
+const LARGE_LOST_MAX: u8 = 6;
+/// Periods until large packets are tried again.
+const SMALL_PERIODS: u64 = 100;
+
+/// What the failure detector remembers.
+#[derive(Debug, Default)]
+pub(super) struct Probes {
+    /// The number of the last probe; those of an earlier life are lower.
+    number: u64,
+    /// When this period ends; none before the first list.
+    period_end: Option<Time>,
+    turns: Turns,
+    urgent: VecDeque<MemberId>,
+    /// Those of this period that have no answer yet.
+    open: Vec<Probe>,
+    errands: VecDeque<Errand>,
+    pub(super) round_trips: RoundTrips,
+    /// What periods and waits are multiplied by: Lifeguard's score of local health, plus one.
+    pub(super) slowdown: u64,
+    /// Who sends every broadcast to this observer.
+    pub(super) feeder: Option<MemberId>,
+    large_lost: u8,
+    small_until: Time,
+}
+
+#[derive(Debug)]
+struct Probe {
+    number: u64,
+    target: MemberId,
+    /// The target's when it was probed: a later one has not failed to answer.
+    incarnation: u64,
+    sent: Time,
+    is_large: bool,
+    /// None until the direct answer is late; then those who were asked and have not said so too.
+    helpers: Option<Vec<(MemberId, bool)>>,
+}
+
+/// A probe that is made for another member.
+#[derive(Debug)]
+struct Errand {
+    number: u64,
+    target: MemberId,
+    /// Who asked, and its number for the probe.
+    asker: (MemberId, u64),
+    /// When the asker is told that there was no answer so far; none once it was.
+    nack_at: Option<Time>,
+    until: Time,
+}
+
+impl Probes {
+    pub(super) fn new(first_counter: u64) -> Self {
+        Self {
+            number: first_counter,
+            slowdown: 1,
+            ..Self::default()
+        }
+    }
+
+    /// The places of the list have changed.
+    pub(super) fn begin_pass(&mut self) {
+        self.turns = Turns::default();
+    }
+
+    pub(super) fn retain(&mut self, group: &Group) {
+        self.urgent.retain(|id| group.lists(id));
+        self.open.retain(|probe| group.lists(&probe.target));
+        self.errands.retain(|errand| group.lists(&errand.asker.0));
+        self.feeder = self.feeder.filter(|id| !group.is_member && group.knows(id));
+    }
+
+    /// The bytes that a packet may have.
+    pub(super) fn room(&self, now: Time) -> usize {
+        match now < self.small_until {
+            true => SMALL_BYTES,
+            false => DATAGRAM_BYTES_MAX,
+        }
+    }
+
+    /// A helper has no answer either, so the way to that helper is not at fault.
+    pub(super) fn nacked(&mut self, from: MemberId, number: u64) {
+        let probes = self.open.iter_mut().filter(|probe| probe.number == number);
+        for (helper, has_nacked) in probes.flat_map(|probe| probe.helpers.iter_mut().flatten()) {
+            *has_nacked |= *helper == from;
+        }
+    }
+
+    fn next_number(&mut self) -> u64 {
+        self.number = self.number.wrapping_add(1);
+        self.number
+    }
+}
+
+impl Swim {
+    /// Begins the first period at a moment of chance, so that members do not probe in step.
+    pub(super) fn start(&mut self, out: &mut Out) {
+        if self.probes.period_end.is_none() {
+            let after = Span(self.rng.random_range(0..self.settings.periods(1).0));
+            self.probes.period_end = Some(Time(0));
+            arm(PERIOD, after, out);
+        }
+    }
+
+    /// Ends a period and begins the next.
+    pub(super) fn period(&mut self, now: Time, out: &mut Out) {
+        if self.news.has_left {
+            return;
+        }
+        while let Some(probe) = self.probes.open.pop() {
+            self.conclude(now, &probe, out);
+        }
+        self.refute_if_due(now);
+        self.probes.errands.retain(|errand| errand.until > now);
+        if self.group.is_member {
+            self.probe_in_turn(now, out);
+        } else {
+            self.observe(now, out);
+        }
+        let period = self.settings.periods(self.probes.slowdown).0;
+        let jitter = period * self.settings.jitter_percent / 100;
+        let after = Span(self.rng.random_range(period - jitter..=period + jitter));
+        self.probes.period_end = Some(now + after);
+        arm(PERIOD, after, out);
+    }
+
+    /// A probe that had no answer in its period.
+    fn conclude(&mut self, now: Time, probe: &Probe, out: &mut Out) {
+        if self.probes.feeder == Some(probe.target) {
+            self.probes.feeder = None;
+        }
+        let Some(helpers) = &probe.helpers else {
+            return; // no other way was tried: this member stood still, or is an observer
+        };
+        if !self.table.is_gone(&probe.target) {
+            self.counts.probes_failed += 1;
+            let is_nack_missing = helpers.iter().any(|(_, has_nacked)| !has_nacked);
+            self.slow_down(1 + u64::from(is_nack_missing));
+            self.count_large(now, probe, false);
+        }
+        if self.table.incarnation(&probe.target) == probe.incarnation {
+            self.accuse(now, probe.target, out);
+        }
+    }
+
+    pub(super) fn slow_down(&mut self, by: u64) {
+        self.probes.slowdown = (self.probes.slowdown + by).min(self.settings.slowdown);
+    }
+
+    /// Probes those whose turn it is. One of the dead is probed besides, for as long as it is
+    /// listed: so the parts of a group find each other again.
+    fn probe_in_turn(&mut self, now: Time, out: &mut Out) {
+        let size = self.group.members.len();
+        let (mut living, mut dead) = (self.settings.probes, 1);
+        // Two passes hold everybody, wherever they begin.
+        for _ in 0..SKIPPED_MAX.min(2 * size) {
+            let place = self.probes.turns.next(size, &mut self.rng);
+            let id = self.group.members.id(place);
+            let left = match self.table.liveness(&id) {
+                Liveness::Left => continue,
+                Liveness::Dead => &mut dead,
+                Liveness::Unknown | Liveness::Alive | Liveness::Suspect => &mut living,
+            };
+            if *left > 0 && self.probe(now, id, out) {
+                *left -= 1;
+            }
+            if living == 0 {
+                break;
+            }
+        }
+        if let Some(id) = self.probes.urgent.pop_front() {
+            self.probe(now, id, out);
+        }
+        if !self.probes.open.is_empty() {
+            arm(ANSWER, self.answer_timeout(), out);
+        }
+    }
+
+    /// Whether `target` is probed now: this member is not, and nobody twice in a period.
+    fn probe(&mut self, now: Time, target: MemberId, out: &mut Out) -> bool {
+        let is_open = self.probes.open.iter().any(|probe| probe.target == target);
+        if is_open || target == self.seal.me() {
+            return false;
+        }
+        let number = self.probes.next_number();
+        self.ping(now, target, number, false, out);
+        let is_large = matches!(
+            out.last(),
+            Some(OverlayOutput::Send { bytes, .. }) if bytes.len() > SMALL_BYTES
+        );
+        self.await_answer(now, target, number, is_large);
+        true
+    }
+
+    fn await_answer(&mut self, now: Time, target: MemberId, number: u64, is_large: bool) {
+        self.counts.probes += 1;
+        self.probes.open.push(Probe {
+            number,
+            target,
+            incarnation: self.table.incarnation(&target),
+            sent: now,
+            is_large,
+            helpers: None,
+        });
+    }
+
+    fn ping(&mut self, now: Time, to: MemberId, number: u64, by_link: bool, out: &mut Out) {
+        let tells = match self.table.liveness(&to) {
+            Liveness::Unknown | Liveness::Alive => false,
+            Liveness::Suspect => self.settings.buddy == 1,
+            Liveness::Dead | Liveness::Left => true,
+        };
+        let letter = Letter {
+            by_link,
+            tells,
+            ..Letter::to_member(to, Body::Ping(number))
+        };
+        self.post(now, letter, out);
+    }
+
+    /// How long a direct answer is waited for. Half of the period is left for the other ways.
+    pub(super) fn answer_timeout(&self) -> Span {
+        let most = self.settings.periods(1).0 / 2;
+        let least = Span::from_ms(self.settings.timeout_min_ms);
+        let measured = self.probes.round_trips.timeout();
+        let timeout = measured.map_or(most, |timeout| timeout.max(least).0.min(most));
+        Span(timeout * self.probes.slowdown)
+    }
+
+    /// Direct answers are late: others are asked, and the link is tried.
+    pub(super) fn ask_others(&mut self, now: Time, out: &mut Out) {
+        let mut open = std::mem::take(&mut self.probes.open);
+        let is_late = |probe: &&mut Probe| self.group.is_member && probe.helpers.is_none();
+        let late: Vec<_> = open.iter_mut().filter(is_late).collect();
+        // A member that stood still gives the other ways their time all the same.
+        let needed = Span(self.settings.periods(self.probes.slowdown).0 / 4);
+        if !late.is_empty() && self.probes.period_end < Some(now + needed) {
+            self.probes.period_end = Some(now + needed);
+            arm(PERIOD, needed, out);
+        }
+        for probe in late {
+            let is_gone = self.table.is_gone(&probe.target);
+            self.counts.probes_late += u64::from(!is_gone);
+            let count = if is_gone { 0 } else { self.settings.indirect };
+            let drawn = self.draw(count as usize + 1).into_iter();
+            let helpers = drawn.filter(|id| *id != probe.target).take(count as usize);
+            let helpers = probe
+                .helpers
+                .insert(helpers.map(|id| (id, false)).collect());
+            for (helper, _) in helpers {
+                let body = Body::PingFor(probe.number, probe.target);
+                self.post(now, Letter::to_member(*helper, body), out);
+            }
+            if self.settings.link_probe == 1 {
+                self.ping(now, probe.target, probe.number, true, out);
+            }
+        }
+        self.probes.open = open;
+    }
+
+    /// An answer, to a probe of ours or to one that is made for another.
+    pub(super) fn acked(
+        &mut self,
+        now: Time,
+        from: MemberId,
+        number: u64,
+        by_link: bool,
+        out: &mut Out,
+    ) {
+        let answers = |probe: &Probe| {
+            let mut helpers = probe.helpers.iter().flatten();
+            probe.number == number && (probe.target == from || helpers.any(|(id, _)| *id == from))
+        };
+        if let Some(index) = self.probes.open.iter().position(answers) {
+            let probe = self.probes.open.swap_remove(index);
+            let is_direct = probe.target == from && (!by_link || probe.helpers.is_none());
+            if is_direct {
+                self.probes.round_trips.add(&from, now - probe.sent);
+            }
+            self.count_large(now, &probe, is_direct);
+            self.probes.slowdown = (self.probes.slowdown - 1).max(1);
+            if self.probes.open.is_empty() {
+                out.push(OverlayOutput::Cancel(ANSWER));
+            }
+            return;
+        }
+        let answers = |errand: &Errand| errand.number == number && errand.target == from;
+        let index = self.probes.errands.iter().position(answers);
+        if let Some(errand) = index.and_then(|index| self.probes.errands.remove(index)) {
+            let (asker, number) = errand.asker;
+            self.post(now, Letter::to_member(asker, Body::Ack(number)), out);
+        }
+    }
+
+    /// Learns whether the network carries large datagrams.
+    fn count_large(&mut self, now: Time, probe: &Probe, has_arrived: bool) {
+        let probes = &mut self.probes;
+        if probe.is_large {
+            probes.large_lost = if has_arrived {
+                0
+            } else {
+                probes.large_lost + 1
+            };
+        }
+        if probes.large_lost == LARGE_LOST_MAX {
+            probes.large_lost = 0;
+            probes.small_until = now + self.settings.periods(SMALL_PERIODS);
+        }
+    }
+
+    /// Probes `target` for `from`.
+    pub(super) fn run_errand(
+        &mut self,
+        now: Time,
+        from: Sender,
+        theirs: u64,
+        target: MemberId,
+        out: &mut Out,
+    ) {
+        let is_between_members = from.is_member && self.group.is_member;
+        if !is_between_members || target == self.seal.me() || !self.group.lists(&target) {
+            self.stats.refused += 1; // its sender may know another list
+            return;
+        }
+        let errands = &self.probes.errands;
+        let of_sender = errands.iter().filter(|errand| errand.asker.0 == from.id);
+        if errands.len() == ERRANDS_MAX || of_sender.count() == ERRANDS_EACH_MAX {
+            self.stats.dropped += 1;
+            return;
+        }
+        self.counts.probes_for_others += 1;
+        let number = self.probes.next_number();
+        let wait = Span(self.answer_timeout().0.min(self.settings.periods(1).0 / 5));
+        self.probes.errands.push_back(Errand {
+            number,
+            target,
+            asker: (from.id, theirs),
+            nack_at: Some(now + wait),
+            until: now + self.settings.periods(1),
+        });
+        self.ping(now, target, number, false, out);
+        self.report_errands(now, out);
+    }
+
+    /// Tells those who asked that there was no answer so far.
+    pub(super) fn report_errands(&mut self, now: Time, out: &mut Out) {
+        let is_due = |errand: &mut Errand| errand.nack_at.take_if(|at| *at <= now).is_some();
+        let errands = self.probes.errands.iter_mut();
+        let due: Vec<_> = errands
+            .filter_map(|e| is_due(e).then_some(e.asker))
+            .collect();
+        for (asker, number) in due {
+            self.post(now, Letter::to_member(asker, Body::Nack(number)), out);
+        }
+        let waiting = self.probes.errands.iter().filter_map(|e| e.nack_at);
+        if let Some(next) = waiting.min() {
+            arm(ERRAND, next - now, out);
+        }
+    }
+
+    /// A new link stands: its other end hears what it missed, and whether it is taken for gone.
+    pub(super) fn greet(&mut self, now: Time, id: MemberId, out: &mut Out) {
+        if self.group.is_member && self.table.liveness(&id) != Liveness::Alive {
+            let number = self.probes.next_number();
+            self.ping(now, id, number, true, out);
+        }
+        self.offer_latest(now, id, out);
+    }
+
+    /// A link that falls is a reason to probe, and no more.
+    pub(super) fn link_fell(&mut self, now: Time, id: MemberId, out: &mut Out) {
+        let probes = &mut self.probes;
+        let has_room = probes.urgent.len() < URGENT_MAX && !probes.urgent.contains(&id);
+        if self.group.is_member && has_room && self.group.lists(&id) && !self.table.is_gone(&id) {
+            probes.urgent.push_back(id);
+        }
+        if probes.feeder.take_if(|feeder| *feeder == id).is_some() {
+            self.follow(now, out);
+        }
+    }
+
+    /// An observer's period: it asks its feeder to go on, and anybody for what it may have missed.
+    fn observe(&mut self, now: Time, out: &mut Out) {
+        self.follow(now, out);
+        if let Some(id) = self.draw_linked(|_, _| true) {
+            let to = Sender {
+                id,
+                is_member: self.group.lists(&id),
+            };
+            let ping = Body::Ping(self.probes.next_number());
+            self.post(now, Letter::new(to, ping), out);
+        }
+    }
+
+    /// Follows a living member where one is linked, or else another observer.
+    fn follow(&mut self, now: Time, out: &mut Out) {
+        let is_living =
+            |swim: &Self, id: &MemberId| swim.group.lists(id) && !swim.table.is_gone(id);
+        let kept = self.probes.feeder;
+        let feeder = kept.filter(|id| is_living(self, id));
+        let feeder = feeder.or_else(|| self.draw_linked(is_living)).or(kept);
+        self.probes.feeder = feeder.or_else(|| self.draw_linked(|_, _| true));
+        if let Some(feeder) = self.probes.feeder {
+            let number = self.probes.next_number();
+            self.post_bare(feeder, Body::Follow(number), (&[], &[]), out);
+            self.await_answer(now, feeder, number, false);
+        }
+    }
+
+    fn draw_linked(&mut self, fits: fn(&Self, &MemberId) -> bool) -> Option<MemberId> {
+        let linked = self.group.linked.iter().copied();
+        let fitting: Vec<_> = linked.filter(|id| fits(self, id)).collect();
+        let pick = self.rng.random_range(0..fitting.len().max(1));
+        fitting.get(pick).copied()
+    }
+}

@@ -1,0 +1,110 @@
+//! The numbers that the settings may give `swim`, and what follows from them and the group's size.
+//!
+//! Source: SWIM, section 5; Lifeguard, 'Local Health Aware Suspicion'.
+//! Holds: every logarithm is the natural one; that to base ten leaves members out.
+
+use super::packet::ACCUSERS_MAX;
+use crate::machine::Span;
+use crate::membership::OverlayParameter;
+
+/// See [`PARAMETERS`].
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Settings {
+    pub(super) period_ms: u64,
+    pub(super) probes: u64,
+    pub(super) indirect: u64,
+    pub(super) link_probe: u64,
+    pub(super) timeout_min_ms: u64,
+    pub(super) jitter_percent: u64,
+    pub(super) retransmit: u64,
+    pub(super) pull_periods: u64,
+    pub(super) suspicion: u64,
+    pub(super) confirmations: u64,
+    pub(super) slowdown: u64,
+    pub(super) buddy: u64,
+}
+
+/// A suspicion that nobody confirms lasts so many times the least.
+const UNCONFIRMED: f64 = 6.0;
+
+/// Name, default, least and most, field, and a line for people.
+type Row = (&'static str, [u64; 3], Field, &'static str);
+type Field = fn(&mut Settings) -> &mut u64;
+
+#[rustfmt::skip]
+const PARAMETERS: [Row; 12] = [
+    ("period_ms", [1_000, 20, 60_000], |s| &mut s.period_ms,
+        "time from one round of probes to the next"),
+    ("probes", [1, 1, 16], |s| &mut s.probes,
+        "members that are probed in a period"),
+    ("indirect", [3, 0, 8], |s| &mut s.indirect,
+        "members that are asked to probe one that did not answer"),
+    ("link_probe", [1, 0, 1], |s| &mut s.link_probe,
+        "whether one that did not answer is probed over its link too"),
+    ("timeout_min_ms", [20, 0, 30_000], |s| &mut s.timeout_min_ms,
+        "least wait for an answer before others are asked"),
+    ("jitter_percent", [10, 0, 25], |s| &mut s.jitter_percent,
+        "how much a period is longer or shorter, by chance"),
+    ("retransmit", [3, 0, 16], |s| &mut s.retransmit,
+        "news rides on so many times ln(members + 1) messages"),
+    ("pull_periods", [5, 0, 1_000], |s| &mut s.pull_periods,
+        "least periods between two requests for missed news; 0 is never"),
+    ("suspicion", [3, 0, 100], |s| &mut s.suspicion,
+        "a confirmed suspicion lasts so many times ln(members + 1) periods"),
+    ("confirmations", [2, 0, ACCUSERS_MAX as u64 - 1], |s| &mut s.confirmations,
+        "further accusers that confirm a suspicion; without any it lasts six times as long"),
+    ("slowdown", [8, 1, 16], |s| &mut s.slowdown,
+        "a member that seems slow itself stretches its period up to so many times"),
+    ("buddy", [1, 0, 1], |s| &mut s.buddy,
+        "whether a probe of a suspect tells it of the suspicion first"),
+];
+
+impl Settings {
+    /// The defaults.
+    pub(super) fn new() -> Self {
+        let mut settings = Self::default();
+        for (_, [default, ..], field, _) in PARAMETERS {
+            *field(&mut settings) = default;
+        }
+        settings
+    }
+
+    pub(super) fn parameters() -> Vec<OverlayParameter> {
+        let parameter = |(name, [default, least, most], _, about): Row| OverlayParameter {
+            name,
+            about,
+            default,
+            range: least..=most,
+        };
+        PARAMETERS.map(parameter).into()
+    }
+
+    /// Sets the parameter of that name to the nearest value that it may have.
+    pub(super) fn set(&mut self, name: &str, value: u64) {
+        if let Some((_, [_, least, most], field, _)) = PARAMETERS.iter().find(|row| row.0 == name) {
+            *field(self) = value.clamp(*least, *most);
+        }
+    }
+
+    pub(super) fn periods(&self, count: u64) -> Span {
+        Span::from_ms(self.period_ms * count)
+    }
+
+    /// On how many messages of a member a piece of news rides.
+    pub(super) fn transmissions(&self, members: usize) -> u32 {
+        (self.retransmit as f64 * (members as f64).ln_1p()).ceil() as u32
+    }
+
+    /// How long a suspect has to refute so many accusers.
+    pub(super) fn suspicion_timeout(&self, members: usize, accusers: usize) -> Span {
+        let least = self.periods(self.suspicion).0 as f64 * (members as f64).ln_1p();
+        // Neither the suspect nor its first accuser can confirm.
+        let expected = self.confirmations.min(members.saturating_sub(2) as u64);
+        if expected == 0 {
+            return Span(least as u64);
+        }
+        let confirmed = (accusers.max(1) as f64).ln() / (expected as f64).ln_1p();
+        let most = least * UNCONFIRMED;
+        Span((most - (most - least) * confirmed).max(least) as u64)
+    }
+}
