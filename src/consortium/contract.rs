@@ -105,6 +105,8 @@ pub enum Timer {
     Fetch,
     /// The newest certificate is spread.
     Tell,
+    /// Those to whom blocks are pushed are told of a certificate that they should have by now.
+    Remind,
     /// A timer of the group engine.
     Engine(u64),
     /// A timer of the overlay.

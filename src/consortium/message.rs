@@ -27,6 +27,8 @@ pub const DIGESTS_MAX: usize = 256;
 pub const EXTENT_BLOCKS_MAX: usize = 1024;
 /// Bytes of a message on the votes' lane, at most.
 pub const VOTES_BYTES_MAX: usize = 1 << 20;
+/// Bytes of a message of the overlay on that lane, at most: every certificate fits.
+const OVERLAY_URGENT_BYTES_MAX: usize = 32 << 10;
 
 /// A block as it is stored and served: its header and what the header binds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,6 +152,8 @@ impl Message {
     pub fn lane(&self) -> Lane {
         match self {
             Message::Batch(_) | Message::Extent(_) => Lane::Bulk,
+            // Blocks that are pushed hold up no vote.
+            Message::Overlay(bytes) if bytes.len() > OVERLAY_URGENT_BYTES_MAX => Lane::Bulk,
             // Behind everything that consensus says, asks too: whoever waits for them can.
             Message::Bootstrap(_) => Lane::Bulk,
             Message::Order(_) | Message::Persist(_) | Message::Held(_) => Lane::Votes,

@@ -12,6 +12,7 @@ use super::blocks::apply::Chain;
 use super::blocks::certify::Seals;
 use super::blocks::plugins::{PlugError, Plugins};
 use super::blocks::proposal_pacing::Pacing;
+use super::blocks::spread::Spreading;
 use super::catchup::anchor_votes::AnchorVotes;
 use super::catchup::machine::{self as catchup, CatchUp};
 use super::checkpoints::Checkpoints;
@@ -130,6 +131,7 @@ pub struct Consortium {
     pub(crate) pacing: Pacing,
     pub(crate) catchup: CatchUp,
     pub(crate) plugins: Plugins,
+    pub(crate) spreading: Spreading,
     /// Where the group engine agrees with the others before it emits.
     pub(crate) gate: Option<Gate>,
     /// Where an engine orders in the committee, and no leader.
@@ -221,6 +223,7 @@ impl Consortium {
             pacing: Pacing::default(),
             catchup: CatchUp::in_view(options.me, &view),
             plugins,
+            spreading: Spreading::default(),
             gate,
             leaderless,
             witnessed,
@@ -497,6 +500,7 @@ impl Consortium {
             Timer::Propose => {} // Behind every input the leader looks whether it may propose.
             Timer::Fetch => self.catch_up(now, catchup::Input::Timer, out),
             Timer::Tell => self.spread_newest(now, out),
+            Timer::Remind => self.remind(out),
             Timer::Committee(timer) => self.drive_committee(now, EngineInput::Timer(timer), out),
             Timer::Gate => self.on_gate_tick(now, out),
             Timer::Engine(timer) => self.tell_engine(now, EngineInput::Timer(timer), out),

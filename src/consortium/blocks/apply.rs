@@ -241,6 +241,9 @@ impl Consortium {
         if is_sealed && mutants::is(Mutant::EagerPersist) {
             self.seal(now, height, digest, out);
         }
+        if expected.is_none() {
+            self.gather_block(&applied.block);
+        }
         let register = applied.register.clone();
         out.save(Record::Block(applied.block.clone()));
         out.emit(Event::Applied(Box::new(applied)));

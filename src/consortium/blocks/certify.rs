@@ -191,7 +191,7 @@ impl Consortium {
         let height = certificate.ballot.height;
         self.pacing.answered(height, self.pool.ready_bytes(), now);
         // It is its own proof, and a quorum holds the block: nobody has to wait until it is saved.
-        self.spread(&certificate, out);
+        self.spread(now, &certificate, out);
         out.emit(Event::Certified(certificate.clone()));
         out.save(Record::Certificate(certificate.clone()));
         self.chain.recent = self.chain.recent.split_off(&height);

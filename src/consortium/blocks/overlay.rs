@@ -3,7 +3,7 @@
 //! In: the certified list, links, messages, notices of the driver. Out: messages, timers,
 //! deliveries. Holds: the overlay hears only of those who run it too, so a member on another one
 //! is neither sent to nor accused. Elsewhere: the overlays (`membership`), what a delivered
-//! certificate means (`plugins`), which way a message takes (`node`).
+//! certificate means (`spread`), which way a message takes (`node`).
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -180,9 +180,11 @@ impl Consortium {
                     None => self.on_delivery(now, origin, &bytes, out),
                 },
                 OverlayOutput::Suspect(member) => {
+                    self.catchup.suspect(member, true);
                     out.emit(Event::Changed(Change::Reached(member, false)));
                 }
                 OverlayOutput::Trust(member) => {
+                    self.catchup.suspect(member, false);
                     out.emit(Event::Changed(Change::Reached(member, true)));
                 }
                 OverlayOutput::Fault(fault) => {

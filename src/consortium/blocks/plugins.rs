@@ -5,11 +5,12 @@
 //! Out: certificates that the whole membership agrees on. Holds: nothing above `ordered` is final
 //! before the engine emits it; what it emitted is never undone.
 //! Elsewhere: the engines (`consensus`), hosting those that agree (`gate`) and the overlay
-//! (`overlay`).
+//! (`overlay`), what travels on it (`spread`).
 
 use bytes::Bytes;
 
 use super::overlay::HostedOverlay;
+use super::spread::CERTIFICATE_BYTES_MAX;
 use crate::blocks::codec;
 use crate::committee::{Certificate, Height, MemberId};
 use crate::consensus::{
@@ -17,18 +18,12 @@ use crate::consensus::{
     Finality, Item, Mark, Participant,
 };
 use crate::consortium::contract::{Fault, FaultKind, Record, Timer};
-use crate::consortium::forks::block_of;
 use crate::consortium::journal::Entry;
-use crate::consortium::message::{HearError, Message};
+use crate::consortium::message::Message;
 use crate::consortium::replica::{Consortium, Out};
-use crate::machine::{Span, Time, To};
+use crate::machine::Time;
+use crate::membership::List;
 use crate::membership::register::Register;
-use crate::membership::{List, OverlayInput};
-
-/// Bytes of an encoded certificate, at most.
-const CERTIFICATE_BYTES_MAX: usize = 64 << 10;
-/// Certificates are spread this often at most: only the newest matters.
-const SPREAD_EVERY: Span = Span::from_ms(50);
 
 /// The plug-ins that a chain and a member have chosen.
 pub(crate) struct Plugins {
@@ -37,8 +32,6 @@ pub(crate) struct Plugins {
     /// What its emissions are worth.
     pub(crate) finality: Finality,
     pub(crate) overlay: HostedOverlay,
-    /// A certificate waits to be spread.
-    is_armed: bool,
     /// What the group engine journalled and may not be dropped, each with its place.
     pub(crate) journal: Vec<(u64, Bytes)>,
 }
@@ -76,7 +69,6 @@ impl Plugins {
             engine: None,
             finality: Finality::Certificate,
             overlay: HostedOverlay::make(options)?,
-            is_armed: false,
             journal: Vec::new(),
         })
     }
@@ -225,59 +217,6 @@ impl Consortium {
                 },
                 out,
             );
-        }
-    }
-
-    /// A member spread a certificate; the overlay vouches for who said it, not for what it says.
-    pub(crate) fn on_delivery(&mut self, now: Time, who: MemberId, bytes: &[u8], out: &mut Out) {
-        let decoded: Result<Certificate, _> = codec::decode(bytes, CERTIFICATE_BYTES_MAX);
-        let is_old = decoded.as_ref().is_ok_and(|c| {
-            c.ballot.height <= self.certified() && self.witnessed.rival(block_of(c)).is_none()
-        });
-        if is_old {
-            return;
-        }
-        let view = decoded.as_ref().ok().map(|held| held.ballot.view);
-        let checked = decoded.map_err(HearError::from);
-        let checked = checked.and_then(|certificate| self.frame_checker().certificate(certificate));
-        match (checked, view) {
-            (Ok(certificate), _) => self.on_certificate(now, certificate, out),
-            (Err(HearError::OtherView { .. }), Some(view)) => {
-                self.on_elsewhere(now, who, view, out);
-            }
-            (Err(why), _) if why.is_innocent() => {}
-            (Err(_), _) => {
-                let (kind, evidence) = (FaultKind::BadMessage, None);
-                let fault = Fault {
-                    who,
-                    kind,
-                    evidence,
-                };
-                self.fault(fault, out);
-            }
-        }
-    }
-
-    /// Tells others of a new certificate: those without a seat at once, everybody else through the
-    /// overlay, the newest of a short while by whoever leads.
-    pub(crate) fn spread(&mut self, certificate: &Certificate, out: &mut Out) {
-        for observer in self.catchup.observers() {
-            out.send(
-                To::One(*observer),
-                Message::Certificate(certificate.clone()),
-            );
-        }
-        if self.ordering.is_leading() && !self.plugins.is_armed {
-            self.plugins.is_armed = true;
-            out.arm(Timer::Tell, SPREAD_EVERY);
-        }
-    }
-
-    pub(crate) fn spread_newest(&mut self, now: Time, out: &mut Out) {
-        self.plugins.is_armed = false;
-        if let Some(certificate) = self.certificate() {
-            let bytes = Bytes::from(codec::encode(certificate));
-            self.overlay(now, OverlayInput::Broadcast(bytes), out);
         }
     }
 }

@@ -160,6 +160,7 @@ impl Consortium {
     /// Asks for what the next blocks lack, their batches being let into the pool whatever their
     /// origin has there. Gives whether all of the next one is here.
     pub(crate) fn prefetch(&mut self, now: Time, out: &mut Out) -> bool {
+        self.take_pushed_batches(now, PREFETCH_BLOCKS, out);
         let next = self.chain.ledger.height().next();
         let (mut is_ready, mut bytes, mut lacking) = (true, 0, BTreeSet::new());
         for (height, source) in self.chain.pending.iter().take(PREFETCH_BLOCKS) {

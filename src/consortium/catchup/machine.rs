@@ -36,6 +36,8 @@ pub(crate) enum Input {
     Timer,
     /// The newest certificate that we know of is above what is applied.
     Certificate,
+    /// The overlay brought new certified blocks: their batches and the next ones come that way too.
+    Pushed,
     /// Certified blocks came that bring news.
     Blocks {
         /// Whether there were none here to go on with.
@@ -127,6 +129,10 @@ pub(crate) struct CatchUp {
     pub(super) faulty: usize,
     /// Whether we have no seat: then nobody tells us twice of a certificate.
     pub(super) is_observer: bool,
+    /// Whether blocks were pushed to us since the last poll was due.
+    pub(super) is_fed: bool,
+    /// Whether batches were asked for since none were lacking.
+    pub(super) is_pulling: bool,
     /// Whether a peer was asked for blocks that did not come yet.
     pub(super) awaits_blocks: bool,
     /// Whether a peer has its turn, which the timer ends.
@@ -147,6 +153,8 @@ impl CatchUp {
             checkpoint_hints: CheckpointHints::default(),
             faulty: Sizes::of(seats.len()).f,
             is_observer: !seats.contains(&me),
+            is_fed: false,
+            is_pulling: false,
             awaits_blocks: false,
             is_turn: false,
             is_fresh: false,
@@ -185,6 +193,7 @@ impl CatchUp {
                 self.ask_blocks(here, &mut out);
             }
             Input::Certificate => self.begin_turn(&mut out),
+            Input::Pushed => self.is_fed = true,
             Input::Blocks { are_first } => {
                 self.awaits_blocks = false;
                 if are_first {
@@ -207,7 +216,7 @@ impl CatchUp {
             }
             Input::Lacking(batches) => {
                 self.batches.lack(batches);
-                self.ask_batches(here, &mut out);
+                self.on_lacking(here, &mut out);
             }
             Input::Batch { digest, bytes } => {
                 if self.batches.arrive(&digest, bytes) {
@@ -234,6 +243,16 @@ impl CatchUp {
     /// Members to whom links stand.
     pub(crate) fn connected(&self) -> &BTreeSet<MemberId> {
         self.peers.connected()
+    }
+
+    /// Whether the overlay suspects `member`: then others are asked more often.
+    pub(crate) fn suspect(&mut self, member: MemberId, is_suspected: bool) {
+        self.peers.suspect(member, is_suspected);
+    }
+
+    /// Members to whom links stand and whom the overlay suspects all the same.
+    pub(crate) fn suspects(&self) -> impl Iterator<Item = &MemberId> {
+        self.peers.suspects()
     }
 
     /// Members without a seat to whom links stand: they are told of certificates.

@@ -1,7 +1,8 @@
 //! Whom a member asks: its peers take turns, and only those to whom a link stands.
 //!
-//! In: the seats of a view, links that stand and fall, members ahead of us. Out: whose turn it is.
-//! Holds: a peer to whom no link stands is passed over, unless there is no other.
+//! In: the seats of a view, links that stand and fall, members ahead of us, whom the overlay
+//! suspects. Out: whose turn it is. Holds: a peer to whom no link stands is passed over, unless
+//! there is no other; so is a suspect, but for one round in [`DOUBT_ROUNDS`].
 //! Elsewhere: what is asked and when a turn ends (`machine`).
 
 use std::collections::BTreeSet;
@@ -10,6 +11,9 @@ use crate::committee::{MemberId, SEATS_MAX};
 
 /// Members that are asked in turn, at most; further ones of a later view are not.
 const PEERS_MAX: usize = 2 * SEATS_MAX;
+/// Suspects have their turn in one round of so many: the overlay may be wrong about the only one
+/// that would answer.
+const DOUBT_ROUNDS: usize = 4;
 
 /// The members around us.
 #[derive(Debug)]
@@ -18,11 +22,15 @@ pub(crate) struct Peers {
     seated: BTreeSet<MemberId>,
     /// Members to whom links stand.
     connected: BTreeSet<MemberId>,
+    /// Whom the overlay suspects; bounded by those that it was told of in this view.
+    suspected: BTreeSet<MemberId>,
     /// Seats aside from ourselves, in the order in which they are asked, and members that stand
     /// in a later view: of those who sit in this one nobody may be left.
     order: Vec<MemberId>,
     /// The place of the one whose turn it is.
     turn: usize,
+    /// How often the turn came round, modulo [`DOUBT_ROUNDS`].
+    round: usize,
 }
 
 impl Peers {
@@ -37,8 +45,10 @@ impl Peers {
         Self {
             seated: seats.iter().copied().collect(),
             connected: BTreeSet::new(),
+            suspected: BTreeSet::new(),
             order,
             turn: 0,
+            round: 0,
         }
     }
 
@@ -50,6 +60,19 @@ impl Peers {
     /// The links to a member fell.
     pub(super) fn disconnect(&mut self, member: &MemberId) {
         self.connected.remove(member);
+    }
+
+    /// The overlay suspects a member, or does no more.
+    pub(super) fn suspect(&mut self, member: MemberId, is_suspected: bool) {
+        match is_suspected {
+            true => self.suspected.insert(member),
+            false => self.suspected.remove(&member),
+        };
+    }
+
+    /// Suspects to whom links stand.
+    pub(super) fn suspects(&self) -> impl Iterator<Item = &MemberId> {
+        self.suspected.intersection(&self.connected)
     }
 
     /// A member that is connected stands in a later view: it has what we lack.
@@ -91,19 +114,32 @@ impl Peers {
         order.filter(|peer| self.connected.contains(peer))
     }
 
-    /// Whom to ask: whoever's turn it is while it is connected, else the next that is; where nobody
-    /// is known to be, whoever's turn it is.
+    /// Whom to ask: whoever's turn it is while it is connected and not passed over as a suspect,
+    /// else the next such; where nobody is connected, whoever's turn it is.
     pub(super) fn current(&mut self) -> Option<MemberId> {
-        let count = self.order.len();
-        let places = (self.turn..self.turn + count).map(|turn| turn % count);
-        let mut connected = places.filter(|place| self.connected.contains(&self.order[*place]));
-        self.turn = connected.next().unwrap_or(self.turn);
-        self.order.get(self.turn).copied()
+        let is_any = self.reachable().next().is_some();
+        let has_choice = self.reachable().any(|peer| !self.suspected.contains(peer));
+        loop {
+            let peer = *self.order.get(self.turn)?;
+            let narrows = has_choice && self.round + 1 < DOUBT_ROUNDS;
+            let is_passed = narrows && self.suspected.contains(&peer);
+            if !is_any || self.connected.contains(&peer) && !is_passed {
+                return Some(peer);
+            }
+            self.pass_turn();
+        }
     }
 
     /// The present peer has had its turn: the next one is asked.
     pub(super) fn next(&mut self) -> Option<MemberId> {
-        self.turn = (self.turn + 1) % self.order.len().max(1);
+        self.pass_turn();
         self.current()
+    }
+
+    fn pass_turn(&mut self) {
+        self.turn = (self.turn + 1) % self.order.len().max(1);
+        if self.turn == 0 {
+            self.round = (self.round + 1) % DOUBT_ROUNDS;
+        }
     }
 }

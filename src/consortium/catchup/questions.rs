@@ -10,6 +10,9 @@ use super::machine::{CatchUp, Output, PATIENCE, POLL, Surroundings};
 use crate::committee::{Height, MemberId};
 use crate::crypto::Digest;
 
+/// Who is further behind the newest certificate waits for nothing that was pushed.
+const PUSHED_BLOCKS_MAX: u64 = 32;
+
 impl CatchUp {
     /// Somebody gives what we lack.
     pub(super) fn progress(&mut self) {
@@ -70,6 +73,17 @@ impl CatchUp {
         self.peers.current().filter(|_| round % 8 == 1)
     }
 
+    /// Batches of pushed blocks may have been overtaken by them, and get a turn to come.
+    pub(super) fn on_lacking(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
+        let lacks = self.batches.hold_up_blocks();
+        self.is_pulling &= lacks;
+        let is_near = self.is_fed && here.distance() <= PUSHED_BLOCKS_MAX;
+        match lacks && is_near && !self.is_pulling {
+            true => self.begin_turn(out),
+            false => self.ask_batches(here, out),
+        }
+    }
+
     /// Asks for missing batches, the first time of whoever leads: its proposals name them.
     pub(super) fn ask_batches(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
         // Batches of a proposal are on their way mostly, and the timer asks once more. Who follows
@@ -93,6 +107,7 @@ impl CatchUp {
             return;
         }
         self.batches.ask(&missing);
+        self.is_pulling = true;
         self.is_fresh = self.is_turn;
         out.push(Output::AskBatches(peer, missing));
         self.begin_turn(out);
@@ -123,9 +138,10 @@ impl CatchUp {
     }
 
     /// Without a seat nobody tells us twice of a certificate, so now and then we ask for what
-    /// follows.
+    /// follows, unless that is pushed to us.
     pub(super) fn poll(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
-        if let Some(peer) = self.peers.current() {
+        let is_fed = std::mem::take(&mut self.is_fed);
+        if let Some(peer) = self.peers.current().filter(|_| !is_fed) {
             out.push(Output::AskBlocks(peer, here.reach.next()));
         }
         out.push(Output::Arm(POLL));

@@ -114,6 +114,11 @@ impl Scene {
                 self.here.follows = true;
                 Input::Blocks { are_first }
             }
+            ["pushed"] => Input::Pushed,
+            ["(the", "overlay", "suspects", who, "now)"] => {
+                self.machine.suspect(member(who), true);
+                return None;
+            }
             ["more"] => Input::More,
             ["applied", last] => {
                 self.here.applied = height(last);
@@ -532,4 +537,57 @@ fn strands_at(given: u64) -> bool {
 fn one_that_gives_blocks_as_slowly_as_they_are_made_keeps_nobody_from_a_checkpoint() {
     assert!(strands_at(1));
     assert!(!strands_at(32));
+}
+
+#[test]
+fn a_suspect_has_its_turn_in_one_round_of_four() {
+    let mut peers = Peers::new(member("a"), &SEATS.map(member));
+    ["b", "c", "d"]
+        .into_iter()
+        .for_each(|who| peers.connect(member(who)));
+    let turns = |peers: &mut Peers, count: usize| -> String {
+        let asked = (0..count).filter_map(|_| peers.next());
+        asked.map(|peer| name(&peer.0)).collect()
+    };
+    peers.suspect(member("b"), true);
+    peers.suspect(member("d"), true);
+    assert_eq!(turns(&mut peers, 12), "cccbcdcccbcd");
+    peers.suspect(member("c"), true);
+    assert_eq!(turns(&mut peers, 3), "bcd", "it never narrows to nothing");
+}
+
+#[test]
+fn a_suspect_whose_link_stands_costs_no_turn() {
+    play(
+        "a",
+        "connected b
+         connected c
+         (the overlay suspects b now)
+         certificate 300
+         -> ask c for blocks from 1
+         -> timer in 200ms",
+    );
+}
+
+#[test]
+fn batches_of_pushed_blocks_get_one_turn_to_come_and_nobody_is_polled_meanwhile() {
+    play(
+        "z",
+        "connected b
+         pushed
+         blocks to 2
+         blocks lack 7 8
+         -> timer in 200ms
+         batch 7
+         timer
+         -> ask b for batches 8
+         -> timer in 200ms
+         batch 8
+         blocks lack
+         timer
+         -> timer in 2000ms
+         timer
+         -> ask b for blocks from 3
+         -> timer in 2000ms",
+    );
 }

@@ -386,7 +386,10 @@ impl Consortium {
         self.seals = Seals::default();
         self.witnessed = Witnessed::default();
         let connected = self.catchup.connected().clone();
-        self.catchup = CatchUp::in_view(self.options.me, &self.view);
+        let next = CatchUp::in_view(self.options.me, &self.view);
+        for member in std::mem::replace(&mut self.catchup, next).suspects() {
+            self.catchup.suspect(*member, true);
+        }
         self.pool.install(&self.view);
         self.forget_vacancies();
         self.checkpoints.enter();
