@@ -3,13 +3,14 @@
 //! Source: `docs/reference/formats.md`, 'Operations of the ledger'. In: bytes. Out: [`Act`]s, and
 //! back. Holds: the first byte is 0 and the second is no [`Operation`](super::Operation)'s, so on a
 //! ledger of version 1 they are malformed; what decodes is within every bound.
-//! Elsewhere: what they do (`draft`).
+//! Elsewhere: what they do (`draft`, `absence`).
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::absence::Absence;
 use super::names::is_signer_name;
-use super::operation::{MalformedError, OWN, Reader, Writer, is_own};
+use super::operation::{MalformedError, Motion, OWN, Reader, Writer, is_own};
 use crate::blocks::NAME_BYTES_MAX;
 use crate::crypto::{Digest, Domain, PublicKey, SecretKey, SignBytes, Signature};
 
@@ -34,6 +35,9 @@ pub enum Act {
     /// It moves that the application executes this operation in the name of all members, and
     /// approves; where that was moved before, it approves.
     MoveApplication(Bytes),
+    /// It moves that a member is excluded, with evidence that it is gone, and approves; where the
+    /// exclusion was moved before, it approves.
+    MoveAbsence(Absence),
 }
 
 /// A key's word that it is a member's client of one name, on one chain.
@@ -69,13 +73,17 @@ impl Act {
             Act::ListClient(..) => "list_client",
             Act::StrikeClient(_) => "strike_client",
             Act::MoveApplication(_) => "application",
+            Act::MoveAbsence(_) => "gone",
         }
     }
 
-    /// What names the ballot that it opens: its digest. None where it opens none.
+    /// What names the ballot that it opens. None where it opens none.
     pub fn ballot(&self) -> Option<Digest> {
-        let opens = matches!(self, Act::MoveApplication(_));
-        opens.then(|| Digest::of(Domain::Operation, &self.to_bytes()))
+        match self {
+            Act::ListClient(..) | Act::StrikeClient(_) => None,
+            Act::MoveApplication(_) => Some(Digest::of(Domain::Operation, &self.to_bytes())),
+            Act::MoveAbsence(absence) => Some(Motion::Exclude(absence.member()).ballot()),
+        }
     }
 
     /// The encoding that `docs/reference/formats.md` describes. What is out of bounds is written
@@ -89,6 +97,7 @@ impl Act {
             }
             Act::StrikeClient(name) => out.u8(20).bytes(name.as_bytes()),
             Act::MoveApplication(operation) => out.u8(21).bytes(operation),
+            Act::MoveAbsence(absence) => absence.write(out.u8(22)),
         };
         out.0
     }
@@ -114,6 +123,7 @@ impl Act {
                 let operation = operation.filter(|it| !it.is_empty() && !is_own(it))?;
                 Self::MoveApplication(Bytes::copy_from_slice(operation))
             }
+            [OWN, 22] => Self::MoveAbsence(Absence::read(&mut reader)?),
             _ => return None,
         };
         reader.0.is_empty().then_some(act)

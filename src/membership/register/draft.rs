@@ -162,6 +162,8 @@ impl<'a> Draft<'a> {
                 }
                 return self.vote(key, &id, true);
             }
+            // It changes the list, as every other exclusion does.
+            Act::MoveAbsence(_) => return Ok(Course::Register),
         }
         Ok(settled(Done::Effective))
     }

@@ -8,6 +8,7 @@
 //! Elsewhere: which transactions execute (`consortium::ledger`), when a view gives way
 //! (`fsm::view`), what others follow (`list`).
 
+mod absence;
 mod act;
 mod apply_operation;
 mod audit;
@@ -34,6 +35,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use self::absence::{ACCUSERS_MAX, ACCUSERS_MIN, Absence};
 pub use self::act::{Act, ClientRefusal, Consent, MOVED_BYTES_MAX};
 pub use self::audit::{AUDIT_MAX, Audit, Deed, Entry, Say};
 pub use self::ballot::{
@@ -238,7 +240,12 @@ impl Register {
         let noted = self.audit.count();
         let done = match Operation::from_bytes(operation) {
             Ok(operation) => self.act(place, signer, operation),
-            Err(MalformedError) => Err(Refusal::Malformed),
+            Err(MalformedError) => match Act::from_bytes(operation) {
+                Ok(Act::MoveAbsence(absence)) if self.knows_acts() => {
+                    self.move_absence(place, signer, &absence)
+                }
+                Ok(_) | Err(_) => Err(Refusal::Malformed),
+            },
         };
         // Nobody comes or goes without an entry in the audit trail.
         if let Some(roster) = self.roster.as_mut().filter(|_| self.audit.count() > noted) {

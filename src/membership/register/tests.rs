@@ -4,6 +4,7 @@
 //! strangers. Out: outcomes and the register after them. Holds: keys are of the simulated scheme.
 //! Elsewhere: operations inside blocks (`consortium::ledger`).
 
+mod absence;
 mod forms;
 #[cfg(feature = "threshold")]
 mod generation;

@@ -51,6 +51,11 @@ pub(super) fn own_json(application: &dyn Application, operation: &[u8]) -> Value
         }
         Act::StrikeClient(name) => shown["name"] = name.into(),
         Act::MoveApplication(moved) => shown["moved"] = application.operation_to_json(&moved),
+        Act::MoveAbsence(absence) => {
+            let accusers = absence.accusations().map(|one| one.accuser.to_string());
+            shown["member"] = absence.member().to_string().into();
+            shown["accusers"] = accusers.collect();
+        }
     }
     shown
 }

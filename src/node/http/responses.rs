@@ -435,6 +435,6 @@ fn keys(parts: &Parts, operation: &[u8]) -> Vec<Bytes> {
     }
     match Act::from_bytes(operation) {
         Ok(Act::MoveApplication(moved)) => parts.application.keys(&moved),
-        Ok(Act::ListClient(..) | Act::StrikeClient(_)) | Err(_) => Vec::new(),
+        Ok(Act::ListClient(..) | Act::StrikeClient(_) | Act::MoveAbsence(_)) | Err(_) => Vec::new(),
     }
 }

@@ -218,7 +218,9 @@ impl Checks {
                 }
                 // No vote hands the application what it would not let into a block.
                 Ok(Act::MoveApplication(moved)) => return self.check(&moved),
-                Ok(Act::ListClient(..) | Act::StrikeClient(_)) => return Ok(()),
+                Ok(Act::ListClient(..) | Act::StrikeClient(_) | Act::MoveAbsence(_)) => {
+                    return Ok(());
+                }
                 Err(_) => {}
             }
             let read = register::Operation::from_bytes(operation);
