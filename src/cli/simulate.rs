@@ -17,6 +17,7 @@ use super::failure::Failure;
 #[cfg(feature = "plants")]
 use super::output;
 use super::output::{Meter, Output, pairs};
+use super::tools;
 use crate::mutants::Mutant;
 use crate::sim::{
     self, Faults, Options, Report, Speed, Summary, TwinsReport, VillainKind, Violation,
@@ -24,6 +25,8 @@ use crate::sim::{
 
 /// About how many worlds it takes to shrink one.
 const WORLDS_TRIED: u64 = 50;
+/// Members and observers of one world, at most; with its newcomers they fit a set of 128.
+const MACHINES_MAX: usize = 108;
 /// What `--plant` calls all bugs, and how many seeds each is given.
 #[cfg(feature = "plants")]
 const EVERY_PLANT: &str = "all";
@@ -87,6 +90,13 @@ pub(crate) struct SimulateArgs {
     /// and votes.
     #[arg(long, default_value = "kv", value_parser = ["kv", "records"])]
     application: String,
+    /// The overlay, with its parameters if any; given several times, the machines take them in
+    /// turn.
+    #[arg(long, value_name = "CHOICE", conflicts_with = "twins")]
+    overlay: Vec<String>,
+    /// So many machines follow without being listed; else 0 or 1, as the seed draws.
+    #[arg(long, value_name = "N", conflicts_with = "twins")]
+    observers: Option<u32>,
     /// Runs every scenario of one doubled seat among four instead of a seed.
     #[arg(long, conflicts_with_all = ["seed", "seeds", "faults", "villain"])]
     twins: bool,
@@ -127,8 +137,20 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
         group_engine: args.group_engine.clone(),
         committee_engine: args.committee_engine.clone(),
         records: args.application == "records",
+        overlays: args.overlay.clone(),
+        observers: args.observers,
         plant: plant(args)?,
     };
+    for overlay in &options.overlays {
+        tools::known_overlay(overlay)?;
+    }
+    let observers = args.observers.unwrap_or_default() as usize;
+    if observers > 0 && options.members + observers > MACHINES_MAX {
+        return Err(Failure::usage(
+            format!("a world has {MACHINES_MAX} members and observers at most"),
+            "simulate --members 4 --observers 60",
+        ));
+    }
     if options.members == 0 || options.members > 100 {
         return Err(Failure::usage(
             "a world has 1 to 100 members",

@@ -77,6 +77,10 @@ pub struct Options {
     /// Whether the ledger is of version 2 and runs `records`, with spaces, names and votes; else it
     /// is of version 1 and runs `kv`.
     pub records: bool,
+    /// The overlays, as settings name them, which the machines take in turn; none for the default.
+    pub overlays: Vec<String>,
+    /// Machines that follow without being listed; none as the seed draws, 0 or 1.
+    pub observers: Option<u32>,
     /// Test only: the bug that its machines have; only with the feature `plants`.
     pub plant: Option<Mutant>,
 }
@@ -99,6 +103,8 @@ impl Options {
             group_engine,
             committee_engine,
             records,
+            overlays,
+            observers,
             plant,
         } = self;
         let mut replay = format!(
@@ -132,6 +138,12 @@ impl Options {
         if let Some(engine) = group_engine {
             replay += &format!(" --group-engine {engine}");
         }
+        for overlay in overlays {
+            replay += &format!(" --overlay {overlay}");
+        }
+        if let Some(observers) = observers {
+            replay += &format!(" --observers {observers}");
+        }
         if *records {
             replay += " --application records";
         }
@@ -159,6 +171,8 @@ impl Default for Options {
             group_engine: None,
             committee_engine: None,
             records: false,
+            overlays: Vec::new(),
+            observers: None,
             plant: None,
         }
     }

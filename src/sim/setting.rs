@@ -95,6 +95,7 @@ impl Setting {
         let mut villains = villain::draw(options);
         villains.extend(villain::draw_newcomers(options, newcomers));
         let drift = i64::try_from(strength(Fault::Drift, DRIFT_MAX)).expect("a small number");
+        let observers = rng.index(2);
         Self {
             seed: options.seed,
             world: (!is_complete).then_some(world),
@@ -102,7 +103,7 @@ impl Setting {
             weather,
             villains,
             newcomers,
-            observers: rng.index(2),
+            observers: options.observers.map_or(observers, |given| given as usize),
             later: newcomer_group.0 + usize::from(newcomer_group.1),
             founders: options.members,
             sync_us: [100, 1_000, 10_000][rng.index(3)],
@@ -184,6 +185,11 @@ impl Setting {
     /// The founders' identity keys.
     pub(crate) fn identities(&self) -> Vec<SecretKey> {
         (0..self.founders).map(|n| self.secret(0, n)).collect()
+    }
+
+    /// The identity key of machine `n`.
+    pub(crate) fn identity(&self, n: usize) -> SecretKey {
+        self.secret(0, n)
     }
 
     pub(crate) fn client_secret(&self, n: usize) -> SecretKey {

@@ -7,6 +7,7 @@ mod handover;
 #[cfg(feature = "hbbft")]
 mod leaderless;
 mod load;
+mod overlays;
 mod records;
 
 use super::event_queue::Happening;

@@ -217,6 +217,7 @@ impl World {
             Ok(message) if self.is_ambushed(sender, to, &message) => self.net.lost += 1,
             Ok(message) => {
                 self.note(4, to, [sender as u64, frame.length as u64]);
+                self.count_pulls(sender, to, &message);
                 if let Heard::Shorter(height) = message {
                     self.hear_hint(sender, to, height);
                 }

@@ -63,14 +63,15 @@ impl Ground {
             genesis: self.genesis.clone(),
             verifier: self.verifier,
             identity: identity.clone(),
-            overlay: "full-gossip".into(),
+            overlay: self.overlay_of(&me).into(),
             seed: Digest::of(Domain::Audit, me.0.as_bytes()).0,
             first_counter: (now.0 / 1_000) << 20,
             pace: self.setting.pace(),
             resend: Span(self.setting.resend_us),
             makes_keys: !self.by_id.get(&me).is_some_and(|n| self.setting.dodges(*n)),
         };
-        let replica = Consortium::new(options, restored, now).expect("founders make a view");
+        let mut replica = Consortium::new(options, restored, now).expect("founders make a view");
+        self.introduce(&mut replica, now);
         let running = Running::new(replica, app);
         Booted {
             running,

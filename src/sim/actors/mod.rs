@@ -8,6 +8,7 @@ pub(super) mod member;
 pub(super) mod membership_plan;
 pub(super) mod newcomers;
 pub(super) mod operators;
+mod overlays;
 pub(super) mod prefetched_blocks;
 pub(super) mod spaces;
 pub(super) mod state_sync;
