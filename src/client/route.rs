@@ -331,14 +331,16 @@ impl<'a> Routing<'a> {
     /// Looks after those that were asked; who hangs while another one is awake is left.
     fn leave_hanging(&mut self) {
         let liveness = self.known.liveness();
-        let other = self.known.member_order().pick(Instant::now(), &self.busy);
+        let taken = [self.busy.clone(), liveness.silent()].concat();
+        let other = self.known.member_order().pick(Instant::now(), &taken);
         liveness.look(&self.busy, other);
         for member in self.busy.clone() {
             if liveness.is_asleep(member) {
                 self.leave(member);
-                self.known
-                    .member_order()
-                    .failed(member, Instant::now(), None);
+                let unsuspected = liveness.unsuspected();
+                let mut member_order = self.known.member_order();
+                member_order.failed(member, Instant::now(), None);
+                member_order.prefer_among(&unsuspected);
             }
         }
     }

@@ -62,6 +62,8 @@ struct World {
     views: Builder,
     /// Nobody shows how.
     hides: bool,
+    /// Whom every overlay takes for gone.
+    suspects: Mutex<Vec<usize>>,
     /// Members that can be asked.
     doors: usize,
     /// What another group had executed before.
@@ -103,6 +105,7 @@ impl World {
         Arc::new(Self {
             views: Builder::new(&genesis),
             hides: false,
+            suspects: Mutex::default(),
             doors: 4,
             earlier: None,
             result: (b"", usize::MAX),
@@ -392,6 +395,12 @@ impl Transport for World {
                 proof: Some(Proof::Transaction(proof)),
             });
         Box::pin(std::future::ready(told))
+    }
+
+    fn suspects(&self, _: usize) -> Asked<'_, Vec<MemberId>> {
+        let suspects = self.suspects.lock().expect("no test panics here");
+        let id = |member: &usize| MemberId::of(&self.identities[*member].public());
+        Box::pin(std::future::ready(Ok(suspects.iter().map(id).collect())))
     }
 
     fn status(&self, member: usize) -> Asked<'_, Status> {

@@ -26,7 +26,7 @@ use crate::api::{
 };
 use crate::api::{DetailedBlock, EventFilter, PROOFS_KEYS_MAX, Records, Value, Views, Wait};
 use crate::blocks::{Chance, time};
-use crate::committee::{Height, ViewId};
+use crate::committee::{Height, MemberId, ViewId};
 use crate::crypto::PublicKey;
 
 /// Bytes of one answer, at most: a page of the largest block as JSON.
@@ -135,6 +135,11 @@ pub trait Transport: Send + Sync + 'static {
     /// no such values.
     fn doors(&self) -> &[Api] {
         &[]
+    }
+
+    /// Whom the overlay of one member takes for gone. A transport that cannot ask names nobody.
+    fn suspects(&self, _member: usize) -> Asked<'_, Vec<MemberId>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
     /// The present height and the number of executed transactions, as one member says.

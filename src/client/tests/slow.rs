@@ -50,6 +50,30 @@ async fn a_member_that_begins_to_hang_is_left_for_one_that_is_awake() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn after_a_member_that_hangs_a_suspect_is_asked_only_where_all_are_suspects() {
+    for (hanging, suspects) in [(1, 0), (2, 1), (1, 4)] {
+        let world = World::new([Acts::After(WELL); 4]);
+        let client = world.client(Options::default());
+        took(&client, Wait::Durable).await;
+        for member in 0..4 {
+            let status = world.status(member).await;
+            let liveness = client.shared.known.liveness();
+            liveness.note(member, Instant::now(), &status);
+        }
+        later(1_000).await;
+        let (last, ..) = *world.sent().last().expect("it was sent");
+        for step in 0..hanging {
+            world.acts.lock().expect("no test panics here")[(last + step) % 4] = Acts::Hangs;
+        }
+        let after = (1..=suspects).map(|step| (last + step) % 4);
+        *world.suspects.lock().expect("no test panics here") = after.collect();
+        took(&client, Wait::Durable).await;
+        let asked: Vec<usize> = world.sent().iter().map(|(member, ..)| *member).collect();
+        assert_eq!(asked, [last, last, (last + hanging) % 4]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_ledger_that_is_slow_gets_hardly_more_copies() {
     let world = World::new([Acts::After(3_000); 4]);
     let options = Options {
