@@ -345,10 +345,10 @@ pub(crate) struct BlockArgs {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DevArgs {
     /// Members with a seat.
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=64))]
+    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=128))]
     pub(crate) members: u16,
     /// Members without a seat: they follow, serve reads and pass submissions on.
-    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=16))]
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=64))]
     pub(crate) observers: u16,
     #[command(flatten)]
     pub(crate) founding: FoundingArgs,
@@ -435,8 +435,11 @@ pub(crate) struct InitArgs {
     #[arg(long, value_name = "FILE", default_value = "genesis.json")]
     pub(crate) out: PathBuf,
     /// Makes keys, folders and the document for a test of so many members below --dir.
-    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=64))]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=128))]
     pub(crate) members: Option<u16>,
+    /// The overlay in the settings of the members that it makes; `full-gossip` without it.
+    #[arg(long, value_name = "NAME", conflicts_with = "founder")]
+    pub(crate) overlay: Option<String>,
     /// The ledger's name.
     #[arg(long, default_value = "consortium")]
     pub(crate) name: String,

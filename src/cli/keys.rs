@@ -186,7 +186,10 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure
                 observers: Vec::new(),
                 parameters,
                 tables: super::args::Tables::default().name(),
-                overlay: node_access::default_overlay(),
+                overlay: match &args.overlay {
+                    Some(overlay) => tools::known_overlay(overlay)?,
+                    None => node_access::default_overlay(),
+                },
                 signs_operations: false,
                 founding,
             };

@@ -31,12 +31,16 @@ use crate::node::shell_quoting::word;
 const END_LIMIT: Duration = Duration::from_secs(8);
 /// Until the first transaction can be committed.
 const READY_LIMIT: Duration = Duration::from_secs(30);
-/// Between two looks at members that start.
+/// What each process adds to that, and to [`END_LIMIT`]: they share this machine.
+const PROCESS_LIMIT: Duration = Duration::from_millis(500);
+/// Between two looks at members that start, for each four of them.
 const READY_PAUSE: Duration = Duration::from_millis(20);
 /// How long those beyond a quorum are waited for.
 const LATE_LIMIT: Duration = Duration::from_secs(3);
 /// Members of a ledger for which no number was given.
 pub(crate) const MEMBERS_USUAL: usize = 4;
+/// Settings in our environment that are meant for every member.
+const PASSED_ON: [&str; 2] = ["CONSORTIUM_LOG_LEVEL", "CONSORTIUM_DATAGRAM_LOSS_PERCENT"];
 /// What a member says goes there.
 const LOG_FILE: &str = "member.log";
 
@@ -163,6 +167,7 @@ impl Processes {
         let seats = self.cluster.members.len();
         let quorum = Sizes::of(seats.max(1)).q;
         let mut since_quorum = None;
+        let count = self.count();
         loop {
             let asks = doors
                 .iter()
@@ -188,13 +193,17 @@ impl Processes {
             if alive < quorum {
                 return Err(self.too_few(alive, quorum));
             }
-            if start.elapsed() > READY_LIMIT {
+            if start.elapsed() > READY_LIMIT + PROCESS_LIMIT * count {
                 let what = format!("{ready} of {} members are ready in time", doors.len());
                 let next = format!("read {}/*/{LOG_FILE}", word(&self.dir));
                 return Err(Failure::new(Exit::TimedOut, what, next));
             }
-            sleep(READY_PAUSE).await;
+            sleep(READY_PAUSE * count.div_ceil(4)).await;
         }
+    }
+
+    fn count(&self) -> u32 {
+        u32::try_from(self.running.len()).unwrap_or(u32::MAX)
     }
 
     fn too_few(&self, alive: usize, quorum: usize) -> Failure {
@@ -247,8 +256,9 @@ impl Processes {
         self.running
             .iter_mut()
             .for_each(|process| process.input = None);
+        let limit = END_LIMIT + PROCESS_LIMIT * self.count();
         let waits = self.running.iter_mut().map(|process| process.child.wait());
-        let has_timed_out = timeout(END_LIMIT, join_all(waits)).await.is_err();
+        let has_timed_out = timeout(limit, join_all(waits)).await.is_err();
         for process in &mut self.running {
             process.note_end(&self.dir);
             if !has_timed_out {
@@ -370,7 +380,8 @@ fn spawn(member: &ClusterMember, has_seat: bool) -> Result<Process, Failure> {
         .kill_on_drop(true);
     // What was meant for us would override every member's own settings.
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("CONSORTIUM_") && name != "CONSORTIUM_LOG_LEVEL" {
+        let is_passed_on = PASSED_ON.iter().any(|passed| name == *passed);
+        if name.to_string_lossy().starts_with("CONSORTIUM_") && !is_passed_on {
             command.env_remove(name);
         }
     }

@@ -122,7 +122,14 @@ pub fn found(dir: &Path, cluster: &Cluster, founding: &Founding) -> Result<Genes
         furnish(&member_dir(number), &genesis, config, *address)?;
     }
     for (number, address) in cluster.observers.iter().enumerate() {
+        let mut neighbours = cluster.config.neighbours.clone();
+        // Every overlay but the default has observers pass blocks on to one another.
+        if neighbours.overlay != Neighbours::default().overlay {
+            neighbours.observers.clone_from(&observers);
+            neighbours.observers.remove(number);
+        }
         let config = Config {
+            neighbours,
             observer: true,
             name: format!("observer-{number}"),
             ..cluster.config.clone()

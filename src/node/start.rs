@@ -86,7 +86,8 @@ impl Node {
     /// Errors: [`NodeError::Ended`] beside those of [`Node::start`].
     pub(crate) fn start_under(options: Options, progress: &Progress) -> Result<Self, NodeError> {
         let mut files = MemberFiles::open(&options)?;
-        open_files::make_room(files.genesis.founders.len())?;
+        let observers = options.config.neighbours.observers.len();
+        open_files::make_room(files.genesis.founders.len() + observers)?;
         selftest::try_timing(&options.dir, &options.config, (&files.genesis, &files.me))?;
         progress.go_on()?;
         let prefetched = catch_up(&files, &options, progress)?;
