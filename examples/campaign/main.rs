@@ -17,6 +17,7 @@
 //! cargo run --release --example campaign -- restart --blocks 1000000   # root for cold starts
 //! cargo run --release --example campaign -- steady --minutes 60
 //! cargo run --release --example campaign -- neighbours --old FILE      # an earlier release
+//! cargo run --release --example campaign -- overlay --overlay hyparview --minutes 10
 //! cargo run --release --example campaign -- bench                      # etcd
 //! cargo run --release --example campaign -- pieces
 //! cargo run --release --example campaign -- growth --transactions 10000000
@@ -41,6 +42,7 @@ mod full;
 mod growth;
 mod kills;
 mod neighbours;
+mod overlay;
 mod pieces;
 mod power;
 mod records;
@@ -112,6 +114,8 @@ enum Campaign {
     Steady(steady::Words),
     /// Runs an earlier release beside this one in one committee.
     Neighbours(neighbours::Words),
+    /// Runs many observers over an overlay: idle while datagrams are lost, then while a third dies.
+    Overlay(overlay::Words),
     /// Measures the ledger against its goals, beside etcd; prints a table in markdown.
     Bench(bench::Words),
     /// Times each hot piece of a member by itself; prints a table in markdown.
@@ -147,6 +151,7 @@ fn main() -> ExitCode {
         Campaign::Restart(words) => restart::run(&plan, &words),
         Campaign::Steady(words) => steady::run(&plan, &words),
         Campaign::Neighbours(words) => neighbours::run(&plan, &words),
+        Campaign::Overlay(words) => Ok(overlay::run(&plan, &words)),
         Campaign::Bench(words) => bench::run(&plan, &words).map(Value::String),
         Campaign::Pieces => Ok(pieces::run().into()),
         Campaign::Growth(words) => growth::run(&plan, &words),

@@ -239,12 +239,7 @@ impl Members {
     /// Seconds of processor time that a member's process used so far, by proc(5).
     pub(crate) fn processor_seconds(&self, number: usize) -> f64 {
         let child = self.all[number].child.as_ref().expect("it runs");
-        let stat = fs::read_to_string(format!("/proc/{}/stat", child.id()));
-        let stat = stat.expect("Linux says it of a child");
-        let (_, fields) = stat.rsplit_once(") ").expect("a name in brackets");
-        let fields: Vec<&str> = fields.split_whitespace().collect();
-        let ticks = |at: usize| fields[at].parse::<f64>().expect("a number");
-        (ticks(11) + ticks(12)) / 100.0 // ticks, of which Linux counts a hundred a second
+        processor_seconds(child.id())
     }
 
     /// MiB that a member's process holds in memory, by proc(5).
@@ -488,6 +483,16 @@ impl Drop for Members {
             }
         }
     }
+}
+
+/// Seconds of processor time that the process `id` used so far, by proc(5).
+pub(crate) fn processor_seconds(id: u32) -> f64 {
+    let stat = fs::read_to_string(format!("/proc/{id}/stat"));
+    let stat = stat.expect("Linux says it of a process that runs");
+    let (_, fields) = stat.rsplit_once(") ").expect("a name in brackets");
+    let fields: Vec<&str> = fields.split_whitespace().collect();
+    let ticks = |at: usize| fields[at].parse::<f64>().expect("a number");
+    (ticks(11) + ticks(12)) / 100.0 // ticks, of which Linux counts a hundred a second
 }
 
 /// Sends the signal called `name` to the process `id`.

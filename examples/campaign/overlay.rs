@@ -1,0 +1,253 @@
+//! Runs a `dev` with many observers over one overlay: idle while datagrams are lost, then under
+//! load while a third of the observers is killed.
+//!
+//! In: an overlay, counts. Out: what idle processes cost, who was called dead, copies of each
+//! broadcast. Holds: nobody who lives is called dead; every survivor ends with the digest of the
+//! last block, which binds all before it. Elsewhere: the same in one process (`simulate`).
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+use std::num::NonZeroU32;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use consortium::client::Api;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+use tokio::runtime::Runtime;
+
+use super::Plan;
+use super::load::{Load, Size};
+use super::members::{LIMIT, processor_seconds};
+
+/// Puts a second, where none are asked for: every process of the machine executes each.
+const PER_SECOND: u32 = 50;
+/// How long links and views have to form before anything is measured.
+const SETTLE: Duration = Duration::from_secs(10);
+/// Between two looks at who has the last block.
+const PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Args)]
+pub(crate) struct Words {
+    /// The overlay, with its parameters if any.
+    #[arg(long, default_value = "hyparview")]
+    overlay: String,
+    /// Processes without a seat.
+    #[arg(long, default_value_t = 60)]
+    observers: usize,
+    /// Datagrams of a hundred that are lost, from the start to the end.
+    #[arg(long, default_value_t = 10, value_name = "PERCENT")]
+    loss: u8,
+    /// How long nothing is submitted and nobody is killed.
+    #[arg(long, default_value_t = 10.0)]
+    minutes: f64,
+}
+
+/// One process of the ledger.
+struct Process {
+    name: String,
+    api: String,
+    pid: u32,
+}
+
+/// A `dev`, whose processes end with it.
+struct Dev {
+    child: Child,
+    /// Members first; who was killed is taken out.
+    living: Vec<Process>,
+    runtime: Runtime,
+}
+
+pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
+    let mut folder = tempfile::Builder::new();
+    let folder = folder.prefix("campaign-").disable_cleanup(true).tempdir();
+    let folder = folder.expect("a folder");
+    eprintln!("overlay: in {}", folder.path().display());
+    let dir = folder.path().join("ledger");
+    let mut dev = Dev::start(plan, words, &dir);
+    let mut violations = Vec::new();
+    let idle = idle(&dev, words, &mut violations);
+    let load = load(&mut dev, plan, &dir, &mut violations);
+    drop(dev);
+    match violations.is_empty() {
+        true => fs::remove_dir_all(folder.path()).expect("our own folder"),
+        false => eprintln!("violations; kept: {}", folder.path().display()),
+    }
+    let facts = json!({
+        "overlay": words.overlay,
+        "members": plan.members,
+        "observers": words.observers,
+        "loss_percent": words.loss,
+        "idle": idle,
+        "load": load,
+    });
+    json!({ "campaign": "overlay", "facts": facts, "violations": violations })
+}
+
+/// Nothing happens but what the overlay and the links do by themselves.
+fn idle(dev: &Dev, words: &Words, violations: &mut Vec<String>) -> Value {
+    sleep(SETTLE);
+    eprintln!("idle for {} minutes", words.minutes);
+    let spent = || dev.living.iter().map(|one| processor_seconds(one.pid));
+    let (start, before) = (Instant::now(), spent().collect::<Vec<_>>());
+    let (counts, deaths) = ("consortium_overlay_counts_total", r#"name="deaths""#);
+    let deaths_before = dev.sum(counts, deaths);
+    sleep(Duration::from_secs_f64(words.minutes * 60.0));
+    let seconds = start.elapsed().as_secs_f64();
+    let percent = |(after, before): (f64, f64)| 100.0 * (after - before) / seconds;
+    let percents: Vec<f64> = spent().zip(before).map(percent).collect();
+    let called_dead = dev.sum(counts, deaths) - deaths_before;
+    let held_dead = dev.sum("consortium_overlay_members", r#"state="dead""#);
+    if called_dead + held_dead > 0.0 {
+        violations.push(format!(
+            "all live, and {called_dead} were called dead, {held_dead} are held for dead"
+        ));
+    }
+    let datagrams = |what: &str| dev.sum("consortium_datagrams_total", what);
+    json!({
+        "seconds": seconds,
+        "percent_of_a_core_mean": percents.iter().sum::<f64>() / percents.len() as f64,
+        "percent_of_a_core_most": percents.iter().copied().fold(0.0, f64::max),
+        "datagrams_sent": datagrams(r#"what="sent""#),
+        "datagrams_received": datagrams(r#"what="received""#),
+        "called_dead": called_dead,
+    })
+}
+
+/// Clients put while every third observer is killed.
+fn load(dev: &mut Dev, plan: &Plan, dir: &Path, violations: &mut Vec<String>) -> Value {
+    let size = Size {
+        per_second: plan.size.per_second.or(NonZeroU32::new(PER_SECOND)),
+        ..plan.size
+    };
+    let members = dev.living.iter().take(plan.members);
+    let doors: Vec<String> = members.map(|member| member.api.clone()).collect();
+    let load = Load::start("overlay", &dir.join("genesis.json"), &doors, size);
+    load.wait_for(plan.enough());
+    let before = dev.copies();
+    load.wait_for(2 * plan.enough());
+    let after = dev.copies();
+    let doomed = (plan.members..dev.living.len()).rev().step_by(3);
+    let killed: Vec<String> = doomed.map(|number| dev.kill(number)).collect();
+    eprintln!("{} observers are killed", killed.len());
+    load.wait_for(4 * plan.enough());
+    let puts = load.finish().puts.len();
+    let ended = Instant::now();
+    let (height, lagging) = dev.level();
+    violations.extend(lagging.iter().map(|name| format!("{name} lacks {height}")));
+    json!({
+        "puts": puts,
+        "blocks": height,
+        "killed": killed.len(),
+        "all_level_after_seconds": ended.elapsed().as_secs_f64(),
+        "before_the_kills": { "delivered": after.0 - before.0, "repeated": after.1 - before.1 },
+    })
+}
+
+impl Dev {
+    fn start(plan: &Plan, words: &Words, dir: &Path) -> Self {
+        let mut dev = Command::new(&plan.program);
+        dev.args(["dev", "--application", &plan.application])
+            .args(["--members", &plan.members.to_string()])
+            .args(["--observers", &words.observers.to_string()])
+            .args(["--overlay", &words.overlay, "--dir"])
+            .arg(dir)
+            .env("CONSORTIUM_DATAGRAM_LOSS_PERCENT", words.loss.to_string())
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(File::create(dir.with_extension("log")).expect("a file"));
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let mut dev = Self {
+            runtime: runtime.enable_all().build().expect("a runtime"),
+            child: dev.spawn().expect("it starts"),
+            living: Vec::new(),
+        };
+        let talk = BufReader::new(dev.child.stdout.take().expect("piped"));
+        let mut lines = talk.lines().map_while(Result::ok);
+        let is_ready = lines.any(|line| line == "CONSORTIUM_READY=1");
+        assert!(is_ready, "dev did not start: read {}.log", dir.display());
+        let cluster = fs::read(dir.join("cluster.json")).expect("dev writes it");
+        let cluster: Value = serde_json::from_slice(&cluster).expect("JSON");
+        let all = ["members", "observers"].map(|kind| cluster[kind].as_array());
+        let all = all.into_iter().flatten().flatten();
+        dev.living = all.map(|one| Process::of(one).expect("it runs")).collect();
+        dev
+    }
+
+    /// Ends a process as `kill -9` does; gives its name.
+    fn kill(&mut self, number: usize) -> String {
+        let process = self.living.remove(number);
+        signal(process.pid, Signal::KILL);
+        process.name
+    }
+
+    /// A metric with that label, summed over all who live.
+    fn sum(&self, metric: &str, label: &str) -> f64 {
+        let of = |process: &Process| -> f64 {
+            let text = self.runtime.block_on(process.door().metrics(LIMIT));
+            let text = text.expect("who lives answers");
+            let is_meant = |line: &&str| line.starts_with(metric) && line.contains(label);
+            let value = |line: &str| line.rsplit(' ').next()?.parse::<f64>().ok();
+            text.lines().filter(is_meant).filter_map(value).sum()
+        };
+        self.living.iter().map(of).sum()
+    }
+
+    /// Copies of broadcasts that were new where they came, and those that were not.
+    fn copies(&self) -> (f64, f64) {
+        let count = |what| self.sum("consortium_overlay_messages_total", what);
+        (count(r#"what="delivered""#), count(r#"what="repeated""#))
+    }
+
+    /// Waits until all have the same last block; gives its height, and who lacks it in the end.
+    fn level(&self) -> (u64, Vec<&str>) {
+        let start = Instant::now();
+        loop {
+            let tip = |process: &Process| {
+                let tip = self
+                    .runtime
+                    .block_on(process.door().status(LIMIT))
+                    .ok()?
+                    .tip;
+                Some((tip.height.0, tip.digest))
+            };
+            let tips: Vec<_> = self.living.iter().map(tip).collect();
+            let last = tips.iter().flatten().max().copied();
+            let lagging = self.living.iter().zip(tips).filter(|(_, tip)| *tip != last);
+            let lagging: Vec<&str> = lagging.map(|(one, _)| one.name.as_str()).collect();
+            if lagging.is_empty() || start.elapsed() > LIMIT {
+                return (last.expect("somebody answers").0, lagging);
+            }
+            sleep(PAUSE);
+        }
+    }
+}
+
+impl Drop for Dev {
+    fn drop(&mut self) {
+        signal(self.child.id(), Signal::TERM);
+        self.child.wait().ok();
+    }
+}
+
+impl Process {
+    fn of(entry: &Value) -> Option<Self> {
+        Some(Self {
+            name: entry["name"].as_str()?.into(),
+            api: entry["api"].as_str()?.into(),
+            pid: entry["pid"].as_u64()?.try_into().ok()?,
+        })
+    }
+
+    fn door(&self) -> Api {
+        Api::new(&self.api).expect("an address")
+    }
+}
+
+fn signal(pid: u32, signal: Signal) {
+    let pid = pid.try_into().ok().and_then(Pid::from_raw);
+    kill_process(pid.expect("a process"), signal).expect("it is ours");
+}
