@@ -7,17 +7,22 @@
 //!
 //! A program that is no ledger keeps the same list with [`SharedList`].
 
+pub(crate) mod basalt;
+pub(crate) mod brahms;
 mod budget;
 mod choice;
 mod consistency;
 pub(crate) mod directory;
 mod envelope;
 mod full_gossip;
+pub(crate) mod hyparview;
 mod list;
 mod notice;
+pub(crate) mod plumtree;
 pub mod register;
 mod registry;
 mod report;
+pub(crate) mod sampling;
 mod shared;
 pub(crate) mod swim;
 mod user_event;

@@ -29,6 +29,9 @@ pub fn overlays() -> Result<OverlayRegistry, OverlayRegistryError> {
     let mut registry = OverlayRegistry::default();
     registry.register(&full_gossip::PLUGIN)?;
     registry.register(&super::swim::PLUGIN)?;
+    registry.register(&super::hyparview::PLUGIN)?;
+    registry.register(&super::brahms::PLUGIN)?;
+    registry.register(&super::basalt::PLUGIN)?;
     for OverlayRegistration(plugin) in inventory::iter::<OverlayRegistration> {
         registry.register(plugin)?;
     }

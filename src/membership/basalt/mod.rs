@@ -1,0 +1,236 @@
+//! The `basalt` overlay: a view that is its own sample, so that floods gain nothing.
+//!
+//! Source: BASALT (Auvolat et al., 2023), algorithm 1. In: views of others. Out: a push and a pull
+//! in each round. Holds: a slot has the peer of lowest rank among all that it heard of since it
+//! was reset, however often it heard of each.
+//! Elsewhere: probing and neighbours (`sampling`), `docs/internals/sampling.md`.
+
+use bytes::Bytes;
+use rand::RngExt as _;
+
+use super::plumtree::{Plumtree, Post};
+use super::sampling::{Gossip, Ids, Probes, Ranker, Sampled, Sampler, VIEW_MAX};
+use super::{OverlayParameter, OverlayPlugin, OverlayReport, OverlaySetup};
+use crate::blocks::codec;
+use crate::committee::MemberId;
+
+/// The registry's entry.
+pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
+    name: "basalt",
+    about: "neighbours from a sample that lying members cannot tilt, however much they send",
+    make: |setup| Box::new(make(&setup)),
+};
+
+const VIEW: OverlayParameter = OverlayParameter {
+    name: "view",
+    about: "slots of the view",
+    default: 32,
+    range: 4..=VIEW_MAX as u64,
+};
+const LIFE: OverlayParameter = OverlayParameter {
+    name: "slot_life_rounds",
+    about: "rounds after which a slot searches anew; the more, the nearer to uniform and the staler",
+    default: 300,
+    range: 1..=1_000_000,
+};
+
+/// Bytes that are kept on disk: the overlay's name, the secret and the slots.
+const KEPT_BYTES: usize = 64 + 41 * VIEW_MAX;
+
+/// What is kept of a slot: its seed and its peer.
+type KeptSlot = (u64, Option<MemberId>);
+
+/// An overlay that was told nothing.
+pub(crate) fn make(setup: &OverlaySetup) -> Plumtree {
+    Plumtree::new(PLUGIN.name, setup, |post| {
+        Sampled::mesh(Box::new(Basalt {
+            size: VIEW.default as usize,
+            life: LIFE.default as usize,
+            ranker: Ranker(post.rng.random()),
+            slots: Vec::new(),
+            turn: (0, 0),
+            asked: None,
+            has_changed: false,
+            resets: 0,
+        }))
+    })
+}
+
+#[derive(Debug)]
+struct Slot {
+    seed: u64,
+    /// Of its peer; the highest without one.
+    rank: u64,
+    /// How often its peer was heard of or talked to: who is heard of least is talked to next.
+    hits: u32,
+    peer: Option<MemberId>,
+}
+
+impl Slot {
+    fn new(seed: u64) -> Self {
+        Self {
+            seed,
+            rank: u64::MAX,
+            hits: 0,
+            peer: None,
+        }
+    }
+
+    /// The rank here of an id whose secret hash is `hash`, by the finaliser of SplitMix64: nobody
+    /// else knows its input, so one cryptographic hash serves all slots.
+    fn rank(&self, hash: u64) -> u64 {
+        let mixed = hash ^ self.seed;
+        let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed ^ (mixed >> 31)
+    }
+}
+
+/// See the module's head.
+#[derive(Debug)]
+struct Basalt {
+    /// [`VIEW`] and [`LIFE`].
+    size: usize,
+    life: usize,
+    ranker: Ranker,
+    slots: Vec<Slot>,
+    /// The slot that is reset next, and what rounds have saved up for that.
+    turn: (usize, usize),
+    /// Who was pulled from and has not answered.
+    asked: Option<MemberId>,
+    has_changed: bool,
+    resets: u64,
+}
+
+impl Basalt {
+    /// Hears of `id`; each slot where it ranks lowest takes it, if it `fits`.
+    fn offer(&mut self, id: MemberId, fits: impl Fn(&MemberId) -> bool) {
+        let hash = self.ranker.rank(&id);
+        for slot in &mut self.slots {
+            let rank = slot.rank(hash);
+            if rank == slot.rank {
+                slot.hits = slot.hits.saturating_add(1);
+            } else if rank < slot.rank && fits(&id) {
+                (slot.rank, slot.hits, slot.peer) = (rank, 1, Some(id));
+                self.has_changed = true;
+            }
+        }
+    }
+
+    /// Resets the slots whose turn it is.
+    fn reset(&mut self, post: &mut Post) {
+        self.turn.1 += self.size;
+        while self.turn.1 >= self.life {
+            self.slots[self.turn.0] = Slot::new(post.rng.random());
+            self.turn = ((self.turn.0 + 1) % self.size, self.turn.1 - self.life);
+            self.resets += 1;
+        }
+    }
+
+    /// Lets empty slots search among `known`, and at the start among draws from the list.
+    fn fill(&mut self, mut known: Vec<MemberId>, probes: &Probes, post: &mut Post) {
+        if known.is_empty() {
+            known.extend((0..self.size).filter_map(|_| post.draw(|id| !probes.shuns(id))));
+        }
+        if self.slots.iter().any(|slot| slot.peer.is_none()) {
+            known.into_iter().for_each(|id| self.offer(id, |_| true));
+        }
+    }
+
+    /// Whom to talk to next.
+    fn select(&mut self, post: &Post) -> Option<MemberId> {
+        let is_reached = |slot: &&mut Slot| slot.peer.is_some_and(|id| post.is_reached(&id));
+        let reached = self.slots.iter_mut().filter(is_reached);
+        let slot = reached.min_by_key(|slot| slot.hits)?;
+        slot.hits = slot.hits.saturating_add(1);
+        slot.peer
+    }
+}
+
+impl Sampler for Basalt {
+    fn round(&mut self, probes: &Probes, post: &mut Post) -> Vec<MemberId> {
+        let known = self.sample();
+        (self.slots).resize_with(self.size, || Slot::new(post.rng.random()));
+        self.reset(post);
+        self.fill(known, probes, post);
+        let asked = self.select(post);
+        if let Some(to) = asked {
+            Gossip::Pull.send(to, post);
+        }
+        if let Some(to) = self.select(post) {
+            Gossip::Tell(Ids::of(&self.sample())).send(to, post);
+        }
+        Vec::from_iter(std::mem::replace(&mut self.asked, asked))
+    }
+
+    fn hear(&mut self, from: MemberId, gossip: Gossip, probes: &Probes, post: &mut Post) {
+        if let Gossip::Tell(ids) | Gossip::View(ids) = gossip {
+            self.asked.take_if(|asked| *asked == from);
+            for id in ids.iter().chain([from]) {
+                self.offer(id, |id| probes.admits(id, post));
+            }
+        }
+    }
+
+    fn forget(&mut self, gone: &dyn Fn(&MemberId) -> bool) {
+        for slot in &mut self.slots {
+            if slot.peer.as_ref().is_some_and(gone) {
+                *slot = Slot::new(slot.seed);
+                self.has_changed = true;
+            }
+        }
+    }
+
+    fn view(&self) -> Vec<MemberId> {
+        self.slots.iter().filter_map(|slot| slot.peer).collect()
+    }
+
+    fn sample(&self) -> Vec<MemberId> {
+        let mut peers = self.view();
+        peers.sort_unstable();
+        peers.dedup();
+        peers
+    }
+
+    fn held(&self) -> Vec<MemberId> {
+        self.view()
+    }
+
+    fn report(&self, report: &mut OverlayReport) {
+        report.counters.push(("slot_resets", self.resets));
+    }
+
+    fn parameters(&self) -> Vec<OverlayParameter> {
+        vec![VIEW, LIFE]
+    }
+
+    fn set(&mut self, name: &str, value: u64) {
+        if name == VIEW.name {
+            self.size = value as usize;
+        } else if name == LIFE.name {
+            self.life = value as usize;
+        }
+    }
+
+    fn take_kept(&mut self) -> Option<Bytes> {
+        std::mem::take(&mut self.has_changed).then(|| {
+            let slots: Vec<KeptSlot> = self.slots.iter().map(|s| (s.seed, s.peer)).collect();
+            codec::encode(&(PLUGIN.name, self.ranker, slots)).into()
+        })
+    }
+
+    fn restore(&mut self, kept: &[u8]) {
+        let kept = codec::decode::<(&str, Ranker, Vec<KeptSlot>)>(kept, KEPT_BYTES);
+        if let Ok((name, ranker, slots)) = kept
+            && name == PLUGIN.name
+        {
+            self.ranker = ranker;
+            let seeds = slots.iter().take(self.size);
+            self.slots = seeds.map(|(seed, _)| Slot::new(*seed)).collect();
+            // The first list takes out who is not known, and probes who is gone.
+            for id in slots.into_iter().filter_map(|(_, peer)| peer) {
+                self.offer(id, |_| true);
+            }
+        }
+    }
+}

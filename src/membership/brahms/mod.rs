@@ -1,0 +1,340 @@
+//! The `brahms` overlay: a uniform sample of the members, though some of them lie.
+//!
+//! Source: Brahms (Bortnikov et al., 2009), figure 2. In: pushes, views. Out: pushes, pulls, a
+//! view and a sample. Holds: a push counts once, and only with its proof; a view counts only as the
+//! answer to a pull; a round with too many pushes leaves the view as it is.
+//! Elsewhere: probing and neighbours (`sampling`), `docs/internals/sampling.md`.
+
+pub(crate) mod limit;
+pub(crate) mod sketch;
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use rand::RngExt as _;
+
+use self::limit::{Work, ticket};
+use self::sketch::{SKETCH_MAX, Sketch};
+use super::plumtree::{Plumtree, Post};
+use super::sampling::{Gossip, Ids, Probes, Ranker, Sampled, Sampler, VIEW_MAX};
+use super::{OverlayParameter, OverlayPlugin, OverlayReport, OverlaySetup};
+use crate::blocks::codec;
+use crate::committee::MemberId;
+
+/// The registry's entry.
+pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
+    name: "brahms",
+    about: "neighbours from a sample that lying members cannot tilt; needs clocks that agree",
+    make: |setup| Box::new(make(&setup)),
+};
+
+const VIEW: OverlayParameter = OverlayParameter {
+    name: "view",
+    about: "peers in the view and in the sample; 0 follows the size of the group",
+    default: 0,
+    range: 0..=SKETCH_MAX as u64,
+};
+const HISTORY: OverlayParameter = OverlayParameter {
+    name: "history_percent",
+    about: "the share of a new view that comes from the sample",
+    default: 10,
+    range: 0..=50,
+};
+const WORK: OverlayParameter = OverlayParameter {
+    name: "work_bits",
+    about: "zero bits of the proof of work that a push needs; 0 takes tickets of the list instead",
+    default: 0,
+    range: 0..=16,
+};
+const REFRESH: OverlayParameter = OverlayParameter {
+    name: "refresh",
+    about: "of pushes and pulls, how many kinds must have come for the view to be renewed",
+    default: 2,
+    range: 0..=2,
+};
+
+/// The smallest view.
+const VIEW_LEAST: usize = 4;
+/// A push counts if its round is no further from ours.
+const ROUNDS_APART_MAX: u64 = 2;
+/// Pushes that are remembered; further ones are dropped.
+const PUSHES_MAX: usize = 16 * VIEW_MAX;
+/// Rounds before the estimate counts: until then it has heard of too few.
+const SETTLED_AFTER: u64 = 30;
+/// Bytes that are kept on disk: the overlay's name, the secret and the sketch.
+const KEPT_BYTES: usize = 64 + 32 * SKETCH_MAX;
+
+/// An overlay that was told nothing.
+pub(crate) fn make(setup: &OverlaySetup) -> Plumtree {
+    Plumtree::new(PLUGIN.name, setup, |post| {
+        Sampled::mesh(Box::new(Brahms::new(Ranker(post.rng.random()))))
+    })
+}
+
+/// The size of view and sample in a group of `members`: twice the cube root, made even.
+pub(crate) fn size_for(members: f64) -> usize {
+    let is_enough = |half: &usize| (*half as f64 + 0.5).powi(3) > members;
+    let half = (VIEW_LEAST / 2..SKETCH_MAX / 2).find(is_enough);
+    half.map_or(SKETCH_MAX, |half| 2 * half)
+}
+
+/// How many of a view of `size` come from pushes; as many come from pulls.
+pub(crate) fn pushes_for(size: usize, history_percent: usize) -> usize {
+    let rounded = (size * (100 - history_percent) + 100) / 200;
+    let history_least = usize::from(history_percent > 0);
+    rounded.min((size - history_least) / 2)
+}
+
+/// See the module's head.
+#[derive(Debug)]
+struct Brahms {
+    /// [`VIEW`], [`HISTORY`], [`WORK`] and [`REFRESH`].
+    fixed_size: usize,
+    history_percent: usize,
+    work_bits: u32,
+    refresh: usize,
+    /// The paper's l1 and l2.
+    size: usize,
+    /// A peer may stand in it several times.
+    view: Vec<MemberId>,
+    sketch: Sketch,
+    /// The pushes of the rounds that count, and those of them that no view was made of yet.
+    pushes: (BTreeSet<(u64, MemberId)>, Vec<(u64, MemberId)>),
+    /// Who was pulled from and has not answered.
+    asked: Vec<MemberId>,
+    /// One peer of each answer.
+    pulled: Vec<MemberId>,
+    rounds: u64,
+    floods: u64,
+    unproved: u64,
+}
+
+impl Brahms {
+    fn new(ranker: Ranker) -> Self {
+        Self {
+            fixed_size: VIEW.default as usize,
+            history_percent: HISTORY.default as usize,
+            work_bits: WORK.default as u32,
+            refresh: REFRESH.default as usize,
+            size: VIEW_LEAST,
+            view: Vec::new(),
+            sketch: Sketch::new(ranker),
+            pushes: Default::default(),
+            asked: Vec::new(),
+            pulled: Vec::new(),
+            rounds: 0,
+            floods: 0,
+            unproved: 0,
+        }
+    }
+
+    /// The size of the view if all who are listed take part.
+    fn listed_size(&self, post: &Post) -> usize {
+        match self.fixed_size {
+            0 => size_for(post.members().len() as f64),
+            size => size.max(VIEW_LEAST),
+        }
+    }
+
+    /// Follows the estimate once that asks for a size that is a quarter off.
+    fn resize(&mut self, post: &Post) {
+        let wanted = size_for(self.sketch.estimate());
+        if self.fixed_size > 0 || self.rounds < SETTLED_AFTER {
+            self.size = self.listed_size(post);
+        } else if 4 * wanted.abs_diff(self.size) >= self.size {
+            self.size = wanted;
+        }
+    }
+
+    /// The pushes of a member in a round. Tickets follow the list, on which all agree.
+    fn pushes_due(&self, post: &Post) -> usize {
+        let size = match self.work_bits {
+            0 => self.listed_size(post),
+            _ => self.size,
+        };
+        pushes_for(size, self.history_percent)
+    }
+
+    /// Makes a new view of what the rounds before `round` brought.
+    fn renew(&mut self, round: u64, post: &mut Post) {
+        let (counted, fresh) = &mut self.pushes;
+        counted.retain(|(of, _)| of + ROUNDS_APART_MAX >= round);
+        let pushed = fresh.extract_if(.., |(of, _)| *of < round);
+        let pushed: Vec<_> = pushed.map(|(_, id)| id).collect();
+        let pulled = std::mem::take(&mut self.pulled);
+        if pushed.len() > self.pushes_due(post) {
+            self.floods += 1;
+            return;
+        }
+        // Nobody holds a ticket for an observer.
+        let has_pushes = !pushed.is_empty() || !post.is_listed(&post.me);
+        if usize::from(has_pushes) + usize::from(!pulled.is_empty()) < self.refresh {
+            return;
+        }
+        let part = pushes_for(self.size, self.history_percent);
+        let history = (self.sample(), self.size - 2 * part);
+        let mut view = Vec::with_capacity(self.size);
+        for (source, count) in [(pushed, part), (pulled, part), history] {
+            let source = match source.is_empty() {
+                true => self.view.clone(),
+                false => source,
+            };
+            view.extend(post.pick(source, count).iter().cycle().take(count));
+        }
+        self.view = view;
+    }
+
+    /// Fills the view where it is short: at the start, and when peers are gone.
+    fn fill(&mut self, probes: &Probes, post: &mut Post) {
+        self.view.truncate(self.size);
+        while self.view.len() < self.size {
+            let fits = |id: &MemberId| !self.view.contains(id) && !probes.shuns(id);
+            let is_of_use = |id: &MemberId| fits(id) && post.is_reached(id);
+            let sampled = self.sketch.ids().take(self.size).find(is_of_use);
+            let Some(id) = sampled.or_else(|| post.draw(fits)) else {
+                return;
+            };
+            self.view.push(id);
+            self.sketch.offer(id, |_| true);
+        }
+    }
+
+    fn push(&self, round: u64, post: &mut Post) {
+        let (me, count) = (post.me, self.pushes_due(post));
+        if self.work_bits == 0 {
+            for proof in 0..count as u64 {
+                if let Some(to) = ticket(&me, round, proof, post).filter(|to| post.is_reached(to)) {
+                    Gossip::Push { round, proof }.send(to, post);
+                }
+            }
+            return;
+        }
+        for to in post.pick(self.view.clone(), count) {
+            let proof = Work::new(&me, &to, round, post).solve(self.work_bits);
+            Gossip::Push { round, proof }.send(to, post);
+        }
+    }
+
+    fn pushed(&mut self, from: MemberId, round: u64, proof: u64, post: &mut Post) {
+        let is_timely = round.abs_diff(post.now.0 / post.period.0) <= ROUNDS_APART_MAX;
+        let holds = match self.work_bits {
+            0 if proof >= self.pushes_due(post) as u64 => false,
+            0 => ticket(&from, round, proof, post) == Some(post.me),
+            bits => Work::new(&from, &post.me, round, post).holds(proof, bits),
+        };
+        if !is_timely || !holds {
+            // No fault: its clock, its list or its parameters may be other than ours.
+            self.unproved += 1;
+            post.stats.refused += 1;
+        } else if self.pushes.0.len().max(self.pushes.1.len()) >= PUSHES_MAX {
+            post.stats.dropped += 1;
+        } else if self.pushes.0.insert((round, from)) {
+            self.pushes.1.push((round, from));
+            self.sketch.offer(from, |_| true);
+        }
+    }
+
+    fn viewed(&mut self, from: MemberId, ids: &Ids, probes: &Probes, post: &mut Post) {
+        let Some(place) = self.asked.iter().position(|id| *id == from) else {
+            return; // late, or never asked for
+        };
+        self.asked.swap_remove(place);
+        for id in ids.iter() {
+            self.sketch.offer(id, |id| probes.admits(id, post));
+        }
+        // One of each answer, so that a long one weighs no more than a short one.
+        let first = post.below(ids.iter().len());
+        let mut ids = ids.iter().skip(first).chain(ids.iter().take(first));
+        self.pulled.extend(ids.find(|id| probes.admits(id, post)));
+    }
+}
+
+impl Sampler for Brahms {
+    fn round(&mut self, probes: &Probes, post: &mut Post) -> Vec<MemberId> {
+        let round = post.now.0 / post.period.0;
+        self.resize(post);
+        self.rounds += 1;
+        self.renew(round, post);
+        self.fill(probes, post);
+        self.push(round, post);
+        let pulls = pushes_for(self.size, self.history_percent);
+        let asked = post.pick(self.view.clone(), pulls);
+        asked.iter().for_each(|to| Gossip::Pull.send(*to, post));
+        std::mem::replace(&mut self.asked, asked)
+    }
+
+    fn hear(&mut self, from: MemberId, gossip: Gossip, probes: &Probes, post: &mut Post) {
+        if let Gossip::Push { round, proof } = gossip {
+            self.pushed(from, round, proof, post);
+        } else if let Gossip::View(ids) = gossip {
+            self.viewed(from, &ids, probes, post);
+        }
+    }
+
+    fn relist(&mut self, post: &Post) {
+        self.forget(&|id| !post.is_known(id));
+        self.resize(post);
+    }
+
+    fn forget(&mut self, gone: &dyn Fn(&MemberId) -> bool) {
+        self.view.retain(|id| !gone(id));
+        self.pulled.retain(|id| !gone(id));
+        self.pushes.1.retain(|(_, id)| !gone(id));
+        self.sketch.forget(gone);
+    }
+
+    fn view(&self) -> Vec<MemberId> {
+        self.view.clone()
+    }
+
+    fn sample(&self) -> Vec<MemberId> {
+        self.sketch.ids().take(self.size).collect()
+    }
+
+    fn held(&self) -> Vec<MemberId> {
+        self.sketch.ids().chain(self.view.iter().copied()).collect()
+    }
+
+    fn report(&self, report: &mut OverlayReport) {
+        report.counters.push(("flooded_rounds", self.floods));
+        report.counters.push(("unproved_pushes", self.unproved));
+        report.gauges.push(("view_size", self.size as u64));
+        let estimate = self.sketch.estimate().round() as u64;
+        report.gauges.push(("estimated_peers", estimate));
+    }
+
+    fn parameters(&self) -> Vec<OverlayParameter> {
+        vec![VIEW, HISTORY, WORK, REFRESH]
+    }
+
+    fn set(&mut self, name: &str, value: u64) {
+        if name == VIEW.name {
+            self.fixed_size = value as usize;
+        } else if name == HISTORY.name {
+            self.history_percent = value as usize;
+        } else if name == WORK.name {
+            self.work_bits = value as u32;
+        } else if name == REFRESH.name {
+            self.refresh = value as usize;
+        }
+    }
+
+    fn take_kept(&mut self) -> Option<Bytes> {
+        let ranker = self.sketch.take_change()?;
+        let ids = Ids::of(&self.sketch.ids().collect::<Vec<_>>());
+        Some(codec::encode(&(PLUGIN.name, ranker, ids)).into())
+    }
+
+    fn restore(&mut self, kept: &[u8]) {
+        if let Ok((name, ranker, ids)) = codec::decode::<(&str, Ranker, Ids)>(kept, KEPT_BYTES)
+            && name == PLUGIN.name
+        {
+            // The first list takes out who is not known, and probes who is gone.
+            self.sketch = Sketch::new(ranker);
+            ids.iter().for_each(|id| self.sketch.offer(id, |_| true));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

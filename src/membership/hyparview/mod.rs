@@ -1,0 +1,448 @@
+//! The `hyparview` overlay: a few neighbours, some more in reserve, and Plumtree over them.
+//!
+//! Source: HyParView (Leitão et al., 2007), section 4. In: joins, requests, shuffles, beats, what
+//! links report. Out: the same messages, and neighbours. Holds: the views hold known peers only,
+//! none twice; both ends come to agree on an edge; an observer never takes a member's place.
+//! Elsewhere: broadcast (`plumtree`), `docs/internals/trees.md`.
+//!
+//! Unlike the paper, a member whose reserve is used up draws from the certified list, and an edge
+//! that was asked for urgently is not evicted: a view grows instead. So members that can reach few
+//! others do not evict each other for ever.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::plumtree::{Mesh, Part, Plumtree, Post};
+use super::{OverlayParameter, OverlayPlugin, OverlayReport, OverlaySetup};
+use crate::blocks::codec;
+use crate::committee::MemberId;
+use crate::machine::{Span, Time};
+
+/// The registry's entry.
+pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
+    name: "hyparview",
+    about: "five neighbours each, and one copy of a broadcast for each member; for many observers",
+    make: |setup| Box::new(make(&setup)),
+};
+
+const ACTIVE: OverlayParameter = OverlayParameter {
+    name: "active",
+    about: "neighbours of a member",
+    default: 5,
+    range: 2..=32,
+};
+const PASSIVE: OverlayParameter = OverlayParameter {
+    name: "passive",
+    about: "peers that a member holds in reserve",
+    default: 30,
+    range: 1..=256,
+};
+
+/// Neighbours of a view that had to grow; further requests are refused.
+const NEIGHBOURS_MAX: usize = 128;
+/// Steps of a walk: the paper's ARWL.
+const WALK: u8 = 6;
+/// With so many steps left a newcomer enters the reserve: the paper's PRWL.
+const RESERVE_AT: u8 = 3;
+/// Neighbours and peers of the reserve in a shuffle: the paper's ka and kp.
+const SHUFFLED: (usize, usize) = (3, 4);
+/// Bytes of a message: a shuffle is the longest.
+const MESSAGE_BYTES_MAX: usize = 13 + 32 * (1 + SHUFFLED.0 + SHUFFLED.1);
+/// Requests after a loss before the next round is waited for.
+const TRIES_MAX: usize = 32;
+/// How long a request waits for its answer.
+const PATIENCE: Span = Span::from_ms(2_000);
+/// A neighbour is expelled whose answers to beats lag by so many rounds and by so long.
+const LAG_MAX: (u64, Span) = (4, Span::from_ms(10_000));
+
+/// An overlay that was told nothing.
+pub(crate) fn make(setup: &OverlaySetup) -> Plumtree {
+    Plumtree::new(PLUGIN.name, setup, |_| {
+        Box::new(HyParView {
+            sizes: (ACTIVE.default as usize, PASSIVE.default as usize),
+            ..HyParView::default()
+        })
+    })
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Message {
+    /// Take me, and send word of me on walks.
+    Join,
+    /// A newcomer, and the steps that are left.
+    ForwardJoin(MemberId, u8),
+    /// Take me if there is room; urgently, make room.
+    Ask { is_urgent: bool },
+    /// We are neighbours.
+    Accept { is_urgent: bool },
+    /// There is no room.
+    Refuse,
+    /// We are neighbours no more.
+    Disconnect { is_leaving: bool },
+    /// Peers for the reserve of whoever ends the walk; the first began it.
+    Shuffle(u8, Vec<MemberId>),
+    /// Peers in return.
+    Shuffled(Vec<MemberId>),
+    /// Its sender's round, and the last round of the receiver that it has read.
+    Beat { round: u64, read: u64 },
+}
+
+/// Why a neighbour went.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    Failed,
+    Evicted,
+    Left,
+    Slow,
+}
+
+/// The counter of each [`Cause`].
+const CAUSES: [&str; 4] = [
+    "neighbours_failed",
+    "neighbours_evicted",
+    "neighbours_left",
+    "neighbours_slow",
+];
+
+#[derive(Debug)]
+struct Neighbour {
+    is_urgent: bool,
+    /// Its last round that we have read.
+    read: u64,
+    /// Our last round that it has read.
+    answered: u64,
+}
+
+/// See the module's head.
+#[derive(Debug, Default)]
+struct HyParView {
+    /// Of the active view and of the reserve.
+    sizes: (usize, usize),
+    active: BTreeMap<MemberId, Neighbour>,
+    passive: Vec<MemberId>,
+    /// Requests under way, and until when; each holds a place in the active view.
+    asked: BTreeMap<MemberId, Time>,
+    /// Who had no room, since the last round.
+    refused: Vec<MemberId>,
+    tries: usize,
+    /// What went out in the last shuffle, and so makes room first.
+    shuffled: Vec<MemberId>,
+    round: u64,
+    has_joined: bool,
+    has_left: bool,
+    causes: [u64; CAUSES.len()],
+}
+
+impl HyParView {
+    /// Asks for neighbours until the view is full or the tries are used up.
+    fn fill(&mut self, post: &mut Post) {
+        while self.tries > 0 && self.active.len() + self.asked.len() < self.sizes.0 {
+            let is_alone = self.active.is_empty();
+            if self.has_left || (is_alone && !self.has_joined && !self.asked.is_empty()) {
+                return;
+            }
+            let Some(id) = self.candidate(post) else {
+                return;
+            };
+            let is_urgent = is_alone && self.asked.is_empty();
+            let request = match self.has_joined {
+                true => Message::Ask { is_urgent },
+                false => Message::Join,
+            };
+            self.tries -= 1;
+            self.ask(id, &request, post);
+        }
+    }
+
+    fn candidate(&self, post: &mut Post) -> Option<MemberId> {
+        let is_free = |id: &MemberId| !self.active.contains_key(id) && !self.asked.contains_key(id);
+        // Nobody refuses one who is alone.
+        let fits = |id: &_| is_free(id) && (self.is_alone() || !self.refused.contains(id));
+        let reserve = self.passive.iter().copied();
+        let reserve = reserve.filter(|id| fits(id) && post.is_reached(id));
+        post.one(reserve.collect()).or_else(|| post.draw(fits))
+    }
+
+    fn is_alone(&self) -> bool {
+        self.active.is_empty() && self.asked.is_empty()
+    }
+
+    fn ask(&mut self, id: MemberId, request: &Message, post: &mut Post) {
+        self.asked.insert(id, post.now + PATIENCE);
+        post.send(id, Part::Mesh, request);
+    }
+
+    /// Takes `id` as a neighbour and tells it so, or refuses; whether it did.
+    fn accept(&mut self, id: MemberId, is_urgent: bool, post: &mut Post) -> bool {
+        let has_room = self.add(id, is_urgent, post);
+        let answer = match has_room {
+            true => Message::Accept { is_urgent },
+            false => Message::Refuse,
+        };
+        post.send(id, Part::Mesh, &answer);
+        has_room
+    }
+
+    /// Puts `id` into the active view, for another where that is full; whether it is there.
+    fn add(&mut self, id: MemberId, is_urgent: bool, post: &mut Post) -> bool {
+        self.asked.remove(&id);
+        if let Some(neighbour) = self.active.get_mut(&id) {
+            neighbour.is_urgent |= is_urgent;
+            return true;
+        }
+        if self.active.len() >= self.sizes.0 {
+            let is_listed = post.is_listed(&id);
+            let active = self.active.iter();
+            let weak = active.filter(|(id, n)| !n.is_urgent && (is_listed || !post.is_listed(id)));
+            if let Some(evicted) = post.one(weak.map(|(id, _)| *id).collect()) {
+                self.part(evicted, Cause::Evicted, post);
+            }
+        }
+        if self.active.len() >= NEIGHBOURS_MAX || self.has_left {
+            return false;
+        }
+        let neighbour = Neighbour {
+            is_urgent,
+            read: 0,
+            answered: self.round,
+        };
+        self.active.insert(id, neighbour);
+        self.passive.retain(|other| *other != id);
+        self.has_joined = true;
+        post.attach(id);
+        true
+    }
+
+    /// Drops a neighbour and tells it so.
+    fn part(&mut self, id: MemberId, cause: Cause, post: &mut Post) {
+        post.send(id, Part::Mesh, &Message::Disconnect { is_leaving: false });
+        self.remove(id, cause, post);
+    }
+
+    fn remove(&mut self, id: MemberId, cause: Cause, post: &mut Post) {
+        if self.active.remove(&id).is_none() {
+            return;
+        }
+        post.detach(id);
+        self.causes[cause as usize] += 1;
+        self.tries = TRIES_MAX;
+        if cause == Cause::Evicted {
+            self.reserve(&[id], &[], post);
+        }
+    }
+
+    /// Puts `ids` into the reserve; of those that are there, `sent` make room first.
+    fn reserve(&mut self, ids: &[MemberId], sent: &[MemberId], post: &mut Post) {
+        for id in ids {
+            if self.passive.contains(id) || self.active.contains_key(id) || !post.is_reached(id) {
+                continue;
+            }
+            if self.passive.len() >= self.sizes.1 {
+                let place = self.passive.iter().position(|id| sent.contains(id));
+                let place = place.unwrap_or_else(|| post.below(self.passive.len()));
+                self.passive.swap_remove(place);
+            }
+            self.passive.push(*id);
+        }
+    }
+
+    /// The next step of a walk; none where it ends here.
+    fn onwards(&self, left: u8, but: [MemberId; 2], post: &mut Post) -> Option<MemberId> {
+        let others = self.active.keys().filter(|id| !but.contains(id));
+        post.one(others.copied().collect()).filter(|_| left > 0)
+    }
+
+    fn joined(&mut self, newcomer: MemberId, post: &mut Post) {
+        if self.accept(newcomer, false, post) {
+            let others = self.active.keys().filter(|id| **id != newcomer);
+            for id in others.take(self.sizes.0) {
+                post.send(*id, Part::Mesh, &Message::ForwardJoin(newcomer, WALK));
+            }
+        }
+    }
+
+    fn forwarded(&mut self, from: MemberId, newcomer: MemberId, left: u8, post: &mut Post) {
+        if left == RESERVE_AT {
+            self.reserve(&[newcomer], &[], post);
+        }
+        match self.onwards(left, [from, newcomer], post) {
+            Some(next) => post.send(next, Part::Mesh, &Message::ForwardJoin(newcomer, left - 1)),
+            None if post.is_reached(&newcomer) && !self.active.contains_key(&newcomer) => {
+                self.accept(newcomer, false, post);
+            }
+            None => {}
+        }
+    }
+
+    fn shuffle(&mut self, post: &mut Post) {
+        let active: Vec<_> = self.active.keys().copied().collect();
+        let Some(first) = post.one(active.clone()) else {
+            return;
+        };
+        let active = post.pick(active, SHUFFLED.0);
+        self.shuffled = post.pick(self.passive.clone(), SHUFFLED.1);
+        let ids = [&[post.me], &active[..], &self.shuffled].concat();
+        post.send(first, Part::Mesh, &Message::Shuffle(WALK - 1, ids));
+    }
+
+    fn shuffling(&mut self, from: MemberId, left: u8, ids: Vec<MemberId>, post: &mut Post) {
+        let origin = ids[0];
+        if let Some(next) = self.onwards(left, [from, origin], post) {
+            return post.send(next, Part::Mesh, &Message::Shuffle(left - 1, ids));
+        }
+        let sent = post.pick(self.passive.clone(), ids.len());
+        self.reserve(&ids, &sent, post);
+        if post.is_reached(&origin) {
+            post.send(origin, Part::Mesh, &Message::Shuffled(sent));
+        }
+    }
+
+    /// Expels neighbours that do not read, and beats to the others.
+    fn beat(&mut self, post: &mut Post) {
+        let lag_max = LAG_MAX.0.max(LAG_MAX.1.0 / post.period.0);
+        let (round, active) = (self.round, self.active.iter());
+        let slow = active.filter(|(_, neighbour)| round - neighbour.answered > lag_max);
+        for id in slow.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.part(id, Cause::Slow, post);
+            self.refused.push(id);
+        }
+        for (id, Neighbour { read, .. }) in &self.active {
+            post.send(*id, Part::Mesh, &Message::Beat { round, read: *read });
+        }
+    }
+
+    fn take(&mut self, from: MemberId, message: Message, post: &mut Post) {
+        let is_neighbour = self.active.contains_key(&from);
+        match message {
+            Message::Join => self.joined(from, post),
+            Message::Ask { is_urgent } => {
+                let taken = self.active.len() + self.asked.keys().filter(|id| **id != from).count();
+                match is_urgent || is_neighbour || taken < self.sizes.0 {
+                    true => _ = self.accept(from, is_urgent, post),
+                    false => post.send(from, Part::Mesh, &Message::Refuse),
+                }
+            }
+            Message::Accept { is_urgent } => {
+                if !self.add(from, is_urgent, post) {
+                    self.stray(from, post);
+                }
+            }
+            Message::Refuse => {
+                if self.asked.remove(&from).is_some() {
+                    self.refused.push(from);
+                }
+            }
+            Message::Disconnect { is_leaving: true } => self.remove(from, Cause::Left, post),
+            Message::Disconnect { is_leaving: false } => self.remove(from, Cause::Evicted, post),
+            Message::ForwardJoin(newcomer, left) => self.forwarded(from, newcomer, left, post),
+            Message::Shuffle(left, ids) => self.shuffling(from, left, ids, post),
+            Message::Shuffled(ids) => {
+                let sent = std::mem::take(&mut self.shuffled);
+                self.reserve(&ids, &sent, post);
+            }
+            Message::Beat { round, read } => match self.active.get_mut(&from) {
+                Some(neighbour) => {
+                    neighbour.read = round;
+                    neighbour.answered = read.clamp(neighbour.answered, self.round);
+                }
+                None => self.stray(from, post),
+            },
+        }
+    }
+}
+
+impl Mesh for HyParView {
+    fn relist(&mut self, post: &mut Post) {
+        let gone = self.active.keys().filter(|id| !post.is_known(id));
+        for id in gone.copied().collect::<Vec<_>>() {
+            self.remove(id, Cause::Left, post);
+        }
+        self.passive.retain(|id| post.is_known(id));
+        self.asked.retain(|id, _| post.is_known(id));
+        self.tries = TRIES_MAX;
+        self.fill(post);
+    }
+
+    fn round(&mut self, post: &mut Post) {
+        self.round += 1;
+        self.refused.clear();
+        for (id, _) in self.asked.extract_if(.., |_, until| *until <= post.now) {
+            self.passive.retain(|other| *other != id);
+        }
+        self.beat(post);
+        self.shuffle(post);
+        // Where all others are full one place may stay empty for ever: that costs one request.
+        let is_short = self.active.len() + 1 < self.sizes.0 || self.active.is_empty();
+        self.tries = if is_short { self.sizes.0 } else { 1 };
+        self.fill(post);
+    }
+
+    fn hear(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool {
+        match codec::decode(body, MESSAGE_BYTES_MAX) {
+            Ok(Message::ForwardJoin(_, left) | Message::Shuffle(left, _)) if left > WALK => false,
+            Ok(Message::Shuffle(_, ids)) if ids.is_empty() => false,
+            Ok(message) => {
+                self.take(from, message, post);
+                self.fill(post);
+                true
+            }
+            Err(_) => false,
+        }
+    }
+
+    fn link(&mut self, id: MemberId, is_up: bool, post: &mut Post) {
+        self.asked.remove(&id);
+        if !is_up {
+            self.passive.retain(|other| *other != id);
+            self.remove(id, Cause::Failed, post);
+        } else if self.active.contains_key(&id) {
+            // Its grafts may be lost, or all its memory: both ends begin anew.
+            self.part(id, Cause::Failed, post);
+        }
+        self.tries = TRIES_MAX.min(self.tries + 1);
+        self.fill(post);
+    }
+
+    fn stray(&mut self, id: MemberId, post: &mut Post) {
+        if !self.asked.contains_key(&id) {
+            post.send(id, Part::Mesh, &Message::Disconnect { is_leaving: false });
+        }
+    }
+
+    fn merge(&mut self, id: MemberId, post: &mut Post) {
+        if self.active.len() + self.asked.len() < NEIGHBOURS_MAX {
+            self.ask(id, &Message::Ask { is_urgent: true }, post);
+        }
+    }
+
+    fn leave(&mut self, post: &mut Post) {
+        self.has_left = true;
+        for id in std::mem::take(&mut self.active).into_keys() {
+            post.send(id, Part::Mesh, &Message::Disconnect { is_leaving: true });
+            post.detach(id);
+        }
+    }
+
+    fn peers(&self) -> Vec<MemberId> {
+        self.active.keys().chain(&self.passive).copied().collect()
+    }
+
+    fn report(&self, report: &mut OverlayReport) {
+        report.neighbours.extend(self.active.keys());
+        report.counters.extend(CAUSES.into_iter().zip(self.causes));
+        report.gauges.push(("passive", self.passive.len() as u64));
+    }
+
+    fn parameters(&self) -> Vec<OverlayParameter> {
+        vec![ACTIVE, PASSIVE]
+    }
+
+    fn set(&mut self, name: &str, value: u64) {
+        if name == ACTIVE.name {
+            self.sizes.0 = value as usize;
+        } else if name == PASSIVE.name {
+            self.sizes.1 = value as usize;
+        }
+    }
+}

@@ -1,0 +1,550 @@
+//! A tree for each sender, over which every member gets one copy of each broadcast.
+//!
+//! Source: Plumtree (Leitão et al., 2007), 3.4 to 3.6. In: broadcasts, scouts, offers, grafts,
+//! prunes. Out: the same, and deliveries. Holds: a member has one parent in a tree, and leaves it
+//! before it asks another, so a payload comes twice only where a parent does not answer in time;
+//! an origin has two trees at most. Elsewhere: who is a neighbour (the mesh).
+//!
+//! The paper shares one tree, found by flooding a payload and pruning. Here a sender floods a
+//! *scout* of some 100 bytes, and each member grafts itself to the neighbour whose scout came
+//! first. The payload follows one round trip behind, along the fastest paths from that sender.
+//! Names are offered over all other edges, and who lacks one for a while pulls it, which moves it
+//! to a new parent.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::wants::{WANTS_MAX, WANTS_OF_ONE_MAX, Wants};
+use super::{Part, Post};
+use crate::blocks::codec;
+use crate::committee::MemberId;
+use crate::machine::{Span, Time};
+use crate::membership::budget::{Budget, Share};
+use crate::membership::envelope::{CONTENT_BYTES_MAX, Envelope, Kind, Name};
+use crate::membership::full_gossip::seen::Seen;
+use crate::membership::full_gossip::store::{Kept, Store};
+use crate::membership::{OverlayFaultKind, OverlayOutput, OverlayReport};
+
+/// Names in one message, at most.
+pub(super) const NAMES_MAX: usize = WANTS_OF_ONE_MAX;
+/// Names that are recalled to a stranger, and taken from one.
+const RECALLED_MAX: usize = 8;
+
+/// A sender's tree is built anew with its first broadcast after so long: repairs make it deeper.
+const TREE_LIFE: Span = Span::from_ms(30_000);
+/// How long offers gather at the end of an edge that has the lower id.
+const OFFER_AFTER: Span = Span::from_ms(100);
+/// The other end waits longer, and so mostly finds that it has nothing to offer.
+const ANSWER_AFTER: Span = Span::from_ms(400);
+/// How long a parent has to bring what another offered.
+const PULL_AFTER: Span = Span::from_ms(250);
+/// How long a graft or a prune waits for its answer.
+const PATIENCE: Span = Span::from_ms(1_000);
+
+/// What we broadcast: half of what others take from us, so that jitter drops nothing.
+const OWN_SHARE: Share = Share {
+    messages: 256,
+    bytes: 4 << 20,
+};
+/// What is taken from one origin, whoever relays it. Beyond it its messages are dropped for good.
+const ORIGIN_SHARE: Share = Share {
+    messages: 512,
+    bytes: 8 << 20,
+};
+/// What one neighbour gets for its grafts, and all strangers together. Beyond it, nothing.
+const SERVED_SHARE: Share = ORIGIN_SHARE;
+
+/// What goes one step. A tree is named by any broadcast in it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Message {
+    /// Its sender keeps these.
+    Offer(Vec<Name>),
+    /// Send these, and what follows in their trees.
+    Graft(Vec<Name>),
+    /// The answer to a scout: send this tree from its beginning.
+    Adopt(Name),
+    /// Send no more of this tree.
+    Prune(Name),
+    /// Nothing of this tree follows.
+    Pruned(Name),
+}
+
+/// The edges over which an origin's broadcasts come and go, from one counter up to the next tree.
+#[derive(Debug, Default)]
+struct Tree {
+    first: u64,
+    parent: Option<MemberId>,
+    /// Until then what the parent offers may be under way already, since it was adopted.
+    adopting: Time,
+    /// The parent that was pruned and has not answered, and until when it may.
+    leaving: Option<(MemberId, Time)>,
+    children: Vec<MemberId>,
+}
+
+/// What is known of a member that broadcasts.
+#[derive(Debug, Default)]
+struct Origin {
+    seen: Seen,
+    budget: Budget,
+    newer: Tree,
+    /// For what is still under way when a scout comes.
+    older: Tree,
+}
+
+impl Origin {
+    fn tree(&mut self, counter: u64) -> &mut Tree {
+        match counter >= self.newer.first {
+            true => &mut self.newer,
+            false => &mut self.older,
+        }
+    }
+
+    fn plant(&mut self, first: u64, parent: Option<MemberId>, now: Time) {
+        let tree = Tree {
+            first,
+            parent,
+            adopting: now + PATIENCE,
+            ..Tree::default()
+        };
+        self.older = std::mem::replace(&mut self.newer, tree);
+    }
+}
+
+#[derive(Debug, Default)]
+struct Neighbour {
+    /// What it may lack; at [`NAMES_MAX`] they are offered at once.
+    untold: Vec<Name>,
+    /// When they are offered.
+    due: Time,
+    served: Budget,
+}
+
+/// See the module's head.
+#[derive(Debug, Default)]
+pub(super) struct Forest {
+    /// The last one used.
+    counter: u64,
+    /// When our own tree was built.
+    planted: Option<Time>,
+    origins: BTreeMap<MemberId, Origin>,
+    neighbours: BTreeMap<MemberId, Neighbour>,
+    store: Store,
+    wants: Wants,
+    /// Nothing is due before.
+    due: Option<Time>,
+    /// The end of the store one round ago.
+    settled: u64,
+    served_to_strangers: Budget,
+    has_proof_of_split: bool,
+    pulled: u64,
+}
+
+impl Forest {
+    pub(super) fn new(counter: u64) -> Self {
+        Self {
+            counter,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn has_neighbour(&self, id: &MemberId) -> bool {
+        self.neighbours.contains_key(id)
+    }
+
+    /// When [`Forest::tick`] has something to do.
+    pub(super) fn due(&self) -> Option<Time> {
+        self.due
+    }
+
+    /// Whether the last payload had to be pulled from a stranger.
+    pub(super) fn take_proof_of_split(&mut self) -> bool {
+        std::mem::take(&mut self.has_proof_of_split)
+    }
+
+    pub(super) fn report(&self, report: &mut OverlayReport) {
+        report.counters.push(("pulled", self.pulled));
+        let gauges = [
+            ("tree_neighbours", self.neighbours.len()),
+            ("senders", self.origins.len()),
+            ("wanted", self.wants.len()),
+        ];
+        let gauges = gauges.map(|(name, count)| (name, count as u64));
+        report.gauges.extend(gauges);
+    }
+
+    pub(super) fn relist(&mut self, post: &Post) {
+        self.origins.retain(|id, _| post.is_listed(id));
+    }
+
+    /// Takes the neighbours that came and went.
+    pub(super) fn follow(&mut self, post: &mut Post) {
+        for (id, has_come) in std::mem::take(&mut post.changes) {
+            if !has_come {
+                self.cut(id, post.now);
+                continue;
+            }
+            let recent = self.store.end().saturating_sub(NAMES_MAX as u64);
+            let names = self.store.since(recent).map(|(_, kept)| kept.name);
+            let neighbour = Neighbour {
+                untold: names.filter(|name| name.0 != id).collect(),
+                due: post.now,
+                served: Budget::default(),
+            };
+            if !neighbour.untold.is_empty() {
+                self.wake(post.now);
+            }
+            self.neighbours.insert(id, neighbour);
+        }
+    }
+
+    pub(super) fn broadcast(&mut self, content: Bytes, post: &mut Post) {
+        let (me, now) = (post.me, post.now);
+        let may = content.len() <= CONTENT_BYTES_MAX && post.is_listed(&me);
+        if !may || !(self.origin(me).budget).take(now, content.len(), OWN_SHARE) {
+            post.stats.dropped += 1;
+            return;
+        }
+        self.counter = self.counter.saturating_add(1);
+        let counter = self.counter;
+        if self.planted.is_none_or(|at| now - at >= TREE_LIFE) {
+            self.planted = Some(now);
+            self.origin(me).plant(counter, None, now);
+            let scout = post.close(Part::Scout, Kind::Have, counter, Bytes::new());
+            self.flood(&scout, [me, me], post);
+        }
+        let frame = post.close(Part::Payload, Kind::Payload, counter, content);
+        self.pass_on((me, counter), me, frame, post);
+    }
+
+    /// Takes a scout; false for bytes that are none.
+    pub(super) fn scouted(
+        &mut self,
+        from: MemberId,
+        body: &[u8],
+        frame: &Bytes,
+        post: &mut Post,
+    ) -> bool {
+        let is_scout = |e: &Envelope| e.kind == Kind::Have && e.content.is_empty();
+        let Some(scout) = Envelope::from_bytes(body).filter(is_scout) else {
+            return false;
+        };
+        let name = (scout.origin, scout.counter);
+        let known = self.origins.get(&name.0);
+        let is_new = known.is_none_or(|origin| name.1 > origin.newer.first);
+        let is_asked = (self.wants.get_mut(&name)).is_some_and(|want| want.asked.is_some());
+        let is_of_use = is_new && !is_asked && self.lacks(&name, post) && self.has_neighbour(&from);
+        if !is_of_use || !post.holds(from, &scout) || !self.charge(name.0, frame.len(), post) {
+            return true;
+        }
+        self.origin(name.0).plant(name.1, Some(from), post.now);
+        self.flood(frame, [from, name.0], post);
+        post.send(from, Part::Tree, &Message::Adopt(name));
+        true
+    }
+
+    /// Takes a broadcast; false for bytes that are none.
+    pub(super) fn payload(
+        &mut self,
+        from: MemberId,
+        body: &[u8],
+        frame: &Bytes,
+        post: &mut Post,
+    ) -> bool {
+        let fits = |e: &Envelope| e.kind == Kind::Payload && e.content.len() <= CONTENT_BYTES_MAX;
+        let Some(envelope) = Envelope::from_bytes(body).filter(fits) else {
+            return false;
+        };
+        let name = (envelope.origin, envelope.counter);
+        if !self.lacks(&name, post) {
+            post.stats.repeated += 1;
+            let parent = self.tree(&name).and_then(|tree| tree.parent);
+            if parent != Some(from) {
+                post.send(from, Part::Tree, &Message::Prune(name));
+            }
+            return true;
+        }
+        if !post.holds(from, &envelope) {
+            return true;
+        }
+        // It is marked even beyond the share: else others would offer it while they keep it.
+        self.origin(name.0).seen.mark(name.1);
+        let want = self.wants.settle(&name);
+        if !self.charge(name.0, frame.len(), post) {
+            return true;
+        }
+        if want.is_some_and(|want| want.asked == Some(from)) {
+            self.pulled += 1;
+            self.has_proof_of_split = !self.has_neighbour(&from);
+        }
+        self.pass_on(name, from, frame.clone(), post);
+        post.stats.delivered += 1;
+        let (origin, bytes) = (name.0, envelope.content);
+        post.out.push(OverlayOutput::Deliver { origin, bytes });
+        true
+    }
+
+    /// Takes what `from` signed; false for bytes that no correct member sends.
+    pub(super) fn hear(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool {
+        match codec::decode(body, 12 + 40 * NAMES_MAX) {
+            Ok(Message::Offer(names)) => self.offered(from, &names, post),
+            Ok(Message::Graft(names)) => {
+                for name in names {
+                    self.adopt(from, &name, post);
+                    self.serve(from, &name, post);
+                }
+            }
+            Ok(Message::Adopt(mut name)) => {
+                self.adopt(from, &name, post);
+                let newest = self.origins.get(&name.0).map(|origin| origin.newer.first);
+                let end = newest.filter(|first| *first > name.1).unwrap_or(u64::MAX);
+                while name.1 < end && self.serve(from, &name, post) {
+                    name.1 += 1;
+                }
+            }
+            Ok(Message::Prune(name)) => {
+                if let Some(tree) = self.tree(&name) {
+                    tree.children.retain(|child| *child != from);
+                }
+                post.send(from, Part::Tree, &Message::Pruned(name));
+            }
+            Ok(Message::Pruned(name)) => self.pruned(from, &name, post.now),
+            Err(_) => return false,
+        }
+        true
+    }
+
+    /// Sends the offers and pulls that are due.
+    pub(super) fn tick(&mut self, post: &mut Post) {
+        for (id, neighbour) in &mut self.neighbours {
+            if neighbour.due <= post.now {
+                offer(*id, neighbour, post);
+            }
+        }
+        let mut grafts: BTreeMap<MemberId, Vec<Name>> = BTreeMap::new();
+        let mut moved = BTreeSet::new();
+        for name in self.wants.due(post.now).0 {
+            if let Some(holder) = self.pull(name, &mut moved, post) {
+                grafts.entry(holder).or_default().push(name);
+            }
+        }
+        for (holder, names) in grafts {
+            for names in names.chunks(NAMES_MAX) {
+                post.send(holder, Part::Tree, &Message::Graft(names.to_vec()));
+            }
+        }
+        let waiting = self.neighbours.values().filter(|n| !n.untold.is_empty());
+        let pulls = self.wants.due(post.now).1;
+        self.due = waiting.map(|neighbour| neighbour.due).chain(pulls).min();
+    }
+
+    /// Offers a random stranger what everybody should have by now: a split mesh shows so.
+    pub(super) fn recall(&mut self, post: &mut Post) {
+        let end = std::mem::replace(&mut self.settled, self.store.end());
+        let kept = self.store.since(end.saturating_sub(RECALLED_MAX as u64));
+        let settled = kept.take_while(|(place, _)| *place < end);
+        let names: Vec<_> = settled.map(|(_, kept)| kept.name).collect();
+        if !names.is_empty()
+            && let Some(to) = post.draw(|id| !self.has_neighbour(id))
+        {
+            post.send(to, Part::Tree, &Message::Offer(names));
+        }
+    }
+
+    fn flood(&self, frame: &Bytes, but: [MemberId; 2], post: &mut Post) {
+        for to in self.neighbours.keys().filter(|id| !but.contains(id)) {
+            post.relay(*to, frame.clone());
+        }
+    }
+
+    /// Keeps a new broadcast, sends it to the children and notes it for the other neighbours.
+    fn pass_on(&mut self, name: Name, from: MemberId, bytes: Bytes, post: &mut Post) {
+        let children = self.origin(name.0).tree(name.1).children.clone();
+        for (id, neighbour) in &mut self.neighbours {
+            if *id == from || *id == name.0 {
+                continue;
+            }
+            if children.contains(id) {
+                post.relay(*id, bytes.clone());
+                continue;
+            }
+            if neighbour.untold.len() >= NAMES_MAX {
+                offer(*id, neighbour, post);
+            }
+            if neighbour.untold.is_empty() {
+                let is_first = post.me < *id;
+                neighbour.due = post.now + if is_first { OFFER_AFTER } else { ANSWER_AFTER };
+                self.due = self.due.into_iter().chain([neighbour.due]).min();
+            }
+            neighbour.untold.push(name);
+        }
+        self.store.push(Kept { name, from, bytes });
+    }
+
+    fn offered(&mut self, from: MemberId, names: &[Name], post: &mut Post) {
+        let most = match self.neighbours.get_mut(&from) {
+            Some(neighbour) => {
+                neighbour.untold.retain(|name| !names.contains(name));
+                NAMES_MAX
+            }
+            // Strangers are many: they never take the room that neighbours need.
+            None if self.wants.len() < WANTS_MAX / 4 => RECALLED_MAX,
+            None => 0,
+        };
+        for name in names.iter().take(most) {
+            if !self.lacks(name, post) || !post.is_listed(&name.0) {
+                continue;
+            }
+            let parent = self.tree(name).and_then(|tree| tree.parent);
+            let due = match parent {
+                _ if !self.has_neighbour(&from) => post.now + PATIENCE,
+                Some(parent) if parent != from => post.now + PULL_AFTER,
+                Some(_) | None => post.now,
+            };
+            match self.wants.offer(*name, from, due) {
+                true => self.wake(due),
+                false => post.stats.dropped += 1,
+            }
+        }
+    }
+
+    /// Whom to ask for `name` now. `moved` has the origins whose parent this tick has grafted: it
+    /// is not pruned before the graft has left.
+    fn pull(
+        &mut self,
+        name: Name,
+        moved: &mut BTreeSet<MemberId>,
+        post: &mut Post,
+    ) -> Option<MemberId> {
+        let is_of_use = self.lacks(&name, post) && post.is_listed(&name.0);
+        let want = self.wants.get_mut(&name)?;
+        want.holders.retain(|holder| post.is_reached(holder));
+        if want.holders.is_empty() || !is_of_use {
+            self.wants.settle(&name);
+            return None;
+        }
+        let tree = self.origins.entry(name.0).or_default().tree(name.1);
+        let at = |id| want.holders.iter().position(|holder| *holder == id);
+        match (tree.parent, tree.leaving) {
+            (Some(parent), _) if at(parent).is_some() && tree.adopting > post.now => {
+                want.due = tree.adopting;
+                return None;
+            }
+            (Some(parent), _) if at(parent).is_some() => {}
+            (Some(_), _) if moved.contains(&name.0) => {
+                want.due = post.now + PULL_AFTER;
+                return None;
+            }
+            (Some(parent), _) => {
+                // A link keeps its order, so after the answer no payload is under way.
+                post.send(parent, Part::Tree, &Message::Prune(name));
+                want.due = post.now + PATIENCE;
+                (tree.parent, tree.leaving) = (None, Some((parent, want.due)));
+                return None;
+            }
+            (None, Some((_, until))) if until > post.now => {
+                want.due = until;
+                return None;
+            }
+            (None, _) => tree.adopting = post.now,
+        }
+        let is_neighbour = |id: &MemberId| self.neighbours.contains_key(id);
+        let place = tree.parent.and_then(at);
+        let place = place.or_else(|| want.holders.iter().position(is_neighbour));
+        let holder = want.holders.remove(place.unwrap_or(0));
+        (tree.parent, tree.leaving) = (Some(holder).filter(is_neighbour), None);
+        (want.asked, want.due) = (Some(holder), post.now + PATIENCE);
+        moved.insert(name.0);
+        Some(holder)
+    }
+
+    fn adopt(&mut self, child: MemberId, name: &Name, post: &Post) {
+        if self.has_neighbour(&child) && post.is_listed(&name.0) {
+            let tree = self.origin(name.0).tree(name.1);
+            if !tree.children.contains(&child) {
+                tree.children.push(child);
+            }
+        }
+    }
+
+    /// Sends what is kept under `name`; whether it did.
+    fn serve(&mut self, to: MemberId, name: &Name, post: &mut Post) -> bool {
+        let Some(frame) = self.store.get(name) else {
+            return false;
+        };
+        let mut neighbour = self.neighbours.get_mut(&to);
+        let budget = neighbour.as_mut().map(|neighbour| &mut neighbour.served);
+        let budget = budget.unwrap_or(&mut self.served_to_strangers);
+        if !budget.take(post.now, frame.len(), SERVED_SHARE) {
+            post.stats.dropped += 1;
+            return false;
+        }
+        if let Some(neighbour) = neighbour {
+            neighbour.untold.retain(|untold| untold != name);
+        }
+        post.relay(to, frame.clone());
+        true
+    }
+
+    fn pruned(&mut self, from: MemberId, name: &Name, now: Time) {
+        let was_asked = |(parent, _): &mut (MemberId, Time)| *parent == from;
+        let left = self.tree(name).and_then(|t| t.leaving.take_if(was_asked));
+        if let Some((_, until)) = left
+            && (self.wants).hasten(now, |other, want| other.0 == name.0 && want.due == until)
+        {
+            self.wake(now);
+        }
+    }
+
+    /// Takes a neighbour out of every tree.
+    fn cut(&mut self, id: MemberId, now: Time) {
+        self.neighbours.remove(&id);
+        let origins = self.origins.values_mut();
+        for tree in origins.flat_map(|origin| [&mut origin.newer, &mut origin.older]) {
+            tree.children.retain(|child| *child != id);
+            if tree.parent == Some(id) {
+                // Until it learns of this, it goes on sending.
+                (tree.parent, tree.leaving) = (None, Some((id, now + PULL_AFTER)));
+            }
+        }
+    }
+
+    fn lacks(&self, name: &Name, post: &Post) -> bool {
+        let origin = self.origins.get(&name.0);
+        let is_fresh = origin.map_or(name.1 > 0, |origin| origin.seen.is_fresh(name.1));
+        // Who left the list and came back has an empty window, and what it said before is kept.
+        is_fresh && name.0 != post.me && self.store.get(name).is_none()
+    }
+
+    /// Takes `bytes` from the share of an origin whose signature held; whether they fit.
+    fn charge(&mut self, origin: MemberId, bytes: usize, post: &mut Post) -> bool {
+        let budget = &mut self.origin(origin).budget;
+        let fits = budget.take(post.now, bytes, ORIGIN_SHARE);
+        if !fits {
+            post.stats.dropped += 1;
+            post.fault(origin, OverlayFaultKind::Flood);
+        }
+        fits
+    }
+
+    /// What is known of a listed member.
+    fn origin(&mut self, id: MemberId) -> &mut Origin {
+        self.origins.entry(id).or_default()
+    }
+
+    fn tree(&mut self, name: &Name) -> Option<&mut Tree> {
+        Some(self.origins.get_mut(&name.0)?.tree(name.1))
+    }
+
+    fn wake(&mut self, at: Time) {
+        self.due = self.due.into_iter().chain([at]).min();
+    }
+}
+
+fn offer(to: MemberId, neighbour: &mut Neighbour, post: &mut Post) {
+    if !neighbour.untold.is_empty() {
+        let names = std::mem::take(&mut neighbour.untold);
+        post.send(to, Part::Tree, &Message::Offer(names));
+    }
+}

@@ -1,0 +1,259 @@
+//! Plumtree as an overlay: broadcasts over the few neighbours that a [`Mesh`] chooses.
+//!
+//! Source: Plumtree (Leitão et al., 2007). In: broadcasts, signed messages, what links report.
+//! Out: messages, deliveries, suspicion. Holds: only listed members broadcast; observers receive
+//! and pass on; suspicion follows the links alone, so nothing that anybody says changes it.
+//! Elsewhere: the meshes (`hyparview`, `sampling`), `docs/internals/trees.md`.
+//!
+//! As on `full-gossip`, delivery is once for as long as a member runs, and what is delivered must
+//! prove itself. A broadcast that was pulled may be delivered after later ones.
+
+mod forest;
+mod post;
+mod wants;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use self::forest::Forest;
+pub(crate) use self::post::{Part, Post};
+use super::directory::Directory;
+use super::{
+    Notice, Offers, Overlay, OverlayFaultKind, OverlayInput, OverlayOutput, OverlayParameter,
+    OverlayReport, OverlaySetup, OverlayStats,
+};
+use crate::committee::MemberId;
+use crate::machine::{Span, Time};
+
+/// The timer of the mesh's rounds.
+const ROUND: u64 = 0;
+/// The timer of offers and pulls that are due.
+const TICK: u64 = 1;
+
+/// The time between rounds, which every mesh has.
+const PERIOD: OverlayParameter = OverlayParameter {
+    name: "period_ms",
+    about: "the time between two rounds",
+    default: 1_000,
+    range: 20..=60_000,
+};
+
+/// Chooses neighbours, and says so by [`Post::attach`] and [`Post::detach`].
+///
+/// Both ends of an edge come to agree on it. Every member that is named to a mesh is known to the
+/// post, but those that a message names.
+pub(crate) trait Mesh: Send {
+    /// The list or the observers changed.
+    fn relist(&mut self, post: &mut Post);
+    /// A period is over.
+    fn round(&mut self, post: &mut Post);
+    /// Takes what `from` signed; false for bytes that no correct member sends.
+    fn hear(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool;
+    /// A new link stands, or the last one fell; what was under way may be lost.
+    fn link(&mut self, id: MemberId, is_up: bool, post: &mut Post);
+    /// `id` takes this member for its neighbour, and is none.
+    fn stray(&mut self, id: MemberId, post: &mut Post);
+    /// `id` had a broadcast that no neighbour brought: the mesh may be split.
+    fn merge(&mut self, id: MemberId, post: &mut Post);
+    /// This member stops on purpose.
+    fn leave(&mut self, post: &mut Post);
+    /// Peers that it takes for alive, each once.
+    fn peers(&self) -> Vec<MemberId>;
+    /// Adds its neighbours and numbers.
+    fn report(&self, report: &mut OverlayReport);
+    /// See [`Overlay::parameters`].
+    fn parameters(&self) -> Vec<OverlayParameter>;
+    /// See [`Overlay::set`].
+    fn set(&mut self, name: &str, value: u64);
+
+    /// Whether it sends [`Part::Datagram`].
+    fn has_datagrams(&self) -> bool {
+        false
+    }
+    /// See [`Overlay::take_kept`].
+    fn take_kept(&mut self) -> Option<Bytes> {
+        None
+    }
+    /// See [`Notice::Kept`].
+    fn restore(&mut self, _kept: &[u8]) {}
+}
+
+/// See the module's head.
+pub(crate) struct Plumtree {
+    post: Post,
+    mesh: Box<dyn Mesh>,
+    forest: Forest,
+    has_begun: bool,
+    /// When [`TICK`] runs out.
+    tick: Option<Time>,
+}
+
+impl Plumtree {
+    /// The overlay `name`, whose first three letters no other has; `mesh` makes its mesh.
+    pub(crate) fn new(
+        name: &'static str,
+        setup: &OverlaySetup,
+        mesh: impl FnOnce(&mut Post) -> Box<dyn Mesh>,
+    ) -> Self {
+        let mut post = Post::new(name, setup, Span::from_ms(PERIOD.default));
+        Self {
+            mesh: mesh(&mut post),
+            post,
+            forest: Forest::new(setup.first_counter),
+            has_begun: false,
+            tick: None,
+        }
+    }
+
+    /// Takes a list that others share, for a host that makes links when they are needed: every
+    /// member counts as reached until the host says otherwise.
+    pub(crate) fn share(&mut self, now: Time, list: Arc<Directory>, out: &mut Vec<OverlayOutput>) {
+        self.step(now, out, |this| {
+            this.post.presume_links();
+            this.members(list);
+        });
+    }
+
+    /// Runs `act` with the post open, and then arms what has become due.
+    fn step(&mut self, now: Time, out: &mut Vec<OverlayOutput>, act: impl FnOnce(&mut Self)) {
+        self.post.now = now;
+        std::mem::swap(&mut self.post.out, out);
+        act(self);
+        self.forest.follow(&mut self.post);
+        let is_sooner = |due: &Time| self.tick.is_none_or(|tick| *due < tick);
+        if let Some(due) = self.forest.due().filter(is_sooner) {
+            self.tick = Some(due);
+            self.post.arm(TICK, due - now);
+        }
+        std::mem::swap(&mut self.post.out, out);
+    }
+
+    fn members(&mut self, list: Arc<Directory>) {
+        self.post.set_members(list);
+        self.forest.relist(&self.post);
+        self.mesh.relist(&mut self.post);
+        if !std::mem::replace(&mut self.has_begun, true) {
+            // Members that start together do not keep step.
+            let phase = self.post.below(self.post.period.0 as usize);
+            self.post.arm(ROUND, Span(phase as u64));
+        }
+    }
+
+    fn message(&mut self, from: MemberId, bytes: &Bytes) {
+        let (post, forest) = (&mut self.post, &mut self.forest);
+        let Some((part, body)) = post.open(from, bytes) else {
+            return;
+        };
+        let is_stray = !forest.has_neighbour(&from);
+        let is_sound = match part {
+            Part::Mesh | Part::Datagram => self.mesh.hear(from, body, post),
+            Part::Scout => forest.scouted(from, body, bytes, post),
+            Part::Payload => forest.payload(from, body, bytes, post),
+            Part::Tree => forest.hear(from, body, post),
+        };
+        if !is_sound {
+            post.refuse(from, OverlayFaultKind::BadMessage);
+        } else if forest.take_proof_of_split() {
+            self.mesh.merge(from, post);
+        } else if is_stray && part == Part::Scout {
+            self.mesh.stray(from, post);
+        }
+    }
+
+    fn input(&mut self, input: OverlayInput) {
+        match input {
+            OverlayInput::Members(list) => self.members(Arc::new(Directory::new(list))),
+            OverlayInput::Reachable(id, is_up) => {
+                if self.post.link(id, is_up) {
+                    self.mesh.link(id, is_up, &mut self.post);
+                }
+            }
+            OverlayInput::Broadcast(content) => self.forest.broadcast(content, &mut self.post),
+            OverlayInput::Message { from, bytes } => self.message(from, &bytes),
+            OverlayInput::Timer(ROUND) => {
+                self.post.arm(ROUND, self.post.period);
+                self.forest.recall(&mut self.post);
+                self.mesh.round(&mut self.post);
+            }
+            OverlayInput::Timer(TICK) => {
+                self.tick = None;
+                self.forest.tick(&mut self.post);
+            }
+            OverlayInput::Timer(_) => {}
+        }
+    }
+}
+
+impl Overlay for Plumtree {
+    fn name(&self) -> &'static str {
+        self.post.name
+    }
+
+    fn handle(&mut self, now: Time, input: OverlayInput, out: &mut Vec<OverlayOutput>) {
+        self.step(now, out, |this| this.input(input));
+    }
+
+    fn stats(&self) -> OverlayStats {
+        self.post.stats
+    }
+
+    fn offers(&self) -> Offers {
+        Offers {
+            failure_detection: false,
+            peer_sampling: true,
+            broadcast: true,
+            observers: true,
+            datagrams: self.mesh.has_datagrams(),
+        }
+    }
+
+    fn parameters(&self) -> Vec<OverlayParameter> {
+        [vec![PERIOD], self.mesh.parameters()].concat()
+    }
+
+    fn set(&mut self, name: &str, value: u64) {
+        match name == PERIOD.name {
+            true => self.post.period = Span::from_ms(value),
+            false => self.mesh.set(name, value),
+        }
+    }
+
+    fn notice(&mut self, now: Time, notice: Notice, out: &mut Vec<OverlayOutput>) {
+        self.step(now, out, |this| match notice {
+            Notice::Kept(bytes) => this.mesh.restore(&bytes),
+            Notice::Observers(list) => {
+                this.post.set_observers(Directory::new(list));
+                if this.has_begun {
+                    this.mesh.relist(&mut this.post);
+                }
+            }
+            Notice::Leave => this.mesh.leave(&mut this.post),
+            Notice::Tags(_) => {}
+        });
+    }
+
+    fn is_datagram(&self, bytes: &[u8]) -> bool {
+        Part::of(bytes) == Some(Part::Datagram)
+    }
+
+    fn report(&self) -> OverlayReport {
+        let mut report = OverlayReport::default();
+        self.mesh.report(&mut report);
+        self.forest.report(&mut report);
+        report
+    }
+
+    fn sample(&mut self, count: usize) -> Vec<MemberId> {
+        let mut peers = self.mesh.peers();
+        peers.retain(|id| self.post.is_reached(id));
+        self.post.pick(peers, count)
+    }
+
+    fn take_kept(&mut self) -> Option<Bytes> {
+        self.mesh.take_kept()
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests;
