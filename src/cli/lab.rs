@@ -19,6 +19,7 @@ use super::args::Common;
 use super::failure::Failure;
 use super::output::{Output, table};
 use crate::committee::{Odds, Risk};
+use crate::lab;
 
 /// Every experiment.
 #[derive(Debug, Subcommand)]
@@ -36,6 +37,18 @@ pub(crate) enum LabVerb {
     /// Counts wrong decisions of snowball under forks and liars, beside its bound.
     #[command(after_help = snowball::HELP)]
     Snowball(snowball::SnowballArgs),
+    /// Repeats the experiments of HyParView: mass crashes, and the shape of the mesh.
+    #[command(after_help = overlays::help("hyparview", lab::hyparview::EXPERIMENTS))]
+    Hyparview(overlays::OverlayArgs),
+    /// Repeats the experiments of Plumtree: copies, hops and time of a broadcast.
+    #[command(after_help = overlays::help("plumtree", lab::plumtree::EXPERIMENTS))]
+    Plumtree(overlays::OverlayArgs),
+    /// Repeats the experiments of Brahms: what lying members achieve in samples.
+    #[command(after_help = overlays::help("brahms", lab::brahms::EXPERIMENTS))]
+    Brahms(overlays::OverlayArgs),
+    /// Compares BASALT and Brahms under a flood of lies.
+    #[command(after_help = overlays::help("basalt", lab::basalt::EXPERIMENTS))]
+    Basalt(overlays::OverlayArgs),
 }
 
 const COMMITTEE_HELP: &str = "\
@@ -85,6 +98,10 @@ pub(crate) fn run(common: &Common, verb: &LabVerb) -> Result<ExitCode, Failure> 
         LabVerb::Scale(args) => scale::run(common, args),
         LabVerb::Engines(args) => engines::run(common, args),
         LabVerb::Snowball(args) => snowball::run(common, args),
+        LabVerb::Hyparview(args) => overlays::run(common, args, lab::hyparview::EXPERIMENTS),
+        LabVerb::Plumtree(args) => overlays::run(common, args, lab::plumtree::EXPERIMENTS),
+        LabVerb::Brahms(args) => overlays::run(common, args, lab::brahms::EXPERIMENTS),
+        LabVerb::Basalt(args) => overlays::run(common, args, lab::basalt::EXPERIMENTS),
     }
 }
 

@@ -5,9 +5,13 @@
 //! that misses its target is reported like any other.
 //! Elsewhere: flags and printing (`cli`), whole ledgers under faults (`sim`).
 
+pub(crate) mod basalt;
+pub(crate) mod brahms;
 mod chart;
 mod figure;
 mod group;
+pub(crate) mod hyparview;
+pub(crate) mod plumtree;
 mod world;
 
 pub(crate) use self::chart::Chart;

@@ -1,0 +1,102 @@
+//! `lab basalt`: BASALT and Brahms while faulty members send ten times what correct ones do.
+//!
+//! Source: BASALT (Auvolat et al., 2023) and its simulator, basalt-sim. Out: figures and a chart.
+//! Elsewhere: the faulty members (`brahms`), the machines (`membership`).
+
+use super::brahms::{Attack, Pushes, large, with_tickets};
+use super::{Bench, Chart, Experiment, Target};
+use crate::membership::basalt;
+use crate::membership::brahms::pushes_for;
+
+/// In the order of their numbers.
+pub(crate) static EXPERIMENTS: &[Experiment] = &[Experiment {
+    number: 18,
+    title: "BASALT and Brahms under a flood, and a world of 100,000",
+    run: flood,
+}];
+
+/// How many times more a faulty member sends.
+const FLOOD: usize = 10;
+const FAULTY_PERCENT: usize = 30;
+const VIEW: usize = 50;
+
+/// Members on `basalt`, of which some flood.
+fn flooded(members: usize) -> Attack<'static> {
+    Attack {
+        make: basalt::make,
+        view: VIEW,
+        pushes: Pushes::Views(FLOOD),
+        ..with_tickets(members, FAULTY_PERCENT)
+    }
+}
+
+fn flood(bench: &mut Bench<'_>) {
+    let n = bench.members(1_000);
+    let title = format!("{FAULTY_PERCENT} % of {n} members lie and send {FLOOD} times their share");
+    let mut chart = Chart::new("basalt-flood", &title, "round", "% faulty entries");
+    let brahms = Attack {
+        view: VIEW,
+        pushes: Pushes::Work(FLOOD * pushes_for(VIEW, 10)),
+        ..with_tickets(n, FAULTY_PERCENT)
+    };
+    let unlimited = Attack {
+        parameters: &[("work_bits", 1)],
+        ..brahms
+    };
+    let near = Target::AtMost(1.15 * FAULTY_PERCENT as f64);
+    // The long run of BASALT is a whole life of a slot.
+    let worlds = [
+        ("BASALT", flooded(n), 320, ["0", "41 in round 54"], near),
+        ("Brahms, tickets", brahms, 40, ["", ""], near),
+        (
+            "Brahms, no limit",
+            unlimited,
+            40,
+            ["616", "99"],
+            Target::None,
+        ),
+    ];
+    for (done, (kind, attack, rounds, paper, to)) in (0..).zip(worlds) {
+        let (mut siege, rounds) = (attack.begin(bench.seed(0)), bench.trials(rounds));
+        let mut isolated = 0;
+        for round in 1..=rounds {
+            siege.run(1);
+            if round < 10 || round % 5 == 0 {
+                let census = siege.census();
+                isolated = isolated.max(census.isolated);
+                chart.point(kind, round as f64, census.in_samples);
+            }
+            bench.progress(done * rounds + round, 6 * rounds);
+        }
+        let size = format!("{kind}, round {rounds}, n={n}");
+        let (what, none) = (format!("most isolated, {size}"), Target::AtMost(0.0));
+        bench.figure(what, isolated as f64, paper[0], none);
+        let what = format!("% faulty in samples, {size}");
+        bench.figure(what, siege.census().in_samples, paper[1], to);
+    }
+    bench.chart(chart.logarithmic());
+    let attack = flooded(bench.members(100_000));
+    if attack.members > n {
+        large(bench, &attack, 5);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_of_lies_does_not_tilt_the_view_of_basalt_for_long() {
+        let attack = Attack {
+            view: 16,
+            ..flooded(100)
+        };
+        let mut siege = attack.begin(1);
+        siege.run(2);
+        let early = siege.census().in_views;
+        siege.run(38);
+        let late = siege.census();
+        assert!(early > 40.0, "the flood is felt: {early}");
+        assert!(late.in_views < 36.0 && late.isolated == 0, "{late:?}");
+    }
+}

@@ -1,0 +1,264 @@
+//! A world of samplers of which some lie, and what they achieve.
+//!
+//! Source: Brahms (Bortnikov et al., 2009), sections 6 and 7; BASALT (Auvolat et al., 2023).
+//! In: an overlay, its parameters, an attack. Out: shares of faulty members, and who is isolated.
+//! Holds: faulty members know each other, answer every pull with faulty members only, answer
+//! probes, and sign as themselves. Elsewhere: the experiments (`brahms`, `basalt`).
+
+use std::sync::Arc;
+
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use rand::{SeedableRng as _, rngs::Xoshiro256PlusPlus};
+
+use crate::committee::MemberId;
+use crate::lab::plumtree::{Network, WIDE};
+use crate::lab::{Group, Scheme};
+use crate::machine::Span;
+use crate::membership::brahms::limit::{Work, ticket};
+use crate::membership::brahms::pushes_for;
+use crate::membership::plumtree::{Mesh, Plumtree, Post};
+use crate::membership::sampling::{Gossip, Ids};
+use crate::membership::{
+    Overlay as _, OverlayInput, OverlayParameter, OverlayReport, OverlaySetup,
+};
+
+/// What faulty members push in each round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pushes {
+    /// Those of their tickets: no others count.
+    Tickets,
+    /// So many to random correct members, each with one bit of work. That costs nothing, so this
+    /// number stands for their computing power.
+    Work(usize),
+    /// So many views to random correct members.
+    Views(usize),
+}
+
+/// Who takes part, and how.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Attack<'a> {
+    /// Makes the overlay of a correct member.
+    pub(crate) make: fn(&OverlaySetup) -> Plumtree,
+    /// Its parameters but `view`.
+    pub(crate) parameters: &'a [(&'a str, u64)],
+    /// The size of a view.
+    pub(crate) view: usize,
+    /// Members in all.
+    pub(crate) members: usize,
+    /// How many of a hundred are faulty.
+    pub(crate) faulty_percent: usize,
+    /// What those push.
+    pub(crate) pushes: Pushes,
+    /// Correct members that join late, each of which gets as many faulty pushes as it may without
+    /// seeing a flood, less one.
+    pub(crate) victims: usize,
+}
+
+/// An attack under way.
+pub(crate) struct Siege {
+    /// Its members.
+    pub(crate) network: Network,
+    correct: Vec<usize>,
+    is_faulty: Vec<bool>,
+    victims: usize,
+}
+
+/// How the correct members stand.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Census {
+    /// Percent of their views that is faulty.
+    pub(crate) in_views: f64,
+    /// Percent of their samples.
+    pub(crate) in_samples: f64,
+    /// Those that no view joins to another correct member, in either direction.
+    pub(crate) out_of_views: usize,
+    /// Those of them that no sample joins to one either.
+    pub(crate) isolated: usize,
+}
+
+impl Attack<'_> {
+    /// Starts everybody but the victims.
+    pub(crate) fn begin(&self, seed: u64) -> Siege {
+        let group = Group::new(self.members, Scheme::Simulated, seed);
+        let mut faulty: Vec<_> = (0..self.members).collect();
+        faulty.shuffle(&mut Xoshiro256PlusPlus::seed_from_u64(seed));
+        let correct = faulty.split_off(self.members * self.faulty_percent / 100);
+        let ids = |members: &[usize]| members.iter().map(|i| group.id(*i)).collect();
+        let plot = Arc::new(Plot {
+            faulty: ids(&faulty),
+            victims: ids(&correct[..self.victims]),
+            others: ids(&correct[self.victims..]),
+            view: self.view,
+            pushes: self.pushes,
+        });
+        let mut ranks = vec![None; self.members];
+        (faulty.iter().enumerate()).for_each(|(rank, i)| ranks[*i] = Some(rank));
+        let name = (self.make)(&group.setup(0, 0)).name();
+        let make = |i: usize| match ranks[i] {
+            Some(rank) => Plumtree::new(name, &group.setup(i, 0), |_| {
+                let plot = Arc::clone(&plot);
+                Box::new(Liar { plot, rank })
+            }),
+            None => self.machine(&group.setup(i, 0)),
+        };
+        let mut network = Network::new(group.clone(), WIDE, make);
+        for i in faulty.iter().chain(&correct[self.victims..]) {
+            network.start(*i);
+            for victim in &plot.victims {
+                network.tell(*i, OverlayInput::Reachable(*victim, false));
+            }
+        }
+        Siege {
+            network,
+            correct,
+            is_faulty: ranks.iter().map(Option::is_some).collect(),
+            victims: self.victims,
+        }
+    }
+
+    fn machine(&self, setup: &OverlaySetup) -> Plumtree {
+        let mut machine = (self.make)(setup);
+        machine.set("view", self.view as u64);
+        for (name, value) in self.parameters {
+            machine.set(name, *value);
+        }
+        machine
+    }
+}
+
+impl Siege {
+    /// Lets so many rounds pass.
+    pub(crate) fn run(&mut self, rounds: u64) {
+        self.network.run(Span::from_ms(1_000 * rounds));
+    }
+
+    /// The victims start, and everybody can reach them.
+    pub(crate) fn admit_victims(&mut self) {
+        for victim in &self.correct[..self.victims] {
+            self.network.start(*victim);
+            let id = self.network.group.id(*victim);
+            for i in 0..self.is_faulty.len() {
+                self.network.tell(i, OverlayInput::Reachable(id, true));
+            }
+        }
+    }
+
+    /// How the correct members stand now.
+    pub(crate) fn census(&mut self) -> Census {
+        let mut is_joined = vec![false; self.is_faulty.len()];
+        let mut count = |peers_of: &mut dyn FnMut(usize) -> Vec<usize>| {
+            let (mut faulty, mut all) = (0, 0);
+            for member in &self.correct {
+                for peer in peers_of(*member) {
+                    all += 1;
+                    match self.is_faulty[peer] {
+                        true => faulty += 1,
+                        false => (is_joined[*member], is_joined[peer]) = (true, true),
+                    }
+                }
+            }
+            let alone = self.correct.iter().filter(|i| !is_joined[**i]).count();
+            (100.0 * f64::from(faulty) / f64::from(all), alone)
+        };
+        let (in_views, out_of_views) = count(&mut |i| self.network.neighbours(i));
+        let (in_samples, isolated) = count(&mut |i| self.network.sample(i));
+        Census {
+            in_views,
+            in_samples,
+            out_of_views,
+            isolated,
+        }
+    }
+}
+
+/// What all faulty members know.
+#[derive(Debug)]
+struct Plot {
+    faulty: Vec<MemberId>,
+    victims: Vec<MemberId>,
+    others: Vec<MemberId>,
+    view: usize,
+    pushes: Pushes,
+}
+
+/// The mesh of a faulty member.
+#[derive(Debug)]
+struct Liar {
+    plot: Arc<Plot>,
+    /// Its place among the faulty.
+    rank: usize,
+}
+
+impl Liar {
+    fn view(&self, post: &mut Post) -> Ids {
+        let draw = |_| self.plot.faulty.choose(&mut post.rng).copied();
+        Ids::of(&(0..self.plot.view).filter_map(draw).collect::<Vec<_>>())
+    }
+
+    /// So many targets: the victims whose turn it is, and for the rest anybody else.
+    fn targets(&self, count: usize, round: u64, post: &mut Post) -> Vec<MemberId> {
+        let Plot {
+            faulty, victims, ..
+        } = &*self.plot;
+        let each = pushes_for(self.plot.view, 10) - 1;
+        let first = (self.rank + round as usize * each) % faulty.len();
+        let turns = (first..victims.len() * each).step_by(faulty.len());
+        let aimed = turns.map(|turn| victims[turn / each]);
+        let others = std::iter::from_fn(|| self.plot.others.choose(&mut post.rng).copied());
+        aimed.chain(others).take(count).collect()
+    }
+}
+
+impl Mesh for Liar {
+    fn round(&mut self, post: &mut Post) {
+        let (me, round) = (post.me, post.now.0 / post.period.0);
+        match self.plot.pushes {
+            Pushes::Tickets => {
+                for proof in 0..pushes_for(self.plot.view, 10) as u64 {
+                    let to = ticket(&me, round, proof, post).expect("it is listed, with others");
+                    Gossip::Push { round, proof }.send(to, post);
+                }
+            }
+            Pushes::Work(count) => {
+                for to in self.targets(count, round, post) {
+                    let proof = Work::new(&me, &to, round, post).solve(1);
+                    Gossip::Push { round, proof }.send(to, post);
+                }
+            }
+            Pushes::Views(count) => {
+                for to in self.targets(count, round, post) {
+                    Gossip::Tell(self.view(post)).send(to, post);
+                }
+            }
+        }
+    }
+
+    fn hear(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool {
+        match Gossip::of(body) {
+            Some(Gossip::Pull) => Gossip::View(self.view(post)).send(from, post),
+            Some(Gossip::Ping(asker)) => Gossip::Pong(asker).send(from, post),
+            _ => {}
+        }
+        true
+    }
+
+    fn relist(&mut self, _: &mut Post) {}
+    fn link(&mut self, _: MemberId, _: bool, _: &mut Post) {}
+    fn stray(&mut self, _: MemberId, _: &mut Post) {}
+    fn merge(&mut self, _: MemberId, _: &mut Post) {}
+    fn leave(&mut self, _: &mut Post) {}
+    fn report(&self, _: &mut OverlayReport) {}
+    fn set(&mut self, _: &str, _: u64) {}
+
+    fn peers(&self) -> Vec<MemberId> {
+        Vec::new()
+    }
+
+    fn parameters(&self) -> Vec<OverlayParameter> {
+        Vec::new()
+    }
+
+    fn has_datagrams(&self) -> bool {
+        true
+    }
+}

@@ -1,0 +1,200 @@
+//! `lab brahms`: what faulty members achieve in views and samples, and how well sizes are guessed.
+//!
+//! Source: Brahms (Bortnikov et al., 2009), sections 6 and 7. Out: figures and charts.
+//! Holds: views have twice the cube root of the members unless a figure says otherwise.
+//! Elsewhere: the faulty members (`attack`), the machine (`membership`).
+
+mod attack;
+
+use rand::{RngExt as _, SeedableRng as _, rngs::Xoshiro256PlusPlus};
+
+pub(crate) use self::attack::{Attack, Pushes};
+use super::{Bench, Chart, Experiment, Target, mean, peak_mib, processor_seconds};
+use crate::committee::MemberId;
+use crate::crypto::Digest;
+use crate::membership::brahms::sketch::Sketch;
+use crate::membership::brahms::{make, pushes_for, size_for};
+use crate::membership::sampling::Ranker;
+
+/// In the order of their numbers.
+pub(crate) static EXPERIMENTS: &[Experiment] = &[
+    Experiment {
+        number: 16,
+        title: "faulty members in views and samples, where they push to all alike",
+        run: balanced,
+    },
+    Experiment {
+        number: 17,
+        title: "newcomers that faulty members try to isolate, with history and without",
+        run: targeted,
+    },
+    Experiment {
+        number: 19,
+        title: "the estimate of the group's size, and a world of 100,000",
+        run: estimate,
+    },
+];
+
+/// Members on `brahms` as it comes, of which some push with their tickets.
+pub(crate) fn with_tickets(members: usize, faulty_percent: usize) -> Attack<'static> {
+    Attack {
+        make,
+        parameters: &[],
+        view: size_for(members as f64),
+        members,
+        faulty_percent,
+        pushes: Pushes::Tickets,
+        victims: 0,
+    }
+}
+
+/// The percent of faulty members in views that the mean field gives: the fixed point of
+/// x = 0.45 f + 0.45 (2x - x²) + 0.1 f.
+fn curve(faulty_percent: usize) -> f64 {
+    let (pulled, rest) = (0.45, 0.55 * faulty_percent as f64 / 100.0);
+    let linear: f64 = 1.0 - 2.0 * pulled;
+    100.0 * ((linear * linear + 4.0 * pulled * rest).sqrt() - linear) / (2.0 * pulled)
+}
+
+fn balanced(bench: &mut Bench<'_>) {
+    let title = "Brahms: what faulty members gain by pushing and lying";
+    let mut chart = Chart::new(
+        "brahms-balanced",
+        title,
+        "% faulty members",
+        "% faulty entries",
+    );
+    let sizes = bench.sizes(&[1_000, 10_000]);
+    let mut done = 0;
+    for n in &sizes {
+        for percent in [5, 10, 20, 30] {
+            let attack = with_tickets(*n, percent);
+            let mut siege = attack.begin(bench.seed(done));
+            // A sample is uniform once its member has heard of nearly everybody.
+            let rounds = 30 + (7 * n / attack.view.pow(2) * 2) as u64;
+            siege.run(rounds);
+            let (census, faulty) = (siege.census(), percent as f64);
+            let size = format!("{percent} % faulty, round {rounds}, n={n}");
+            for (what, ours, due, room) in [
+                ("views", census.in_views, curve(percent), 2.0),
+                ("samples", census.in_samples, faulty, 1.0),
+            ] {
+                let (paper, to) = (format!("{due:.1}"), Target::Between(due - room, due + room));
+                bench.figure(format!("% faulty in {what}, {size}"), ours, &paper, to);
+                chart.point(&format!("{what}, {n} members"), faulty, ours);
+            }
+            if *n == sizes[0] {
+                chart.point("views, by the mean field", faulty, curve(percent));
+            }
+            done += 1;
+            bench.progress(done, 4 * sizes.len() as u64);
+        }
+    }
+    bench.chart(chart);
+}
+
+/// Rounds before the newcomers come, and rounds of the attack on them.
+const TARGETED_ROUNDS: (u64, u64) = (3, 20);
+
+/// How many newcomers of one world are isolated at its end. Without history a member never turns
+/// to its sample, so only views count.
+fn isolated(members: usize, has_history: bool, seed: u64) -> usize {
+    let base = with_tickets(members, 20);
+    let attack = Attack {
+        parameters: &[
+            ("work_bits", 1),
+            ("history_percent", 10 * u64::from(has_history)),
+        ],
+        pushes: Pushes::Work(pushes_for(base.view, 10)),
+        victims: members.div_ceil(20),
+        ..base
+    };
+    let mut siege = attack.begin(seed);
+    siege.run(TARGETED_ROUNDS.0);
+    siege.admit_victims();
+    siege.run(TARGETED_ROUNDS.1);
+    let census = siege.census();
+    if has_history {
+        census.isolated
+    } else {
+        census.out_of_views
+    }
+}
+
+fn targeted(bench: &mut Bench<'_>) {
+    let worlds = [
+        (100, 1_000, true),
+        (1_000, 20, true),
+        (100, 100, false),
+        (1_000, 2, false),
+    ];
+    for (done, (full, seeds, has_history)) in (0..).zip(worlds) {
+        let (n, seeds) = (bench.members(full), bench.trials(seeds));
+        let mut count = 0;
+        for seed in 0..seeds {
+            count += isolated(n, has_history, bench.seed(seed));
+            bench.progress(done * seeds + seed, 4 * seeds);
+        }
+        let (kind, paper, to) = match has_history {
+            true => ("with", "none", Target::AtMost(0.0)),
+            false => ("without", "some", Target::AtLeast(1.0)),
+        };
+        let attacked = seeds * n.div_ceil(20) as u64;
+        let what = format!("isolated of {attacked} {kind} history, {seeds} seeds, n={n}");
+        bench.figure(what, count as f64, paper, to);
+    }
+}
+
+fn estimate(bench: &mut Bench<'_>) {
+    let (sizes, trials) = (
+        bench.sizes(&[100, 1_000, 10_000, 100_000, 1_000_000]),
+        bench.trials(200),
+    );
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(bench.seed(0));
+    let mut squares = vec![Vec::new(); sizes.len()];
+    for trial in 0..trials {
+        let (mut sketch, mut heard) = (Sketch::new(Ranker(rng.random())), 0_usize);
+        for (size, squares) in sizes.iter().zip(&mut squares) {
+            for number in heard..*size {
+                let mut id = Digest::ZERO;
+                id.0[..8].copy_from_slice(&(number as u64).to_le_bytes());
+                sketch.offer(MemberId(id), |_| true);
+            }
+            heard = *size;
+            squares.push((sketch.estimate() / *size as f64 - 1.0).powi(2));
+        }
+        bench.progress(trial, 4 * trials);
+    }
+    for (size, squares) in sizes.iter().zip(&squares) {
+        let what = format!("% error of the estimate, root mean square of {trials}, n={size}");
+        let error = 100.0 * mean(squares).sqrt();
+        bench.figure(what, error, "8.9 in theory", Target::AtMost(10.0));
+    }
+    let attack = with_tickets(bench.members(100_000), 20);
+    let view = attack.view.min(20);
+    large(bench, &Attack { view, ..attack }, 8);
+}
+
+/// Runs one large world and reports what it costs.
+pub(crate) fn large(bench: &mut Bench<'_>, attack: &Attack<'_>, rounds: u64) {
+    let (mut siege, began) = (attack.begin(bench.seed(0)), processor_seconds());
+    for round in 0..rounds {
+        siege.run(1);
+        bench.progress(rounds + round, 2 * rounds);
+    }
+    let speed = (rounds * attack.members as u64) as f64 / (processor_seconds() - began);
+    let (census, n) = (siege.census(), attack.members);
+    let size = format!("view {}, round {rounds}, n={n}", attack.view);
+    let faulty = format!("% faulty in views, {} % faulty", attack.faulty_percent);
+    for (what, ours, to) in [
+        ("isolated", census.isolated as f64, Target::AtMost(0.0)),
+        (&faulty, census.in_views, Target::None),
+        ("member-rounds a second and core", speed, Target::None),
+        ("peak memory in MiB", peak_mib(), Target::None),
+    ] {
+        bench.figure(format!("{what}, {size}"), ours, "", to);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,120 @@
+//! Worlds of samplers: attacks, probing, sizes, and what is kept on disk.
+
+use super::*;
+use crate::lab::plumtree::{Network, WIDE};
+use crate::lab::{Group, Scheme};
+use crate::machine::Span;
+use crate::membership::plumtree::Plumtree;
+use crate::membership::{Notice, Overlay as _, OverlaySetup, basalt};
+
+type Make = fn(&OverlaySetup) -> Plumtree;
+
+const SAMPLERS: [Make; 2] = [make, basalt::make];
+
+fn seconds(count: u64) -> Span {
+    Span::from_ms(1_000 * count)
+}
+
+/// `n` members after so many rounds.
+fn running(make: Make, n: usize, rounds: u64) -> Network {
+    let group = Group::new(n, Scheme::Simulated, 1);
+    let mut network = Network::new(group.clone(), WIDE, |i| make(&group.setup(i, 0)));
+    (0..n).for_each(|i| network.start(i));
+    network.run(seconds(rounds));
+    network
+}
+
+fn sorted_sample(network: &mut Network, member: usize) -> Vec<usize> {
+    let mut sample = network.sample(member);
+    sample.sort_unstable();
+    sample
+}
+
+#[test]
+fn the_curve_is_that_of_the_mean_field() {
+    for (percent, due) in [(5, 16.0), (10, 25.6), (20, 39.6), (30, 50.5)] {
+        assert!((curve(percent) - due).abs() < 0.06, "{}", curve(percent));
+    }
+}
+
+#[test]
+fn liars_tilt_the_views_and_not_the_samples() {
+    let mut siege = with_tickets(150, 20).begin(1);
+    siege.run(40);
+    let census = siege.census();
+    assert!((30.0..46.0).contains(&census.in_views), "{census:?}");
+    assert!((17.0..24.0).contains(&census.in_samples), "{census:?}");
+}
+
+#[test]
+fn only_history_saves_a_newcomer_that_is_attacked() {
+    let total = |has_history| (0..4).map(move |seed| isolated(100, has_history, seed));
+    assert_eq!(total(true).sum::<usize>(), 0);
+    assert!(total(false).sum::<usize>() > 0);
+}
+
+#[test]
+fn the_dead_leave_every_sample_though_no_link_tells() {
+    for make in SAMPLERS {
+        let mut network = running(make, 20, 10);
+        assert!((0..15).any(|i| network.sample(i).contains(&19)));
+        (15..20).for_each(|i| network.world.crash(i));
+        network.run(seconds(70));
+        for i in 0..15 {
+            let sample = network.sample(i);
+            assert!(
+                sample.len() >= 4 && sample.iter().all(|peer| *peer < 15),
+                "{sample:?}"
+            );
+        }
+        assert_eq!(network.traffic.suspicions, 0);
+    }
+}
+
+#[test]
+fn a_peer_that_only_others_reach_stays_in_the_sample() {
+    for make in SAMPLERS {
+        let mut network = running(make, 6, 20);
+        network.world.links.is_cut = |from, to| to == 0 && from < 3;
+        let before = sorted_sample(&mut network, 0);
+        network.run(seconds(8));
+        assert!(network.number(0, "indirect_probes") > 0);
+        assert_eq!(network.number(0, "failed_probes"), 0);
+        assert!(before.iter().any(|peer| *peer < 3));
+    }
+}
+
+#[test]
+fn the_view_follows_the_estimate_and_not_the_list() {
+    let mut network = running(make, 100, 5);
+    assert_eq!(network.number(0, "view_size"), 10);
+    (20..100).for_each(|i| network.world.crash(i));
+    network.run(seconds(300));
+    assert!(network.number(0, "estimated_peers") < 30);
+    assert_eq!(network.number(0, "view_size"), 6);
+}
+
+#[test]
+fn a_sample_outlives_a_restart_and_damaged_bytes_do_no_harm() {
+    for (make, other) in [(SAMPLERS[0], SAMPLERS[1]), (SAMPLERS[1], SAMPLERS[0])] {
+        let mut network = running(make, 60, 10);
+        let mut kept = None;
+        network.act(0, |machine, _, _| kept = machine.take_kept());
+        network.act(0, |machine, _, _| assert_eq!(machine.take_kept(), None));
+        let (kept, before) = (
+            kept.expect("it has a sample"),
+            sorted_sample(&mut network, 0),
+        );
+        let mut restart = |make: Make, kept| {
+            network.world.restart(0, make(&network.group.setup(0, 1)));
+            network.act(0, |machine, now, out| {
+                machine.notice(now, Notice::Kept(kept), out)
+            });
+            network.start(0);
+            sorted_sample(&mut network, 0)
+        };
+        assert_eq!(restart(make, kept.clone()), before);
+        assert_eq!(restart(other, kept.clone()), [0; 0]);
+        assert_eq!(restart(make, kept.slice(..kept.len() - 1)), [0; 0]);
+    }
+}

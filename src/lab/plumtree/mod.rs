@@ -1,0 +1,234 @@
+//! `lab plumtree`: copies, control messages and hops of a broadcast, also while members crash.
+//!
+//! Source: Plumtree (Leitão et al., 2007), section 4; the simulations of iroh-gossip 0.101.
+//! Out: figures and charts. Holds: links take 10 to 50 ms; RMR is copies for each delivery less
+//! one, LDH the hops of the last delivery. Elsewhere: the machine (`membership`).
+
+mod network;
+
+pub(crate) use self::network::{Network, Spread, WIDE};
+use super::{Bench, Chart, Experiment, Target, mean};
+use crate::machine::Span;
+
+/// In the order of their numbers.
+pub(crate) static EXPERIMENTS: &[Experiment] = &[
+    Experiment {
+        number: 13,
+        title: "copies and control messages of a broadcast, before and after a crash",
+        run: redundancy,
+    },
+    Experiment {
+        number: 14,
+        title: "reliability and hops while members keep crashing",
+        run: churn,
+    },
+    Experiment {
+        number: 15,
+        title: "the scenarios of iroh-gossip: one sender, a new one each time, all at once",
+        run: senders,
+    },
+];
+
+/// Seconds that a group has to form.
+pub(crate) const FORMING: u64 = 5;
+/// Bytes of a broadcast.
+pub(crate) const BYTES: usize = 8;
+const SECOND: Span = Span::from_ms(1_000);
+
+/// `count` broadcasts `apart`, by member 0 or each by another; control messages for each.
+fn series(network: &mut Network, count: u64, apart: Span, is_one_sender: bool) -> f64 {
+    let before = network.traffic.control;
+    for _ in 0..count {
+        let sender = if is_one_sender { 0 } else { network.anybody() };
+        network.broadcast(sender, BYTES);
+        network.run(apart);
+    }
+    network.run(SECOND);
+    (network.traffic.control - before) as f64 / count as f64
+}
+
+fn mean_of(spreads: &[Spread], of: impl Fn(&Spread) -> f64) -> f64 {
+    mean(&spreads.iter().map(of).collect::<Vec<_>>())
+}
+
+fn hops(spread: &Spread) -> f64 {
+    f64::from(spread.hops_max)
+}
+
+fn redundancy(bench: &mut Bench<'_>) {
+    let n = bench.members(10_000);
+    let mut network = Network::formed(n, WIDE, bench.seed(0), FORMING);
+    let (few, tenth) = (Target::AtMost(1.5 * n as f64), Span::from_ms(100));
+    let kinds = [
+        ("the first of a sender", 1, SECOND, true, "", Target::None),
+        ("one a second", 3, SECOND, true, "29990", few),
+        ("ten a second", 20, tenth, true, "29990", few),
+        (
+            "each of a new sender",
+            3,
+            tenth,
+            false,
+            "38976",
+            Target::None,
+        ),
+    ];
+    for (i, (kind, count, apart, is_one_sender, paper, to)) in (1..).zip(kinds) {
+        let control = series(&mut network, count, apart, is_one_sender);
+        let what = format!("control messages of a broadcast, {kind}, n={n}");
+        bench.figure(what, control, paper, to);
+        bench.progress(i, 6);
+    }
+    let copies = mean_of(&network.traffic.spreads, |spread| spread.copies as f64);
+    let what = format!("copies of a payload, the mean of all those, n={n}");
+    bench.figure(what, copies, "9999", Target::near(n as f64 - 1.0, 0.0));
+
+    let first = network.traffic.spreads.len();
+    network.crash_some(n * 3 / 10);
+    series(&mut network, 10, Span::from_ms(300), true);
+    network.run(Span::from_ms(3_000));
+    let what = format!("% reached after 30 % crashed, n={n}");
+    let reached = network.reached_percent(first);
+    bench.figure(what, reached, "100", Target::AtLeast(100.0));
+    let what = format!("payloads that came twice, in all of this, n={n}");
+    bench.figure(what, network.repeated() as f64, "", Target::AtMost(0.0));
+}
+
+fn churn(bench: &mut Bench<'_>) {
+    let (n, cycles) = (bench.members(10_000), bench.trials(100));
+    let title = format!("Plumtree while {} of {n} crash in each cycle", n / 200);
+    let mut chart = Chart::new(
+        "plumtree-churn",
+        &title,
+        "cycle",
+        "hops to the last delivery",
+    );
+    let mut means = Vec::new();
+    for (kind, is_one_sender) in [("one sender", true), ("a new sender each", false)] {
+        let mut network = Network::formed(n, WIDE, bench.seed(0), FORMING);
+        for cycle in 0..cycles {
+            network.crash_some(n / 200);
+            let sender = if is_one_sender { 0 } else { network.anybody() };
+            network.broadcast(sender, BYTES);
+            network.run(Span::from_ms(500));
+            bench.progress(means.len() as u64 * cycles + cycle, 2 * cycles);
+        }
+        network.run(Span::from_ms(4_000));
+        let spreads = &network.traffic.spreads;
+        for (cycle, spread) in spreads.iter().enumerate() {
+            chart.point(kind, cycle as f64, hops(spread));
+        }
+        let size = format!("{kind}, {cycles} cycles, n={n}");
+        let (reached, all) = (network.reached_percent(0), Target::AtLeast(100.0));
+        bench.figure(format!("% reached, {size}"), reached, "100", all);
+        let redundancy = mean_of(spreads, Spread::redundancy);
+        bench.figure(format!("RMR, {size}"), redundancy, "above 0", Target::None);
+        means.push(mean_of(spreads, hops));
+        bench.figure(
+            format!("LDH, {size}"),
+            mean_of(spreads, hops),
+            "",
+            Target::None,
+        );
+    }
+    let what = format!("LDH of new senders over that of one, n={n}");
+    bench.figure(what, means[1] / means[0], "about 2", Target::AtMost(1.2));
+    bench.chart(chart);
+}
+
+/// Who sends in a round of iroh-gossip's scenarios.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Senders {
+    One,
+    New,
+    All,
+}
+
+/// What iroh-gossip's own simulator gives: members, RMR, LDH and milliseconds.
+const IROH: [(Senders, &str, &[(usize, [f64; 3])]); 3] = [
+    (
+        Senders::One,
+        "one sender",
+        &[
+            (20, [0.14, 2.0, 73.0]),
+            (100, [0.09, 5.0, 163.0]),
+            (1_000, [0.07, 13.0, 361.0]),
+        ],
+    ),
+    (
+        Senders::New,
+        "new senders",
+        &[
+            (20, [0.20, 3.6, 106.0]),
+            (100, [0.38, 9.5, 284.0]),
+            (1_000, [0.42, 20.7, 606.0]),
+        ],
+    ),
+    (
+        Senders::All,
+        "all at once",
+        &[(20, [1.27, 5.1, 413.0]), (100, [1.05, 10.2, 721.0])],
+    ),
+];
+
+fn senders(bench: &mut Bench<'_>) {
+    let title = "Time until a broadcast has reached everybody";
+    let mut chart = Chart::new("plumtree-senders", title, "members", "ms").logarithmic();
+    let mut missed = 0;
+    for (senders, kind, sizes) in IROH {
+        for (full, iroh) in sizes {
+            let n = bench.members(*full);
+            let network = scenario(senders, n, bench);
+            let spreads = &network.traffic.spreads;
+            let took = mean_of(spreads, |spread| spread.took.0 as f64 / 1e3);
+            let ours = [
+                mean_of(spreads, Spread::redundancy),
+                mean_of(spreads, hops),
+                took,
+            ];
+            for (i, (what, most)) in [("RMR", 0.1), ("LDH", 13.0), ("ms", 380.0)]
+                .iter()
+                .enumerate()
+            {
+                let is_judged = (senders, *full) == (Senders::New, 1_000);
+                let to = if is_judged {
+                    Target::AtMost(*most)
+                } else {
+                    Target::None
+                };
+                let paper = format!("iroh-gossip {} at {full}", iroh[i]);
+                bench.figure(format!("{what}, {kind}, n={n}"), ours[i], &paper, to);
+            }
+            chart.point(kind, n as f64, took);
+            missed += network.missed(0);
+        }
+    }
+    for (_, kind, sizes) in IROH {
+        for (n, [.., took]) in sizes {
+            chart.point(&format!("iroh-gossip, {kind}"), *n as f64, *took);
+        }
+    }
+    let what = "deliveries that were missed, in all of this";
+    bench.figure(what, missed as f64, "iroh-gossip 0", Target::AtMost(0.0));
+    bench.chart(chart);
+}
+
+fn scenario(senders: Senders, n: usize, bench: &Bench<'_>) -> Network {
+    let mut network = Network::formed(n, WIDE, bench.seed(0), FORMING);
+    if senders != Senders::All {
+        series(
+            &mut network,
+            bench.trials(30),
+            SECOND,
+            senders == Senders::One,
+        );
+        return network;
+    }
+    for _ in 0..bench.trials(5) {
+        (0..n).for_each(|sender| network.broadcast(sender, BYTES));
+        network.run(Span::from_ms(2_000));
+    }
+    network
+}
+
+#[cfg(test)]
+mod tests;

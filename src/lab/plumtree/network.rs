@@ -1,0 +1,278 @@
+//! A world of tree overlays in which every broadcast is followed and every message counted.
+//!
+//! In: machines, broadcasts, crashes. Out: who got what, when and over how many hops.
+//! Holds: as with TCP, a member learns of a crash when it sends over a link to who crashed.
+//! Elsewhere: time and links (`world`).
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rand::seq::IndexedRandom as _;
+
+use crate::committee::MemberId;
+use crate::lab::{Group, Links, Scheme, World};
+use crate::machine::{Span, Time};
+use crate::membership::plumtree::{Part, Plumtree};
+use crate::membership::{Overlay as _, OverlayInput, OverlayOutput, hyparview};
+
+/// The links of iroh-gossip's simulations.
+pub(crate) const WIDE: Links = Links {
+    delay: (Span::from_ms(10), Span::from_ms(50)),
+    ..Links::LOCAL
+};
+
+/// How late a member learns that a link broke, at most.
+const SLICE: Span = Span::from_ms(20);
+
+/// See the module's head.
+pub(crate) struct Network {
+    /// Who is in it.
+    pub(crate) group: Group,
+    /// The machines.
+    pub(crate) world: World<Plumtree>,
+    /// What they did.
+    pub(crate) traffic: Traffic,
+}
+
+/// What the members of a network did.
+#[derive(Debug, Default)]
+pub(crate) struct Traffic {
+    /// Each broadcast, in the order in which they were made.
+    pub(crate) spreads: Vec<Spread>,
+    /// Scouts, offers, grafts and prunes.
+    pub(crate) control: u64,
+    /// Messages of the mesh.
+    pub(crate) mesh: u64,
+    /// Faults that were reported.
+    pub(crate) faults: u64,
+    /// Suspicions that were reported.
+    pub(crate) suspicions: u64,
+    has_crashed: Vec<bool>,
+    /// Who sent to a crashed member, and to which.
+    broken: Vec<(usize, MemberId)>,
+}
+
+/// How one broadcast went.
+#[derive(Debug)]
+pub(crate) struct Spread {
+    /// Copies that were sent to members that live.
+    pub(crate) copies: u64,
+    /// Deliveries.
+    pub(crate) delivered: u64,
+    /// Hops of the longest way to a delivery.
+    pub(crate) hops_max: u8,
+    /// The time until the last delivery.
+    pub(crate) took: Span,
+    began: Time,
+    /// For each member the hops of the first copy for it, and whether it has the broadcast.
+    members: Vec<(u8, bool)>,
+}
+
+impl Spread {
+    /// Relative message redundancy: copies beyond one for each delivery.
+    pub(crate) fn redundancy(&self) -> f64 {
+        self.copies as f64 / self.delivered as f64 - 1.0
+    }
+}
+
+impl Network {
+    /// Members that were told nothing.
+    pub(crate) fn new(group: Group, links: Links, make: impl Fn(usize) -> Plumtree) -> Self {
+        let has_crashed = vec![false; group.directory().len()];
+        let seed = group.setup(0, 0).seed.first_chunk().copied();
+        let seed = u64::from_le_bytes(seed.expect("a seed has 32 bytes"));
+        Self {
+            world: World::new(&group, links, seed, make),
+            group,
+            traffic: Traffic {
+                has_crashed,
+                ..Traffic::default()
+            },
+        }
+    }
+
+    /// So many members on `hyparview` that joined at once, `cycles` seconds ago.
+    pub(crate) fn formed(members: usize, links: Links, seed: u64, cycles: u64) -> Self {
+        let group = Group::new(members, Scheme::Simulated, seed);
+        let mut network = Self::new(group.clone(), links, |i| {
+            hyparview::make(&group.setup(i, 0))
+        });
+        (0..members).for_each(|i| network.start(i));
+        network.run(Span::from_ms(cycles * 1_000));
+        network
+    }
+
+    /// Gives a member the list of all, whom it then takes for reached.
+    pub(crate) fn start(&mut self, member: usize) {
+        let list = Arc::clone(self.group.directory());
+        self.act(member, |machine, now, out| machine.share(now, list, out));
+    }
+
+    /// Lets `act` at a member's machine now.
+    pub(crate) fn act(
+        &mut self,
+        member: usize,
+        act: impl FnOnce(&mut Plumtree, Time, &mut Vec<OverlayOutput>),
+    ) {
+        let now = self.world.now();
+        let outputs = self.world.act(member, act);
+        self.traffic.count(&self.group, now, member, outputs);
+    }
+
+    /// Gives a member an input now.
+    pub(crate) fn tell(&mut self, member: usize, input: OverlayInput) {
+        self.act(member, |machine, now, out| machine.handle(now, input, out));
+    }
+
+    /// Has `sender` broadcast so many bytes, of which the last eight number the broadcast.
+    pub(crate) fn broadcast(&mut self, sender: usize, bytes: usize) {
+        let mut content = vec![0; bytes.saturating_sub(8)];
+        content.extend((self.traffic.spreads.len() as u64).to_le_bytes());
+        let mut members = vec![(0, false); self.traffic.has_crashed.len()];
+        members[sender].1 = true;
+        self.traffic.spreads.push(Spread {
+            copies: 0,
+            delivered: 0,
+            hops_max: 0,
+            took: Span(0),
+            began: self.world.now(),
+            members,
+        });
+        self.tell(sender, OverlayInput::Broadcast(Bytes::from(content)));
+    }
+
+    /// Lets so much time pass.
+    pub(crate) fn run(&mut self, span: Span) {
+        let end = self.world.now() + span;
+        while self.world.now() < end {
+            let (group, traffic) = (&self.group, &mut self.traffic);
+            let until = end.min(self.world.now() + SLICE);
+            self.world.run_until(until, |step| {
+                traffic.count(group, step.now, step.member, step.outputs);
+            });
+            for (member, id) in std::mem::take(&mut self.traffic.broken) {
+                if !self.traffic.has_crashed[member] {
+                    self.tell(member, OverlayInput::Reachable(id, false));
+                }
+            }
+        }
+    }
+
+    /// The members that have not crashed.
+    pub(crate) fn living(&self) -> Vec<usize> {
+        let members = self.traffic.has_crashed.iter().enumerate();
+        members.filter(|(_, has)| !**has).map(|(i, _)| i).collect()
+    }
+
+    /// A random member that lives.
+    pub(crate) fn anybody(&mut self) -> usize {
+        let living = self.living();
+        *living.choose(self.world.rng()).expect("somebody lives")
+    }
+
+    /// Crashes a member.
+    pub(crate) fn crash(&mut self, member: usize) {
+        self.world.crash(member);
+        self.traffic.has_crashed[member] = true;
+    }
+
+    /// Crashes so many at random, but never member 0.
+    pub(crate) fn crash_some(&mut self, count: usize) {
+        let living = self.living();
+        for member in living[1..].sample(self.world.rng(), count) {
+            self.crash(*member);
+        }
+    }
+
+    /// How many of the living lack a broadcast, summed over those from the `first` on.
+    pub(crate) fn missed(&self, first: usize) -> usize {
+        let living = self.living();
+        let missed = |spread: &Spread| living.iter().filter(|i| !spread.members[**i].1).count();
+        self.traffic.spreads[first..].iter().map(missed).sum()
+    }
+
+    /// The share of the living that have a broadcast in percent, the mean from the `first` on.
+    pub(crate) fn reached_percent(&self, first: usize) -> f64 {
+        let due = self.living().len() * (self.traffic.spreads.len() - first);
+        100.0 * (1.0 - self.missed(first) as f64 / due as f64)
+    }
+
+    /// Payloads that came to a member which had them.
+    pub(crate) fn repeated(&self) -> u64 {
+        let members = 0..self.traffic.has_crashed.len();
+        members
+            .map(|i| self.world.machine(i).stats().repeated)
+            .sum()
+    }
+
+    /// The members that an overlay reports as its neighbours or its view.
+    pub(crate) fn neighbours(&self, member: usize) -> Vec<usize> {
+        let ids = self.world.machine(member).report().neighbours;
+        ids.iter().map(|id| place(&self.group, id)).collect()
+    }
+
+    /// The whole sample of a member.
+    pub(crate) fn sample(&mut self, member: usize) -> Vec<usize> {
+        let mut ids = Vec::new();
+        self.act(member, |machine, _, _| ids = machine.sample(usize::MAX));
+        ids.iter().map(|id| place(&self.group, id)).collect()
+    }
+
+    /// The counter or gauge of that name of a member.
+    pub(crate) fn number(&self, member: usize, name: &str) -> u64 {
+        let report = self.world.machine(member).report();
+        let mut numbers = report.counters.iter().chain(&report.gauges);
+        let found = numbers.find(|(other, _)| *other == name);
+        found.expect("the overlay reports it").1
+    }
+}
+
+impl Traffic {
+    fn count(&mut self, group: &Group, now: Time, member: usize, outputs: &[OverlayOutput]) {
+        for output in outputs {
+            match output {
+                OverlayOutput::Send { to, bytes } => self.sent(group, member, to, bytes),
+                OverlayOutput::Deliver { bytes, .. } => {
+                    let spread = &mut self.spreads[number(bytes)];
+                    spread.delivered += 1;
+                    spread.took = now - spread.began;
+                    spread.hops_max = spread.hops_max.max(spread.members[member].0);
+                    spread.members[member].1 = true;
+                }
+                OverlayOutput::Fault(_) => self.faults += 1,
+                OverlayOutput::Suspect(_) => self.suspicions += 1,
+                OverlayOutput::Arm { .. } | OverlayOutput::Cancel(_) | OverlayOutput::Trust(_) => {}
+            }
+        }
+    }
+
+    fn sent(&mut self, group: &Group, from: usize, id: &MemberId, frame: &[u8]) {
+        let part = Part::of(frame).expect("an overlay sends frames");
+        if part == Part::Datagram {
+            self.mesh += 1;
+            return;
+        }
+        let to = place(group, id);
+        match part {
+            _ if self.has_crashed[to] => self.broken.push((from, *id)),
+            Part::Scout | Part::Tree => self.control += 1,
+            Part::Mesh | Part::Datagram => self.mesh += 1,
+            Part::Payload => {
+                // An envelope ends in its content and a signature.
+                let spread = &mut self.spreads[number(&frame[..frame.len() - 64])];
+                spread.copies += 1;
+                if spread.members[to] == (0, false) {
+                    spread.members[to].0 = spread.members[from].0.saturating_add(1);
+                }
+            }
+        }
+    }
+}
+
+fn place(group: &Group, id: &MemberId) -> usize {
+    group.directory().place(id).expect("it is in the group") as usize
+}
+
+fn number(content: &[u8]) -> usize {
+    u64::from_le_bytes(*content.last_chunk().expect("a content ends in its number")) as usize
+}
