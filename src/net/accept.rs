@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::datagram::{Secret, Token};
 use super::frame::{
     FRAME_CHARGE_BYTES, FrameError, FrameReader, HEADER_BYTES, Kind, WORD_BYTES, header, parse,
     telling,
@@ -122,10 +123,11 @@ fn register(shared: &Arc<Shared>, met: Met) -> Result<(), Refusal> {
     let Met {
         stream,
         link,
-        agreed: Agreed { lane, tells },
+        agreed,
     } = met;
+    let Agreed { lane, tells, .. } = agreed;
     // Told outside the lock below, for the host may answer with a new list.
-    let open = Open::new(shared, &link, lane, Direction::In);
+    let open = Open::new(shared, &link, agreed, Direction::In);
     let mut inbound = lock(&shared.inbound);
     // The list may have changed meanwhile; under the lock whoever changes it waits for us.
     match shared.book().by_key(&link.key) {
@@ -133,11 +135,18 @@ fn register(shared: &Arc<Shared>, met: Met) -> Result<(), Refusal> {
         Some(_) | None => return Err(Refusal::StrangerKey),
     }
     link.retry();
+    let mut token = None;
+    if let (Some(datagrams), Lane::Votes) = (&shared.datagrams, lane) {
+        let secret = Secret::of(stream.get_ref().1).filter(|_| agreed.has_datagrams);
+        token = secret.as_ref().map(|secret| secret.token);
+        datagrams.admit(&link, secret);
+    }
     let reader = Reader {
         shared: shared.clone(),
         link: link.clone(),
         lane,
         tells,
+        token,
         stop: shared.stop.subscribe(),
         _open: open,
     };
@@ -155,6 +164,8 @@ struct Reader {
     lane: Lane,
     /// Whether the other end hears more than signs of life.
     tells: bool,
+    /// What the datagrams beside it begin with, where there are any.
+    token: Option<Token>,
     stop: watch::Receiver<bool>,
     _open: Open,
 }
@@ -203,7 +214,7 @@ impl Reader {
             }
             Kind::Ping => self.pong(frames).await,
             // A dialer welcomes nobody, is asked nothing and tells of itself once.
-            Kind::Pong | Kind::Welcome | Kind::Life | Kind::Clock | Kind::Twin => {
+            Kind::Pong | Kind::Welcome | Kind::Life | Kind::Clock | Kind::Twin | Kind::Receipt => {
                 let kind = header(kind, self.lane, 0)[4];
                 Err(FrameError::Kind { kind })
             }
@@ -238,6 +249,11 @@ impl Reader {
             if lock(&self.link.lives).are_twins() {
                 bytes.extend(header(Kind::Twin, self.lane, 0));
             }
+        }
+        if let (Some(datagrams), Some(token)) = (&self.shared.datagrams, &self.token) {
+            let receipt = datagrams.receipt(token);
+            bytes.extend(header(Kind::Receipt, self.lane, receipt.len()));
+            bytes.extend(receipt);
         }
         self.write(frames, &bytes).await
     }

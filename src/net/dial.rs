@@ -17,12 +17,15 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::datagram::Secret;
+use super::datagram_path::Path;
 use super::frame::{HEADER_BYTES, Kind, header, parse, telling};
 use super::happy_eyeballs::Race;
 use super::link::{Direction, Link, Open};
 use super::listener_notices::Back;
 use super::name_lookup::Names;
 use super::stats::add;
+use super::tls::Agreed;
 use super::{Lane, Refusal, Shared, lock, stopped, tls};
 use crate::crypto::{Digest, Domain, Hasher};
 
@@ -53,11 +56,15 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
             () = stopped(&mut stop) => return,
         };
         match opened {
-            Ok((stream, tells)) => {
+            Ok((stream, agreed)) => {
+                if lane == Lane::Votes {
+                    *lock(&link.path) = path(&stream, agreed);
+                    lock(&link.told).keys = None;
+                }
                 backoff.reset();
                 add(&at.counters.connects, 1);
-                let _open = Open::new(&shared, &link, lane, Direction::Out);
-                Writer::new(stream, (&shared, &link), Back::new(lane, tells))
+                let _open = Open::new(&shared, &link, agreed, Direction::Out);
+                Writer::new(stream, (&shared, &link), Back::new(lane, agreed.tells))
                     .run(&mut stop)
                     .await;
             }
@@ -75,6 +82,12 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
     }
 }
 
+/// The way of datagrams beside a connection, where both ends take them.
+fn path(stream: &TlsStream<TcpStream>, agreed: Agreed) -> Option<Path> {
+    let (socket, session) = agreed.has_datagrams.then(|| stream.get_ref())?;
+    Some(Path::new(Secret::of(session)?, socket.peer_addr().ok()?))
+}
+
 /// Finds a peer and makes sure that it is the one.
 struct Dialer<'a> {
     shared: &'a Shared,
@@ -88,8 +101,8 @@ struct Dialer<'a> {
 
 impl Dialer<'_> {
     /// Tries every address of the peer until one of them is the peer; gives the connection, and
-    /// whether the ends tell of themselves on it.
-    async fn open(&mut self) -> Result<(TlsStream<TcpStream>, bool), Refusal> {
+    /// what its ends agreed on.
+    async fn open(&mut self) -> Result<(TlsStream<TcpStream>, Agreed), Refusal> {
         let (address, limit) = (self.link.address(), self.shared.limits.handshake_timeout);
         let (link, connector) = (self.link, &self.connector);
         let (names, last) = (&mut self.names, &mut self.last);
@@ -128,7 +141,7 @@ async fn greet(
     (link, lane): (&Link, Lane),
     connector: &TlsConnector,
     socket: TcpStream,
-) -> Result<(TlsStream<TcpStream>, bool), Refusal> {
+) -> Result<(TlsStream<TcpStream>, Agreed), Refusal> {
     let reason = |error| tls::reason(&error);
     // A socket that cannot be told is slower, not wrong.
     let _slow = socket.set_nodelay(true);
@@ -138,8 +151,8 @@ async fn greet(
         .map_err(reason)?;
     let agreed = shared.identity.agreed(stream.get_ref().1.alpn_protocol());
     let agreed = agreed.filter(|agreed| agreed.lane == lane);
-    let tells = agreed.ok_or(Refusal::WrongChain)?.tells;
-    if tells {
+    let agreed = agreed.ok_or(Refusal::WrongChain)?;
+    if agreed.tells {
         let life = telling(Kind::Life, lane, shared.life);
         stream.write_all(&life).await.map_err(reason)?;
         stream.flush().await.map_err(reason)?;
@@ -147,7 +160,7 @@ async fn greet(
     let mut bytes = [0; HEADER_BYTES];
     stream.read_exact(&mut bytes).await.map_err(reason)?;
     match parse(bytes, lane) {
-        Ok((Kind::Welcome, _)) => Ok((stream, tells)),
+        Ok((Kind::Welcome, _)) => Ok((stream, agreed)),
         Ok((Kind::Twin, _)) => {
             lock(&link.told).warn();
             Err(Refusal::Twin)
@@ -242,7 +255,14 @@ impl<'a> Writer<'a> {
 
     fn hear(&mut self, read: &[u8]) {
         let now_us = (self.shared.system.wall_us)();
-        self.back.take(read, now_us, &mut lock(&self.link.told));
+        let mut told = lock(&self.link.told);
+        self.back.take(read, now_us, &mut told);
+        if let Some(taken) = told.taken.take()
+            && let Some(path) = &mut *lock(&self.link.path)
+        {
+            path.ponged(taken);
+        }
+        drop(told);
         self.shared.changed.send_replace(());
     }
 
@@ -295,6 +315,11 @@ impl<'a> Writer<'a> {
             None => {
                 self.asked = Some(Instant::now());
                 self.back.pinged();
+                if let (Some(datagrams), Lane::Votes) = (&self.shared.datagrams, self.lane)
+                    && let Some(path) = &mut *lock(&self.link.path)
+                {
+                    datagrams.before_ping(path);
+                }
                 self.write(&header(Kind::Ping, self.lane, 0)).await?;
                 self.flush().await
             }

@@ -5,7 +5,7 @@
 //! Elsewhere: what a payload means (`node`).
 //!
 //! A frame is a length (u32, little-endian, of the payload alone), a kind (one byte) and the
-//! payload. Heartbeats have no payload, and what ends tell of themselves is one number of 8 bytes.
+//! payload. Heartbeats have no payload, and what ends tell of themselves is in words of 8 bytes.
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::Lane;
+use super::keyring::KEYS_MAX;
 
 /// The largest payload on [`Lane::Votes`]: 1 MiB.
 pub const VOTES_FRAME_BYTES_MAX: usize = 1 << 20;
@@ -49,10 +50,12 @@ pub(super) enum Kind {
     Clock,
     /// The listener is connected to another process with the dialer's identity.
     Twin,
+    /// Behind a pong, where both ends take datagrams: how many the listener took, and its keys.
+    Receipt,
 }
 
 impl Kind {
-    const ALL: [Kind; 7] = [
+    const ALL: [Kind; 8] = [
         Kind::Payload,
         Kind::Ping,
         Kind::Pong,
@@ -60,12 +63,14 @@ impl Kind {
         Kind::Life,
         Kind::Clock,
         Kind::Twin,
+        Kind::Receipt,
     ];
 
     fn payload_bytes_max(self, lane: Lane) -> usize {
         match self {
             Kind::Payload => lane.frame_bytes_max(),
             Kind::Life | Kind::Clock => WORD_BYTES,
+            Kind::Receipt => WORD_BYTES * (1 + KEYS_MAX),
             Kind::Ping | Kind::Pong | Kind::Welcome | Kind::Twin => 0,
         }
     }
@@ -80,6 +85,7 @@ impl Kind {
             (Kind::Life, _) => 5,
             (Kind::Clock, _) => 6,
             (Kind::Twin, _) => 7,
+            (Kind::Receipt, _) => 8,
         }
     }
 }

@@ -11,10 +11,12 @@ use bytes::Bytes;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::AbortHandle;
 
+use super::datagram_path::Path;
 use super::duplicate_identity::Lives;
 use super::listener_notices::Told;
 use super::queue::Queue;
 use super::stats::{Counters, PeerStats, add};
+use super::tls::Agreed;
 use super::{Event, Lane, Limits, Peer, PeerId, Sent, Shared, lock};
 use crate::crypto::PublicKey;
 
@@ -27,11 +29,16 @@ pub(super) struct Link {
     /// Open votes connections: ours to it, its to us.
     open: Mutex<(u32, u32)>,
     up: AtomicBool,
+    is_connected: AtomicBool,
     dialers: Mutex<Vec<AbortHandle>>,
     /// The processes that came with its key.
     pub(super) lives: Mutex<Lives>,
     /// What it tells of itself, and of us.
     pub(super) told: Mutex<Told>,
+    /// Whether it named our overlay in its last handshake.
+    pub(super) shares_overlay: AtomicBool,
+    /// The way of our datagrams to it, where it takes any.
+    pub(super) path: Mutex<Option<Path>>,
 }
 
 /// One lane of a peer.
@@ -89,9 +96,12 @@ impl Link {
             lanes: [LinkLane::new(limits), LinkLane::new(limits)],
             open: Mutex::default(),
             up: AtomicBool::new(false),
+            is_connected: AtomicBool::new(false),
             dialers: Mutex::default(),
             lives: Mutex::default(),
             told: Mutex::default(),
+            shares_overlay: AtomicBool::new(false),
+            path: Mutex::default(),
         }
     }
 
@@ -121,6 +131,11 @@ impl Link {
 
     pub(super) fn is_up(&self) -> bool {
         self.up.load(Ordering::Acquire)
+    }
+
+    /// Whether a votes connection of either direction is open.
+    pub(super) fn is_connected(&self) -> bool {
+        self.is_connected.load(Ordering::Acquire)
     }
 
     pub(super) fn stats(&self) -> PeerStats {
@@ -168,9 +183,11 @@ impl Open {
     pub(super) fn new(
         shared: &Arc<Shared>,
         link: &Arc<Link>,
-        lane: Lane,
+        agreed: Agreed,
         direction: Direction,
     ) -> Self {
+        let (lane, shares) = (agreed.lane, agreed.shares_overlay);
+        link.shares_overlay.store(shares, Ordering::Release);
         let open = Self {
             shared: shared.clone(),
             link: link.clone(),
@@ -189,6 +206,10 @@ impl Open {
                 Direction::Out => open.0 = step(open.0),
                 Direction::In => open.1 = step(open.1),
             }
+            let is_connected = *open != (0, 0);
+            self.link
+                .is_connected
+                .store(is_connected, Ordering::Release);
             let up = open.0 > 0 && open.1 > 0;
             if self.link.up.swap(up, Ordering::AcqRel) != up {
                 let id = self.link.id;

@@ -1,5 +1,5 @@
-//! What the listener tells a dialer beside signs of life: its clock, and a second process that
-//! holds the same identity.
+//! What the listener tells a dialer beside signs of life: its clock, a second process that
+//! holds the same identity, and which datagrams and keys it has.
 //!
 //! Source: Cristian, 'Probabilistic clock synchronization' (1989). In: the bytes that come back on
 //! a dialed connection. Out: how far the peer's clock is ahead, a word of warning.
@@ -12,6 +12,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use super::Lane;
 use super::frame::{HEADER_BYTES, Kind, WORD_BYTES, parse};
+use super::keyring::KeyId;
 
 /// Pings whose answers are waited for, at most; with more no clock is read any more.
 const PINGS_MAX: usize = 64;
@@ -35,6 +36,10 @@ pub(super) struct Told {
     twin: Option<Instant>,
     /// Why its name was not found the last time.
     pub(super) unknown: Option<String>,
+    /// How many of our datagrams it took, until the path has heard of it.
+    pub(super) taken: Option<u64>,
+    /// Its keyring, where it takes datagrams.
+    pub(super) keys: Option<Vec<KeyId>>,
 }
 
 impl Told {
@@ -106,6 +111,11 @@ impl Back {
                     }
                 }
                 (Kind::Twin, _) => told.warn(),
+                (Kind::Receipt, _) => {
+                    let mut words = payload.as_chunks().0.iter().copied();
+                    told.taken = words.next().map(u64::from_le_bytes);
+                    told.keys = Some(words.map(KeyId).collect());
+                }
                 (Kind::Pong, _) => {}
                 (Kind::Payload | Kind::Ping | Kind::Welcome | Kind::Life | Kind::Clock, _) => {
                     self.tells = false;

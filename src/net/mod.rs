@@ -14,16 +14,24 @@
 //! speaks at once. What comes back on a dialed connection is heartbeat, and what the listener
 //! tells of itself. An arriving connection cuts short the wait of our own next attempt towards the
 //! same peer.
+//!
+//! Small messages of an overlay may travel as datagrams beside the votes' connection, on the same
+//! port and under a secret of its handshake (`overlay`).
 
 mod accept;
+mod datagram;
+mod datagram_path;
+mod datagram_socket;
 mod dial;
 mod duplicate_identity;
 mod frame;
 mod happy_eyeballs;
+pub(crate) mod keyring;
 mod link;
 mod listener_notices;
 mod name_lookup;
 mod options;
+mod overlay;
 mod queue;
 mod stats;
 mod tls;
@@ -44,6 +52,10 @@ pub use frame::{BULK_FRAME_BYTES_MAX, VOTES_FRAME_BYTES_MAX};
 pub use options::{Limits, Listen, NetError, Options};
 pub use stats::{LaneStats, PeerStats, Refusal, Stats};
 
+pub(crate) use datagram_socket::{DatagramStats, Fate};
+pub(crate) use overlay::{OverlayOptions, Route};
+
+use datagram_socket::Datagrams;
 use link::Link;
 use options::{check, listen};
 use stats::Refusals;
@@ -159,12 +171,23 @@ impl Net {
         deliver: impl Fn(Inbound) + Send + Sync + 'static,
         notice: impl Fn(Event) + Send + Sync + 'static,
     ) -> Result<Net, NetError> {
-        Self::start_on(System::default(), options, deliver, notice)
+        Self::start_for(OverlayOptions::default(), options, deliver, notice)
     }
 
-    /// As [`Net::start`], with the names and the clock of `system`.
+    /// As [`Net::start`], for a member with this overlay.
+    pub(crate) fn start_for(
+        overlay: OverlayOptions,
+        options: Options,
+        deliver: impl Fn(Inbound) + Send + Sync + 'static,
+        notice: impl Fn(Event) + Send + Sync + 'static,
+    ) -> Result<Net, NetError> {
+        Self::start_on(System::default(), overlay, options, deliver, notice)
+    }
+
+    /// As [`Net::start_for`], with the names and the clock of `system`.
     fn start_on(
         system: System,
+        overlay: OverlayOptions,
         options: Options,
         deliver: impl Fn(Inbound) + Send + Sync + 'static,
         notice: impl Fn(Event) + Send + Sync + 'static,
@@ -178,8 +201,18 @@ impl Net {
             .enable_all()
             .build()
             .map_err(|source| NetError::Threads { source })?;
+        let inside = runtime.enter();
+        let (datagrams, reader) = datagram_socket::open(local, &overlay).unzip();
+        let listener = tokio::net::TcpListener::from_std(listener);
+        let listener = listener.map_err(|source| NetError::Listen {
+            address: local.to_string(),
+            source,
+        })?;
+        drop(inside);
         let shared = Arc::new(Shared {
-            identity,
+            identity: identity.offering(overlay.name, datagrams.is_some()),
+            overlay: overlay.name,
+            datagrams,
             life: self::duplicate_identity::number(options.seed, self::listener_notices::wall_us()),
             system,
             book: RwLock::default(),
@@ -194,13 +227,6 @@ impl Net {
             stop: watch::Sender::new(false),
             changed: watch::Sender::new(()),
         });
-        let listener = {
-            let _inside = runtime.enter();
-            tokio::net::TcpListener::from_std(listener).map_err(|source| NetError::Listen {
-                address: local.to_string(),
-                source,
-            })?
-        };
         let net = Net {
             shared,
             handle: runtime.handle().clone(),
@@ -211,6 +237,10 @@ impl Net {
         // After the list is there, or its members would be taken for strangers.
         net.handle
             .spawn(accept::accept(net.shared.clone(), listener));
+        if let Some(reader) = reader {
+            let receive = datagram_socket::receive(net.shared.clone(), reader);
+            net.handle.spawn(receive);
+        }
         Ok(net)
     }
 
@@ -400,6 +430,9 @@ impl Default for System {
 /// What all tasks share.
 struct Shared {
     identity: tls::Identity,
+    /// See [`OverlayOptions::name`].
+    overlay: Option<&'static str>,
+    datagrams: Option<Datagrams>,
     /// Which process this is, among those that hold the identity.
     life: u64,
     system: System,
@@ -455,6 +488,9 @@ impl Shared {
     fn cut_off(&self, link: &Link) {
         link.abort();
         let mut inbound = lock(&self.inbound);
+        if let Some(datagrams) = &self.datagrams {
+            datagrams.forget(link.id);
+        }
         for lane in Lane::ALL {
             if let Some(reader) = inbound.remove(&(link.id, lane)) {
                 reader.abort();

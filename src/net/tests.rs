@@ -5,6 +5,7 @@
     reason = "a test holds what it waits for, and is short"
 )]
 
+mod datagrams;
 mod reach;
 mod selves;
 
@@ -87,11 +88,16 @@ impl Member {
     }
 
     fn start_on(system: System, options: Options) -> Self {
+        Self::start_for(system, OverlayOptions::default(), options)
+    }
+
+    fn start_for(system: System, overlay: OverlayOptions, options: Options) -> Self {
         let (inbox_in, inbox) = channel();
         let (events_in, events) = channel();
         // Either end may be gone at the end of a test.
         let net = Net::start_on(
             system,
+            overlay,
             options,
             move |inbound| drop(inbox_in.send(inbound)),
             move |event| events_in.send(event).unwrap_or(()),
@@ -830,7 +836,7 @@ fn a_self_made_certificate_does_not_get_in() {
         .with_custom_certificate_verifier(Arc::new(Gullible))
         .with_client_auth_cert(certificate, key.into())
         .expect("key and certificate match");
-    config.alpn_protocols = identity.protocols(Lane::Votes).to_vec();
+    config.alpn_protocols = identity.protocols(Lane::Votes);
     let mut client = raw_dial(at_a, Arc::new(config));
     read_out(&mut client);
     a.until("it is refused", |s| s.refused[&Refusal::Malformed] == 1);

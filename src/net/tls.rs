@@ -7,8 +7,9 @@
 //!
 //! The chain id and the lane travel as the protocol name (ALPN, RFC 7301), so an end of another
 //! chain is refused at its first message. A second name for each lane says that the end also tells
-//! of itself (`listener_notices`); it is agreed on where both ends offer it. Sessions are never
-//! resumed: a resumed one would not show its key.
+//! of itself (`listener_notices`); it is agreed on where both ends offer it. So are two more, which
+//! name the end's overlay and say that it takes datagrams. Sessions are never resumed: a resumed
+//! one would not show its key.
 
 use std::sync::Arc;
 
@@ -34,6 +35,9 @@ use crate::crypto::{Digest, PublicKey, SecretKey};
 /// The version of frames and lanes; ends that differ in it do not talk.
 const WIRE_VERSION: u8 = 1;
 
+/// So much of an overlay's name is told: a protocol name has at most 255 bytes.
+const NAME_CHARS_MAX: usize = 128;
+
 /// What stands before a seed in a PKCS#8 document of version 1.
 const PKCS8_PREFIX: [u8; 16] = [
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
@@ -50,6 +54,10 @@ pub(super) struct Agreed {
     pub(super) lane: Lane,
     /// Whether the ends tell of themselves: which process it is, what its clock shows.
     pub(super) tells: bool,
+    /// Whether both named the same overlay.
+    pub(super) shares_overlay: bool,
+    /// Whether both take datagrams.
+    pub(super) has_datagrams: bool,
 }
 
 /// Our key and chain, ready for handshakes.
@@ -58,6 +66,8 @@ pub(super) struct Identity {
     chain: Digest,
     certified: Arc<CertifiedKey>,
     provider: Arc<CryptoProvider>,
+    /// What we offer beyond a lane; each only together with those before it.
+    offers: Vec<String>,
 }
 
 impl Identity {
@@ -85,7 +95,19 @@ impl Identity {
             chain,
             certified: Arc::new(certified),
             provider: Arc::new(ring::default_provider()),
+            offers: vec!["tells".into()],
         })
+    }
+
+    /// The same, which also offers the `overlay` of that name, and perhaps datagrams for it.
+    pub(super) fn offering(mut self, overlay: Option<&str>, has_datagrams: bool) -> Self {
+        if let Some(name) = overlay {
+            self.offers
+                .push(name.chars().take(NAME_CHARS_MAX).collect());
+            self.offers
+                .extend(has_datagrams.then(|| "datagrams".into()));
+        }
+        self
     }
 
     pub(super) fn public(&self) -> PublicKey {
@@ -93,18 +115,27 @@ impl Identity {
     }
 
     /// The protocol names of a lane, the best first.
-    pub(super) fn protocols(&self, lane: Lane) -> [Vec<u8>; 2] {
-        let plain = format!("consortium/{WIRE_VERSION}/{}/{}", self.chain, lane.name());
-        [format!("{plain}/tells").into_bytes(), plain.into_bytes()]
+    pub(super) fn protocols(&self, lane: Lane) -> Vec<Vec<u8>> {
+        let mut name = format!("consortium/{WIRE_VERSION}/{}/{}", self.chain, lane.name());
+        let mut names = vec![name.clone().into_bytes()];
+        for offer in &self.offers {
+            name = format!("{name}/{offer}");
+            names.insert(0, name.clone().into_bytes());
+        }
+        names
     }
 
     /// What a handshake agreed on.
     pub(super) fn agreed(&self, protocol: Option<&[u8]>) -> Option<Agreed> {
         Lane::ALL.into_iter().find_map(|lane| {
-            let [telling, plain] = self.protocols(lane);
-            let tells = protocol == Some(telling.as_slice());
-            let is_it = tells || protocol == Some(plain.as_slice());
-            is_it.then_some(Agreed { lane, tells })
+            let mut names = self.protocols(lane).into_iter().rev();
+            let offers = names.position(|name| protocol == Some(name.as_slice()))?;
+            Some(Agreed {
+                lane,
+                tells: offers > 0,
+                shares_overlay: offers > 1,
+                has_datagrams: offers > 2,
+            })
         })
     }
 
@@ -122,7 +153,7 @@ impl Identity {
             .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(
                 self.certified.clone(),
             )));
-        config.alpn_protocols = self.protocols(lane).to_vec();
+        config.alpn_protocols = self.protocols(lane);
         config.resumption = Resumption::disabled();
         config.enable_sni = false;
         Arc::new(config)

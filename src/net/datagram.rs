@@ -1,0 +1,124 @@
+//! One datagram: how it is sealed and opened, and which ones were seen.
+//!
+//! Source: RFC 8439 (ChaCha20-Poly1305), RFC 8446 section 7.5 (exporters), RFC 4303 section 3.4.3
+//! (the window). In: payloads, a connection's secret, a key of the keyring. Out: datagrams, and
+//! back. Holds: only the dialer of a connection seals what opens under its secret, so the keyring
+//! gives secrecy and never authority; no nonce is used twice under one key, however long a key of
+//! the keyring stays. Elsewhere: the socket (`datagram_socket`).
+//!
+//! A datagram is a token (8 bytes), a counter (u64, little-endian), the encrypted payload and a tag
+//! (16 bytes). Its key is HMAC-SHA-256 of the keyring's key under the connection's secret.
+
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
+use ring::hmac;
+use rustls::ConnectionCommon;
+use zeroize::Zeroizing;
+
+use super::keyring::Key;
+
+/// Bytes of a payload, at most: with its head and tag it passes an Ethernet through a tunnel.
+pub(crate) const PAYLOAD_BYTES_MAX: usize = 1_320;
+/// Token and counter.
+const HEAD_BYTES: usize = 16;
+/// Bytes of a datagram beside its payload.
+pub(super) const OVERHEAD_BYTES: usize = HEAD_BYTES + 16;
+
+/// What both ends of a connection ask TLS for.
+const EXPORTER_LABEL: &[u8] = b"EXPORTER-consortium-datagrams-1";
+
+/// Names a connection to its listener, and to nobody else.
+pub(super) type Token = [u8; 8];
+
+/// What the two ends of one connection share.
+pub(super) struct Secret {
+    pub(super) token: Token,
+    mixer: hmac::Key,
+}
+
+impl Secret {
+    /// That of a connection whose handshake is over.
+    pub(super) fn of<Side>(connection: &ConnectionCommon<Side>) -> Option<Self> {
+        let mut bytes = Zeroizing::new([0; 40]);
+        let exported = connection.export_keying_material(&mut bytes[..], EXPORTER_LABEL, None);
+        exported.ok()?;
+        Some(Self::new(&bytes))
+    }
+
+    pub(super) fn new(bytes: &[u8; 40]) -> Self {
+        let [a, b, c, d, e, f, g, h, ..] = *bytes;
+        Self {
+            token: [a, b, c, d, e, f, g, h],
+            mixer: hmac::Key::new(hmac::HMAC_SHA256, &bytes[8..]),
+        }
+    }
+
+    /// The datagram of `payload`; `counter` was never used with this secret.
+    pub(super) fn seal(&self, key: &Key, counter: u64, payload: &[u8]) -> Vec<u8> {
+        let mut datagram = Vec::with_capacity(OVERHEAD_BYTES + payload.len());
+        for part in [&self.token, &counter.to_le_bytes(), payload] {
+            datagram.extend_from_slice(part);
+        }
+        let (head, body) = datagram.split_at_mut(HEAD_BYTES);
+        let cipher = self.cipher(key);
+        let tag = cipher.seal_in_place_separate_tag(nonce(counter), Aad::from(&*head), body);
+        let tag = tag.expect("a datagram is far shorter than what the cipher takes");
+        datagram.extend_from_slice(tag.as_ref());
+        datagram
+    }
+
+    /// The payload of `datagram`, if it was sealed with this secret and `key`.
+    pub(super) fn open(&self, key: &Key, datagram: &[u8]) -> Option<Vec<u8>> {
+        let (_, counter) = head(datagram)?;
+        let (head, body) = datagram.split_at(HEAD_BYTES);
+        let (cipher, mut body) = (self.cipher(key), body.to_vec());
+        let opened = cipher.open_in_place(nonce(counter), Aad::from(head), &mut body);
+        let length = opened.ok()?.len();
+        body.truncate(length);
+        Some(body)
+    }
+
+    fn cipher(&self, key: &Key) -> LessSafeKey {
+        let mixed = hmac::sign(&self.mixer, key.0.as_slice());
+        let key = UnboundKey::new(&CHACHA20_POLY1305, mixed.as_ref());
+        LessSafeKey::new(key.expect("SHA-256 gives the 32 bytes that the cipher takes"))
+    }
+}
+
+/// Token and counter of what has the length of a datagram, unchecked.
+pub(super) fn head(datagram: &[u8]) -> Option<(Token, u64)> {
+    let payload_bytes = datagram.len().checked_sub(OVERHEAD_BYTES)?;
+    let (token, rest) = datagram.split_first_chunk()?;
+    let counter = u64::from_le_bytes(*rest.first_chunk()?);
+    (payload_bytes <= PAYLOAD_BYTES_MAX).then_some((*token, counter))
+}
+
+fn nonce(counter: u64) -> Nonce {
+    let mut bytes = [0; 12];
+    bytes[4..].copy_from_slice(&counter.to_le_bytes());
+    Nonce::assume_unique_for_key(bytes)
+}
+
+/// Which of the newest 128 counters were seen; older ones count as seen.
+#[derive(Debug, Default)]
+pub(super) struct Window {
+    newest: u64,
+    /// Bit i stands for `newest - i`.
+    seen: u128,
+}
+
+impl Window {
+    pub(super) fn is_fresh(&self, counter: u64) -> bool {
+        match self.newest.checked_sub(counter) {
+            None => true,
+            Some(age) => age < u128::BITS.into() && self.seen >> age & 1 == 0,
+        }
+    }
+
+    /// Notes a fresh counter of a datagram that opened.
+    pub(super) fn mark(&mut self, counter: u64) {
+        assert!(self.is_fresh(counter), "a counter is marked once");
+        let ahead = u32::try_from(counter.saturating_sub(self.newest)).unwrap_or(u32::MAX);
+        self.newest = self.newest.max(counter);
+        self.seen = self.seen.checked_shl(ahead).unwrap_or(0) | 1 << (self.newest - counter);
+    }
+}
