@@ -63,6 +63,7 @@ pages! {
     operate_install: "docs/operate/install.md",
     operate_configure: "docs/operate/configure.md",
     operate_members: "docs/operate/members.md",
+    operate_overlay: "docs/operate/overlay.md",
     operate_checkpoints: "docs/operate/checkpoints.md",
     operate_archive: "docs/operate/archive.md",
     operate_recover: "docs/operate/recover.md",

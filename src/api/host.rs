@@ -134,6 +134,25 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
     }
 
+    /// What the overlay knows; must answer from memory.
+    fn overlay(&self) -> Answer<'_, super::OverlayStatus> {
+        let what = "an overlay".into();
+        Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
+    }
+
+    /// The user events that are kept from number `from` on; must answer from memory.
+    fn user_events(&self, _from: u64) -> super::UserEvents {
+        super::UserEvents::default()
+    }
+
+    /// Has the overlay spread a user event; must not wait.
+    ///
+    /// Errors: [`Refusal::BadSignature`], [`Refusal::Invalid`], [`Refusal::Busy`].
+    fn send_user_event(&self, _order: &super::UserEventOrder) -> Result<(), Refusal> {
+        let reason = "this member sends no user events".into();
+        Err(Refusal::Invalid { reason })
+    }
+
     /// One page of the application `records`.
     ///
     /// Errors: [`Refusal::Invalid`] where the ledger runs another one, [`Refusal::Pruned`] where

@@ -14,6 +14,7 @@ pub(crate) mod exact_numbers;
 mod extract;
 mod forgettable;
 mod host;
+mod overlay;
 mod page;
 mod problem;
 mod proofs;
@@ -49,6 +50,10 @@ pub use data::{
 pub use detailed::{Chosen, DetailedBlock, DetailedEvent, DetailedTransaction, EventFilter, Whose};
 pub use forgettable::{ForgettableHost, ForgettableValue, Holding};
 pub use host::{Answer, ChosenEvents, Events, Host};
+pub use overlay::{
+    AccusationEntry, KeyEntry, OverlayMember, OverlayStatus, UserEventEntry, UserEventOrder,
+    UserEvents,
+};
 pub use problem::{Problem, Refusal};
 pub use proofs::{PROOFS_KEYS_MAX, StateProofs};
 pub use proved::ProvedAnswers;

@@ -18,7 +18,7 @@ use tokio::sync::{Semaphore, watch};
 
 use super::extract::GROUP_FRAME_BYTES;
 use super::host::Host;
-use super::{checkpoints, events, forgettable, page, proofs, reads, records, submit};
+use super::{checkpoints, events, forgettable, overlay, page, proofs, reads, records, submit};
 use crate::blocks::WithChance;
 
 /// What the door takes at most, of everything that a client can grow.
@@ -145,6 +145,10 @@ pub(super) const ROUTES: &[Route] = &[
     route("/v1/events", || get(events::events)),
     route("/v1/membership", || get(reads::membership)),
     route("/v1/signers", || get(super::signers::signers)),
+    route("/v1/overlay", || get(overlay::status)),
+    route("/v1/overlay/events", || {
+        get(overlay::events).post(overlay::send)
+    }),
     route("/v1/views", || get(reads::views)),
     route("/v1/checkpoints", || get(checkpoints::checkpoints)),
     route("/v1/checkpoints/{height}", || get(checkpoints::checkpoint)),

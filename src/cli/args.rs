@@ -18,6 +18,7 @@ use super::lab::LabVerb;
 use super::member::MembersVerb;
 use super::member::clients::ClientsVerb;
 use super::member::rejoin::RejoinArgs;
+use super::overlay::OverlayVerb;
 use super::reads::TailArgs;
 use super::records::RecordsVerb;
 use super::restore::RestoreArgs;
@@ -104,6 +105,8 @@ pub(crate) enum Verb {
     Records(RecordsVerb),
     #[command(flatten)]
     Member(MemberVerb),
+    #[command(flatten)]
+    Overlay(OverlayVerb),
     #[command(flatten)]
     Tool(ToolVerb),
     /// Repeats an experiment of the papers that the ledger is built on.

@@ -19,12 +19,13 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 
 pub(crate) use self::application_ballot::move_application;
-use self::show::{Log, shown};
+use self::show::{Listed, Log};
 use self::submit_operation::{Told, submit};
 use super::address::reachable;
 use super::args::Common;
 use super::failure::Failure;
 use super::output::{Output, say};
+use super::overlay::members;
 use super::target::{Cluster, Targets};
 use super::{faults, keys, node_access};
 use crate::api::{BallotEntry, HistoryEntry, Membership};
@@ -39,7 +40,7 @@ use crate::node::shell_quoting::word;
 /// `member`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MembersVerb {
-    /// Prints the members with their standing, and what waits for votes.
+    /// Prints the members with their standing, what waits for votes, and what the overlay knows.
     #[command(after_help = "Example:  consortium member list -o json")]
     List {
         /// Prints the audit trail too.
@@ -426,8 +427,12 @@ async fn convict(common: &Common, targets: &Targets, path: &Path) -> Result<Exit
 }
 
 async fn list(common: &Common, targets: &Targets, history: bool) -> Result<ExitCode, Failure> {
-    let found = membership(targets, history).await?;
-    Output::new(common).document(&found, shown)?;
+    let (found, overlay) = tokio::join!(membership(targets, history), members::known(targets));
+    let listed = Listed {
+        membership: found?,
+        overlay,
+    };
+    Output::new(common).document(&listed, Listed::table)?;
     Ok(ExitCode::SUCCESS)
 }
 

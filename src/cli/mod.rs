@@ -25,6 +25,7 @@ mod member;
 mod node_access;
 mod orphans;
 mod output;
+mod overlay;
 mod ports;
 mod processes;
 mod reads;
@@ -110,6 +111,7 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
             MemberVerb::Checkpoint(verb) => checkpoint::run(&common, &verb),
         },
         Verb::Records(verb) => on_runtime(records::run(&common, &verb)),
+        Verb::Overlay(verb) => on_runtime(overlay::run(&common, &verb)),
         Verb::Lab(verb) => lab::run(&common, &verb),
         Verb::Tool(verb) => match verb {
             ToolVerb::Verify(args) => verify::run(&common, &args),

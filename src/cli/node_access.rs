@@ -24,6 +24,7 @@ use crate::bootstrap::Pin;
 use crate::committee::{KeyProof, MemberId, ViewId};
 use crate::crypto::{Digest, SecretKey};
 use crate::node::folder_access::{self, Purpose};
+use crate::node::overlay::settings::OverlaySettings;
 use crate::node::selftest::{self, Measured, Samples, Verdict};
 use crate::node::shell_quoting::word;
 use crate::node::{self, Config, HttpSettings, NodeError, keys};
@@ -203,6 +204,10 @@ pub(crate) fn make_newcomer(dir: &Path, genesis: Option<&Path>) -> Result<(), Fa
             door if door == HttpSettings::default() => config.to_toml(),
             door => door.and(&config.to_toml()),
         };
+        let text = match load_overlay(dir)? {
+            overlay if overlay == OverlaySettings::default() => text,
+            overlay => overlay.and(&text),
+        };
         write_whole(&path, text.as_bytes())?;
     }
     if keys::held(dir)
@@ -298,27 +303,34 @@ struct Keys<'a> {
     #[serde(flatten)]
     door: &'a HttpSettings,
     #[serde(flatten)]
+    overlay: &'a OverlaySettings,
+    #[serde(flatten)]
     config: &'a Config,
 }
 
 /// Every setting of the member in `dir`, or every default.
 pub(crate) fn settings(dir: Option<&Path>) -> Result<Settings, Failure> {
-    let (config, door) = match dir {
-        Some(dir) => (load(dir)?, load_door(dir)?),
-        None => (Config::default(), HttpSettings::default()),
+    let (config, door, overlay) = match dir {
+        Some(dir) => (load(dir)?, load_door(dir)?, load_overlay(dir)?),
+        None => Default::default(),
     };
     let as_json = serde_json::to_value(Keys {
         door: &door,
+        overlay: &overlay,
         config: &config,
     });
     Ok(Settings {
-        as_toml: door.and(&config.explained()),
+        as_toml: door.and(&overlay.and(&config.explained())),
         as_json: as_json.expect("settings of strings and numbers have a JSON form"),
     })
 }
 
 fn load_door(dir: &Path) -> Result<HttpSettings, Failure> {
     Ok(HttpSettings::load(dir).map_err(NodeError::from)?)
+}
+
+fn load_overlay(dir: &Path) -> Result<OverlaySettings, Failure> {
+    Ok(OverlaySettings::load(dir).map_err(NodeError::from)?)
 }
 
 fn load(dir: &Path) -> Result<Config, Failure> {
@@ -444,6 +456,8 @@ pub(crate) fn check_member(dir: &Path) -> Result<Checked, Failure> {
     check_folder(dir)?;
     let (known, config, genesis) = read_member(dir)?;
     keys::check_held(dir).map_err(NodeError::from)?;
+    let overlay = super::tools::specimen(&config.neighbours.overlay)?;
+    node::overlay::prepare(dir, &config, &*overlay)?;
     folder_access::check_keys(dir)?;
     folder_access::check_data(dir, &config, Purpose::Run)?;
     let timing = CheckedTiming::of(dir, &config, &genesis, &known.member)?;

@@ -13,7 +13,7 @@ use super::failure::Failure;
 use super::output::{Output, table};
 use crate::application::Registry;
 use crate::blocks::ViewRules;
-use crate::membership::{self, OverlayChoice};
+use crate::membership::{self, Overlay, OverlayChoice, OverlayParameter};
 
 /// Something that a genesis document or a member's file can name.
 #[derive(Clone, Debug, Serialize)]
@@ -26,7 +26,49 @@ struct Plug {
 
 #[derive(Serialize)]
 struct Overlays {
-    overlays: Vec<Plug>,
+    overlays: Vec<OverlayPlug>,
+}
+
+#[derive(Serialize)]
+struct OverlayPlug {
+    #[serde(flatten)]
+    plug: Plug,
+    offers: Vec<&'static str>,
+    parameters: Vec<Parameter>,
+}
+
+#[derive(Serialize)]
+struct Parameter {
+    name: &'static str,
+    default: u64,
+    least: u64,
+    most: u64,
+    about: &'static str,
+}
+
+impl Overlays {
+    /// The overlays, and below them their parameters.
+    fn table(&self) -> String {
+        let (mut overlays, mut parameters) = (Vec::new(), Vec::new());
+        for OverlayPlug {
+            plug,
+            offers,
+            parameters: own,
+        } in &self.overlays
+        {
+            overlays.push(vec![plug.name.into(), offers.join(" "), plug.about.into()]);
+            parameters.extend(own.iter().map(|parameter| {
+                vec![
+                    format!("{}:{}={}", plug.name, parameter.name, parameter.default),
+                    format!("{} to {}", parameter.least, parameter.most),
+                    parameter.about.into(),
+                ]
+            }));
+        }
+        let overlays = table(&["name", "offers", "about"], &overlays);
+        let parameters = table(&["parameter and default", "range", "about"], &parameters);
+        format!("{overlays}\n\n{parameters}")
+    }
 }
 
 #[derive(Serialize)]
@@ -35,16 +77,27 @@ struct Applications {
 }
 
 pub(crate) fn overlays(common: &Common) -> Result<ExitCode, Failure> {
-    let registry = membership::overlays().map_err(twice)?;
-    let overlays = registry.iter().map(|plugin| Plug {
-        name: plugin.name,
-        roles: vec!["overlay"],
-        about: plugin.about,
-    });
-    let report = Overlays {
-        overlays: overlays.collect(),
-    };
-    Output::new(common).document(&report, |report| rows(&report.overlays))?;
+    let mut overlays = Vec::new();
+    for plugin in membership::overlays().map_err(twice)?.iter() {
+        let overlay = specimen(plugin.name)?;
+        let parameter = |parameter: OverlayParameter| Parameter {
+            name: parameter.name,
+            default: parameter.default,
+            least: *parameter.range.start(),
+            most: *parameter.range.end(),
+            about: parameter.about,
+        };
+        overlays.push(OverlayPlug {
+            plug: Plug {
+                name: plugin.name,
+                roles: vec!["overlay"],
+                about: plugin.about,
+            },
+            offers: overlay.offers().names(),
+            parameters: overlay.parameters().into_iter().map(parameter).collect(),
+        });
+    }
+    Output::new(common).document(&Overlays { overlays }, Overlays::table)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -64,10 +117,14 @@ pub(crate) fn applications(common: &Common) -> Result<ExitCode, Failure> {
 
 /// An overlay of this binary, with parameters that it takes.
 pub(crate) fn known_overlay(text: &str) -> Result<String, Failure> {
+    specimen(text).map(|_| text.to_owned())
+}
+
+/// The overlay that `text` names, to ask it about itself.
+pub(crate) fn specimen(text: &str) -> Result<Box<dyn Overlay>, Failure> {
     membership::overlays().map_err(twice)?;
     let found = OverlayChoice::parse(text).and_then(|choice| choice.specimen());
-    found.map_err(|error| Failure::usage(error, "consortium overlays"))?;
-    Ok(text.to_owned())
+    found.map_err(|error| Failure::usage(error, "consortium overlays"))
 }
 
 /// The name of an application of this binary.

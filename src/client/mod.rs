@@ -20,6 +20,7 @@ mod liveness;
 mod member_order;
 mod members;
 mod missing_proofs;
+mod overlay;
 mod prove;
 mod records;
 mod result_quorum;

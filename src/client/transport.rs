@@ -432,6 +432,21 @@ impl Api {
         read(status, &body)
     }
 
+    /// `POST` of bytes to `path`.
+    pub(super) async fn post(
+        &self,
+        path: &str,
+        body: Bytes,
+        limit: Duration,
+    ) -> Result<(), AskError> {
+        let sent = async {
+            let response = self.line.post(path, body).await?;
+            Ok((response.status().as_u16(), bounded(response).await?))
+        };
+        let (status, body) = within(limit, sent).await?;
+        read(status, &body).map(|serde::de::IgnoredAny| ())
+    }
+
     /// `PUT` of bytes to `path`.
     pub(super) async fn put(
         &self,

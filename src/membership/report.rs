@@ -24,6 +24,21 @@ pub struct Offers {
     pub datagrams: bool,
 }
 
+impl Offers {
+    /// The names of the fields that are set.
+    pub fn names(self) -> Vec<&'static str> {
+        let all = [
+            ("failure_detection", self.failure_detection),
+            ("peer_sampling", self.peer_sampling),
+            ("broadcast", self.broadcast),
+            ("observers", self.observers),
+            ("datagrams", self.datagrams),
+        ];
+        let set = all.into_iter().filter(|(_, is_set)| *is_set);
+        set.map(|(name, _)| name).collect()
+    }
+}
+
 /// How a member stands with an overlay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]

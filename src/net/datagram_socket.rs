@@ -64,6 +64,22 @@ impl Fate {
         Fate::Repeated,
         Fate::Crowded,
     ];
+
+    /// Its word in metrics.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Fate::Sent => "sent",
+            Fate::Unsent => "unsent",
+            Fate::Lost => "lost",
+            Fate::Diverted => "diverted",
+            Fate::Received => "received",
+            Fate::Malformed => "malformed",
+            Fate::Stranger => "stranger",
+            Fate::Unreadable => "unreadable",
+            Fate::Repeated => "repeated",
+            Fate::Crowded => "crowded",
+        }
+    }
 }
 
 /// What happened on the socket.

@@ -52,8 +52,8 @@ pub use frame::{BULK_FRAME_BYTES_MAX, VOTES_FRAME_BYTES_MAX};
 pub use options::{Limits, Listen, NetError, Options};
 pub use stats::{LaneStats, PeerStats, Refusal, Stats};
 
-pub(crate) use datagram_socket::{DatagramStats, Fate};
-pub(crate) use overlay::{OverlayOptions, Route};
+pub(crate) use datagram_socket::DatagramStats;
+pub(crate) use overlay::{OverlayOptions, PeerRoute, Route};
 
 use datagram_socket::Datagrams;
 use link::Link;

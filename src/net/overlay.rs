@@ -53,7 +53,7 @@ impl Net {
     /// Whether `peer` runs our overlay.
     pub(crate) fn shares_overlay(&self, peer: &PeerId) -> bool {
         let book = self.shared.book();
-        book.links.get(peer).is_some_and(|link| self.shares(link))
+        self.shared.overlay.is_none() || book.links.get(peer).is_some_and(|link| self.shares(link))
     }
 
     fn shares(&self, link: &Link) -> bool {

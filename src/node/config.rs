@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::text::{merged, settled};
 use super::http::settings::HttpSettings;
+use super::overlay::settings::OverlaySettings;
 use crate::blocks::saved_text;
 use crate::bootstrap::Pin;
 use crate::committee::MemberId;
@@ -241,7 +242,7 @@ const TIMEOUT_MS_MAX: u64 = 3_600_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Neighbours {
-    /// The overlay that spreads what everybody should know.
+    /// The overlay that spreads what everybody should know: its name, and perhaps `:NAME=VALUE,…`.
     pub overlay: String,
     /// Members without a seat that may connect, at most [`OBSERVERS_MAX`].
     pub observers: Vec<Observer>,
@@ -345,6 +346,7 @@ impl Config {
     ) -> Result<Self, ConfigError> {
         let table = merged(place, text, variable)?;
         HttpSettings::of(place, &table)?;
+        OverlaySettings::of(place, &table)?;
         let config: Self = settled(place, &table)?;
         config.check(place)?;
         Ok(config)

@@ -4,6 +4,7 @@
 //! replica's thread but [`Handle::recall`] and the fate of a submission.
 //! Elsewhere: HTTP (`api`), how answers look there (`host`).
 
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
@@ -14,6 +15,7 @@ use super::http::records::HeldStates;
 use super::intake::pending_replies::{PendingReplies, Promise, Refused, Settlement};
 use super::intake::verifier::{DroppedFrames, SubmissionQueue};
 use super::messages::{Submission, ToReplica};
+use super::overlay::board::Board;
 use super::replica::executor::Latest;
 use super::replica::wakeup::WakingSender;
 use super::status::{Certified, SharedStatus, Tip};
@@ -78,6 +80,9 @@ pub(crate) struct Parts {
     /// None where the application has no forgettable values.
     pub(crate) forgettable: Option<Arc<Holdings>>,
     pub(crate) counts: Counts,
+    pub(crate) overlay: Arc<Board>,
+    /// What the settings call their observers.
+    pub(crate) observers: BTreeMap<MemberId, String>,
 }
 
 /// A running member, for anybody in the process. Clones are the same member.

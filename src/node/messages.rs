@@ -23,6 +23,7 @@
 //! | `prefetched` | fetched blocks | [`BlockRequest`] | `replica` | other members are asked |
 //! | `forgettable` | whom to ask | keys | `executor` | all keys are looked at |
 //! | | | frames | the network | dropped, asked again |
+//! | `overlay` | the overlay's files | bytes to keep | `replica` | the newest is offered again |
 
 use std::sync::Arc;
 
@@ -43,6 +44,7 @@ use crate::consortium::{
 };
 use crate::crypto::{Digest, PublicKey};
 use crate::machine::Input;
+use crate::membership::{Notice, UserEvent};
 use crate::storage::{LogError, Position};
 
 /// What the replica's thread takes in.
@@ -63,6 +65,10 @@ pub(crate) enum ToReplica {
     Prune(u64),
     /// What the ledger remembers of a client's transaction is asked for.
     Recall(PublicKey, u64, oneshot::Sender<Option<Executed>>),
+    /// Something for the overlay.
+    Notice(Notice),
+    /// The operator has this member send a user event.
+    UserEvent(UserEvent),
     /// End after what was taken in.
     End,
 }
@@ -200,3 +206,6 @@ pub(crate) const FORGETTABLE_KEYS_MAX: usize = 65_536;
 
 /// Frames about forgettable values that one member may have waiting: its questions and its answers.
 pub(crate) const FORGETTABLE_FRAMES_OF_ONE_MAX: usize = 48;
+
+/// What the overlay keeps and waits to be written: only the newest matters.
+pub(crate) const KEPT_MAX: usize = 1;

@@ -19,6 +19,7 @@ mod launch;
 mod member_files;
 mod messages;
 mod open_files;
+pub(crate) mod overlay;
 mod peers;
 mod recovery;
 mod replica;

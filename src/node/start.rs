@@ -9,8 +9,10 @@
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use super::config::Config;
 use super::error::{NodeError, RootError, UNFIT};
@@ -36,6 +38,9 @@ use crate::consortium::{Consortium, PrefetchedBlocks, Restored};
 use crate::crypto::threshold;
 use crate::net::{self, Net};
 use crate::storage::Store;
+
+/// How long the network waits for the overlay's last word.
+const FAREWELL_MAX: Duration = Duration::from_secs(2);
 
 /// What a node is started with.
 #[derive(Debug)]
@@ -66,6 +71,8 @@ pub struct Node {
     pub(super) handle: Handle,
     pub(super) net: Arc<Net>,
     pub(super) to_replica: WakingSender<ToReplica>,
+    /// Closed once the overlay's last word is with the network; none where it has none.
+    pub(super) farewell: Option<Mutex<Receiver<()>>>,
     pub(super) threads: Vec<JoinHandle<()>>,
     pub(super) shared_status: Arc<SharedStatus>,
     // Held until everything else has ended.
@@ -135,6 +142,9 @@ impl Node {
     pub fn shutdown(self) -> Result<(), NodeError> {
         self.shared_status.end();
         self.to_replica.send(ToReplica::End).ok(); // a replica that is gone needs no end
+        if let Some(Ok(farewell)) = self.farewell.map(Mutex::into_inner) {
+            farewell.recv_timeout(FAREWELL_MAX).ok(); // without it others take us for dead
+        }
         self.net.shutdown();
         for thread in self.threads {
             // A thread that panicked has told the shared status why.

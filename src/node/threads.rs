@@ -6,10 +6,10 @@
 //! Elsewhere: every message and the bound of each queue (`messages`), threads that fail
 //! (`spawner`), what each thread does (the file that has its name).
 
-use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
+use std::sync::{Arc, Mutex};
 
-use super::config::Config;
+use super::config::{Config, Observer};
 use super::error::NodeError;
 use super::forgettable::files::Files;
 use super::forgettable::{self, Holdings, Watch, successor};
@@ -20,14 +20,16 @@ use super::keys;
 use super::keys::key_worker::KeyWorker;
 use super::member_files::MemberFiles;
 use super::messages::{
-    APPLICATION_WORK_MAX, BLOCK_REQUESTS_MAX, CHECKPOINT_WORK_MAX, INBOX_MAX, JOBS_MAX,
+    APPLICATION_WORK_MAX, BLOCK_REQUESTS_MAX, CHECKPOINT_WORK_MAX, INBOX_MAX, JOBS_MAX, KEPT_MAX,
     KEY_WORK_MAX, NEWS_MAX, TABLE_NOTES_MAX, TO_REPLICA_MAX, ToReplica,
 };
+use super::overlay;
+use super::overlay::board::{Board, Look};
 use super::peers::Peers;
 use super::recovery::Recovered;
 use super::replica::caught_up::CaughtUpNotice;
 use super::replica::clock::Clock;
-use super::replica::driver::{Driver, Sources};
+use super::replica::driver::{Driver, OverlayPorts, Sources};
 use super::replica::executor::{Executor, Latest};
 use super::replica::notifier::{self, Notifier};
 use super::replica::outputs::OutputPorts;
@@ -66,6 +68,7 @@ pub(super) fn start(
     let (index, clock) = (recovered.index, Clock::start());
     let anchor = notifier::awaited(&data, &index)?;
     let (replica, shared_status) = resume(&files, &options, &index, recovered.restored, clock)?;
+    let prepared = overlay::prepare(&options.dir, &config, replica.hosted_overlay())?;
 
     // Queues, named by who reads them.
     let wakeup = Arc::<Wakeup>::default();
@@ -77,6 +80,8 @@ pub(super) fn start(
     let (to_write_behind, notes) = sync_channel(TABLE_NOTES_MAX);
     let (to_checkpointer, checkpoint_work) = sync_channel(CHECKPOINT_WORK_MAX);
     let (to_keys, key_work) = sync_channel(KEY_WORK_MAX);
+    let (to_keeper, kept) = sync_channel(KEPT_MAX);
+    let (says_farewell, farewell) = sync_channel(0);
     let missed = Missed::default();
     let (to_sync_members, member_requests) = sync_queue(Arc::clone(&missed.members));
     let (to_sync_newcomer, newcomer_requests) = sync_queue(Arc::clone(&missed.newcomers));
@@ -92,6 +97,8 @@ pub(super) fn start(
     let register = replica.ledger().register();
     let peers = Peers::new(files.me, config.neighbours.clone(), register);
     let observers = peers.observers();
+    let look = Look::at(replica.hosted_overlay(), [].iter());
+    let board = Arc::new(Board::new(look, Clock::wall()));
     let holdings = (parameters.application == records::PLUGIN.name).then(|| {
         let (files, latest) = (Files(data.join(forgettable::FOLDER)), Arc::clone(&latest));
         Arc::new(Holdings::new(files, Box::new(move || latest.get())))
@@ -103,6 +110,7 @@ pub(super) fn start(
     let verifier = Arc::new(verifier.map_err(no_thread)?);
     let submission_queue = verifier.submissions();
     let hearers = (verifier, holdings.clone());
+    let options = (options, prepared.network);
     let net = Arc::new(network(&files, options, &peers, hearers, &to_replica)?);
     let log = GroupCommit::start(recovered.log, GroupOptions::default())?;
     let counts = Counts::new(log.counts(), missed);
@@ -150,6 +158,18 @@ pub(super) fn start(
             carried: files.genesis.successor_of.map(|_| Files(carried)),
         };
         threads.start("forgettable", move || worker.run())?;
+    }
+
+    let farewell = prepared.keeper.is_some().then(|| Mutex::new(farewell));
+    match prepared.keeper {
+        Some(keeper) => {
+            let (net, board, to_replica) =
+                (Arc::clone(&net), Arc::clone(&board), to_replica.clone());
+            threads.start("overlay", move || {
+                keeper.run(&kept, (&net, &board), &to_replica)
+            })?;
+        }
+        None => drop(kept),
     }
 
     let executor = Executor {
@@ -226,6 +246,9 @@ pub(super) fn start(
         peers,
         prefetched: to_prefetched,
     };
+    let queues = (to_keeper, says_farewell);
+    let overlay = OverlayPorts::new(Arc::clone(&board), prepared.notices, queues, clock.now());
+    let ports = (ports, overlay);
     let driver = Driver::new(replica, observers, ports, Arc::clone(&shared_status), clock);
     let sources = Sources {
         inbox: inputs,
@@ -240,6 +263,7 @@ pub(super) fn start(
         status.end();
     })?;
 
+    let name = |observer: &Observer| (MemberId::of(&observer.key), observer.name.clone());
     let handle = Handle::new(Parts {
         who,
         submission_queue,
@@ -254,11 +278,14 @@ pub(super) fn start(
         held_states: Default::default(),
         forgettable: holdings,
         counts,
+        overlay: board,
+        observers: config.neighbours.observers.iter().map(name).collect(),
     });
     Ok(Node {
         handle,
         net,
         to_replica,
+        farewell,
         threads: threads.threads(),
         shared_status,
         _store: files.store,
@@ -269,7 +296,7 @@ pub(super) fn start(
 /// replica which links came and went.
 fn network(
     files: &MemberFiles,
-    options: Options,
+    (options, overlay): (Options, net::OverlayOptions),
     peers: &Peers,
     (verifier, holdings): (Arc<IntakeThreads>, Option<Arc<Holdings>>),
     to_replica: &WakingSender<ToReplica>,
@@ -304,5 +331,5 @@ fn network(
             verifier.hear(frame);
         }
     };
-    Ok(Net::start(options, hear, notice)?)
+    Ok(Net::start_for(overlay, options, hear, notice)?)
 }

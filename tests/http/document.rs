@@ -217,6 +217,8 @@ fn a_member_answers_as_its_document_says() {
         "/v1/status",
         "/v1/membership",
         "/v1/signers",
+        "/v1/overlay",
+        "/v1/overlay/events",
         "/v1/views",
         "/v1/checkpoints",
         "/v1/faults",
@@ -255,6 +257,7 @@ fn a_member_answers_as_its_document_says() {
     pages(&place, &mut door);
     forgettable(&place, &mut door);
     files(&mut door);
+    orders(&mut door);
     other_application(&mut door);
     assert_eq!(door.contract.unmet(), [], "described, and never answered");
 }
@@ -517,4 +520,21 @@ fn the_document_names_every_code_of_a_result() {
         .map(|refusal| (json!(refusal.code()), json!(refusal)));
     let known = known.chain(of_clients);
     assert_eq!(described("LedgerCode"), known.collect::<Vec<_>>());
+}
+
+/// Orders to send a user event that no member takes.
+fn orders(door: &mut Door) {
+    let order = |name: &str| {
+        json!({"time_us": 1, "name": name, "text": "", "signature": "00".repeat(64)}).to_string()
+    };
+    for (body, code) in [
+        ("{".into(), "malformed"),
+        (order("deploy"), "bad_signature"),
+        (order("no name"), "invalid"),
+        (order(&"long".repeat(1_024)), "too_large"),
+    ] {
+        let path = "/v1/overlay/events";
+        let request = door.client.post(format!("{}{path}", door.base)).body(body);
+        assert_eq!(door.ask(path, "post", request)["code"], code);
+    }
 }

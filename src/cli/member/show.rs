@@ -7,7 +7,8 @@
 use serde::Serialize;
 
 use super::super::output::{short, table};
-use crate::api::{HistoryEntry, Membership};
+use super::super::overlay::members;
+use crate::api::{HistoryEntry, Membership, OverlayStatus};
 use crate::committee::{Height, MemberId};
 
 /// What `member log` prints.
@@ -28,8 +29,28 @@ impl Log {
     }
 }
 
+/// What `member list` prints.
+#[derive(Serialize)]
+pub(super) struct Listed {
+    #[serde(flatten)]
+    pub(super) membership: Membership,
+    /// Where it knows more than the links do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) overlay: Option<OverlayStatus>,
+}
+
+impl Listed {
+    pub(super) fn table(&self) -> String {
+        let text = shown(&self.membership);
+        match &self.overlay {
+            Some(overlay) => format!("{text}\n\n{}", members::shown(overlay)),
+            None => text,
+        }
+    }
+}
+
 /// Everybody, what waits for votes, and the trail where it was asked for.
-pub(super) fn shown(found: &Membership) -> String {
+fn shown(found: &Membership) -> String {
     let heads = [
         "id",
         "name",

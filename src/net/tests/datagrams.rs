@@ -9,6 +9,7 @@ use rand::{Rng, RngExt, SeedableRng};
 
 use super::super::datagram::{OVERHEAD_BYTES, PAYLOAD_BYTES_MAX, Secret, Window};
 use super::super::datagram_path::Path;
+use super::super::datagram_socket::Fate;
 use super::super::keyring::{KEYS_MAX, Key, KeyId, Keyring, KeyringError};
 use super::*;
 

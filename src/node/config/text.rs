@@ -11,6 +11,7 @@ use super::{Config, ConfigError, VARIABLE_PREFIX};
 use crate::blocks::lookalike;
 use crate::bootstrap::Pin;
 use crate::node::http::settings::HttpSettings;
+use crate::node::overlay::settings::OverlaySettings;
 
 /// Every setting: of `variable` as environment, else of `text`, which came from `place`, else its
 /// default.
@@ -71,6 +72,7 @@ fn defaults() -> Table {
     let form = "settings of strings and numbers have a TOML form";
     let mut table = Table::try_from(Config::default()).expect(form);
     table.extend(Table::try_from(HttpSettings::default()).expect(form));
+    table.extend(Table::try_from(OverlaySettings::default()).expect(form));
     table
 }
 

@@ -15,7 +15,7 @@ use super::answers::{answers, is_old, proved, transaction};
 use super::readiness::{behind, ready, status};
 use super::signed_operations::sign;
 use super::values::{certified_value, present_value, state_proofs};
-use super::{metrics, peer_warnings, records, responses, retention};
+use super::{metrics, overlay, peer_warnings, records, responses, retention};
 use crate::api::{self, Answer, Answers, ProvedAnswers, Refusal, Wait};
 use crate::blocks::{Chance, Genesis, SignedGroup};
 use crate::committee::{Height, ViewId};
@@ -173,6 +173,18 @@ impl api::Host for Handle {
 
     fn signers(&self) -> Answer<'_, api::Signers> {
         self.look(|parts| Ok(super::signers::named(parts)))
+    }
+
+    fn overlay(&self) -> Answer<'_, api::OverlayStatus> {
+        Box::pin(std::future::ready(Ok(overlay::status(&self.parts))))
+    }
+
+    fn user_events(&self, from: u64) -> api::UserEvents {
+        overlay::events(&self.parts, from)
+    }
+
+    fn send_user_event(&self, order: &api::UserEventOrder) -> Result<(), Refusal> {
+        overlay::send(&self.parts, order)
     }
 
     fn views(&self, from: ViewId, limit: u32) -> Answer<'_, api::Views> {

@@ -14,6 +14,7 @@ use prometheus_client::registry::Registry;
 use super::{peer_warnings, retention};
 use crate::api::{Bootstrap, BootstrapStage};
 use crate::consortium::FaultKind;
+use crate::membership::Liveness;
 use crate::node::handle::Handle;
 use crate::node::sync::request_queue::Missed;
 
@@ -31,6 +32,8 @@ pub(crate) fn scrape(handle: &Handle) -> String {
     misbehaviour(handle, &mut registry);
     counted(handle, &mut registry);
     network(handle, &mut registry);
+    overlay(handle, &mut registry);
+    datagrams(handle, &mut registry);
     clocks(handle, &mut registry);
     bootstrapping(&mut registry, false);
     written(&registry)
@@ -331,6 +334,74 @@ fn network(handle: &Handle, registry: &mut Registry) {
     }
     let help = "connections from outside that came to nothing, by reason";
     registry.register("connections_refused", help, refused);
+}
+
+/// What the overlay says of itself.
+fn overlay(handle: &Handle, registry: &mut Registry) {
+    let look = handle.parts.overlay.look();
+    let gauges = |label: &'static str, numbers: &[(&str, u64)]| {
+        let family = Family::<Labels, Gauge<u64, AtomicU64>>::default();
+        for (name, number) in numbers {
+            let labels = vec![(label, (*name).to_owned())];
+            family.get_or_create(&labels).set(*number);
+        }
+        family
+    };
+    let members = super::overlay::status(&handle.parts).members;
+    let count = |state: &Liveness| {
+        let so = members.iter().filter(|member| member.state == state.name());
+        (state.name(), so.count() as u64)
+    };
+    let states: Vec<_> = Liveness::ALL.iter().map(count).collect();
+    let help = "members and observers by what the overlay takes them for";
+    registry.register("overlay_members", help, gauges("state", &states));
+    let help = "messages of the overlay, by what became of them";
+    registry.register("overlay_messages", help, counters("what", &look.messages()));
+    let help = "what the overlay counts of its own";
+    registry.register(
+        "overlay_counts",
+        help,
+        counters("name", &look.report.counters),
+    );
+    let help = "what the overlay measures of its own";
+    registry.register("overlay_values", help, gauges("name", &look.report.gauges));
+}
+
+/// Datagrams, and the keys that they are under.
+fn datagrams(handle: &Handle, registry: &mut Registry) {
+    let net = handle.parts.net.upgrade();
+    let Some(stats) = net.and_then(|net| net.datagram_stats()) else {
+        return;
+    };
+    let fates = stats
+        .fates
+        .iter()
+        .map(|(fate, count)| (fate.name(), *count));
+    let help = "datagrams, by what became of them";
+    registry.register(
+        "datagrams",
+        help,
+        counters("what", &fates.collect::<Vec<_>>()),
+    );
+    let operations = Counters::default();
+    for (key, encrypted, decrypted) in stats.keys {
+        for (what, count) in [("encrypted", encrypted), ("decrypted", decrypted)] {
+            let labels = vec![("key", key.to_string()), ("what", what.to_owned())];
+            operations.get_or_create(&labels).inc_by(count);
+        }
+    }
+    let help = "datagrams by the key of the keyring that they were under";
+    registry.register("keyring_operations", help, operations);
+}
+
+/// One series for each of `numbers`, whose name is the value of `label`.
+fn counters(label: &'static str, numbers: &[(&str, u64)]) -> Counters {
+    let family = Counters::default();
+    for (name, number) in numbers {
+        let labels = vec![(label, (*name).to_owned())];
+        family.get_or_create(&labels).inc_by(*number);
+    }
+    family
 }
 
 #[cfg(test)]

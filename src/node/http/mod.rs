@@ -8,6 +8,7 @@ mod forgettable;
 pub(super) mod group_proof;
 pub(super) mod host;
 pub(super) mod metrics;
+mod overlay;
 pub(super) mod peer_warnings;
 pub(super) mod readiness;
 pub(super) mod records;

@@ -7,6 +7,7 @@
 //! wants and when one is erased (`seat_keys`), who may sign (`committee::voter`).
 
 pub(super) mod key_worker;
+pub(crate) mod keyring_file;
 pub(super) mod seat_keys;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -407,6 +408,11 @@ fn write_secret(path: &Path, text: Zeroizing<String>) -> Result<(), KeyError> {
     if path.exists() {
         return Err(KeyError::Exists { path: path.into() });
     }
+    replace_secret(path, text)
+}
+
+/// As [`write_secret`], over a file that may be there.
+fn replace_secret(path: &Path, text: Zeroizing<String>) -> Result<(), KeyError> {
     let new = path.with_extension("new");
     let write = || {
         let mut file = OpenOptions::new()

@@ -6,6 +6,8 @@
 //! durable; a failed save ends the process and is never tried again.
 //! Elsewhere: the queue that holds this (`save_barrier`), decisions (`consortium`).
 
+mod overlay;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError};
@@ -13,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
+pub(crate) use self::overlay::OverlayPorts;
 use super::clock::Clock;
 use super::save_barrier::{Leaving, SaveBarrier};
 use super::timers::Timers;
@@ -22,6 +25,7 @@ use crate::consortium::hosted::Job;
 use crate::consortium::log_records::Name;
 use crate::consortium::{Command, Consortium, Event, Message, Timer};
 use crate::machine::{Input, Machine, Outbox, Output, Span, Time, To};
+use crate::membership::DATAGRAM_BYTES_MAX;
 use crate::membership::register::Register;
 use crate::node::messages::{ApplicationWork, Inputs, KeyWork, News, SyncRequest, ToReplica};
 use crate::node::status::SharedStatus;
@@ -41,6 +45,10 @@ const NEWS_HELD_MAX: usize = 256;
 pub(crate) trait Ports {
     /// Sends a frame.
     fn send(&mut self, to: &[MemberId], message: &Message, frame: Bytes);
+    /// Sends a frame of the overlay, as a datagram where it `may_be_lost` and that works.
+    fn send_overlay(&mut self, to: MemberId, message: &Message, may_be_lost: bool);
+    /// Whether `member` runs our overlay.
+    fn shares_overlay(&self, member: &MemberId) -> bool;
     /// Appends a group; its number comes back as [`ToReplica::Durable`].
     fn save(&mut self, number: u64, records: Vec<(u8, Bytes)>);
     /// Gives up log files below this number.
@@ -79,6 +87,7 @@ pub(crate) struct Driver<P> {
     timers: Timers<Timer>,
     clock: Clock,
     ports: P,
+    overlay: OverlayPorts,
     /// Who the network speaks with by the register, as it was looked at last.
     register: Arc<Register>,
     /// Every other member by it, and the observers that the settings name.
@@ -94,7 +103,7 @@ impl<P: Ports> Driver<P> {
     pub(crate) fn new(
         replica: Consortium,
         observers: Vec<MemberId>,
-        ports: P,
+        (ports, overlay): (P, OverlayPorts),
         shared_status: Arc<SharedStatus>,
         clock: Clock,
     ) -> Self {
@@ -110,6 +119,7 @@ impl<P: Ports> Driver<P> {
             timers: Timers::new(),
             clock,
             ports,
+            overlay,
             shared_status,
             leaving: Vec::new(),
             news: Vec::new(),
@@ -122,11 +132,13 @@ impl<P: Ports> Driver<P> {
     pub(crate) fn run(mut self, sources: &Sources) -> Result<(), LogError> {
         sources.wakeup.own();
         self.replica.use_engine_thread();
+        self.prepare_overlay();
         self.handle(Input::Command(Command::Start));
         self.finish_turn();
         loop {
             let height = self.replica.ledger().height();
             self.shared_status.lag.beat(Instant::now(), height);
+            self.tend_overlay();
             match self.drain(sources)? {
                 Drained::Some => self.finish_turn(),
                 Drained::Nothing if self.is_late() => self.finish_turn(),
@@ -142,6 +154,7 @@ impl<P: Ports> Driver<P> {
                     if let Some(last) = self.barrier.take_last() {
                         self.ports.save(last.number, last.records);
                     }
+                    self.end_overlay();
                     return Ok(());
                 }
             }
@@ -215,6 +228,12 @@ impl<P: Ports> Driver<P> {
                 self.replica.finish_job(now, job, &mut self.outbox);
                 self.obey(now);
             }
+            ToReplica::Notice(notice) => self.notice(notice),
+            ToReplica::UserEvent(event) => {
+                let now = self.clock.now();
+                self.replica.send_user_event(now, event, &mut self.outbox);
+                self.obey(now);
+            }
             ToReplica::Prune(before) => self.ports.prune(before),
             ToReplica::Durable(number, positions) => {
                 self.barrier.durable(number, positions?, &mut self.leaving);
@@ -239,7 +258,9 @@ impl<P: Ports> Driver<P> {
         }
         let now = self.clock.now();
         self.shared_status.lag.hear(Instant::now(), &input);
-        self.replica.handle(now, input, &mut self.outbox);
+        if !self.is_foreign(now, &input) {
+            self.replica.handle(now, input, &mut self.outbox);
+        }
         self.obey(now);
     }
 
@@ -296,6 +317,11 @@ impl<P: Ports> Driver<P> {
     }
 
     fn send(&mut self, to: To<MemberId>, message: &Message) {
+        if let (To::One(member), Message::Overlay(bytes)) = (to, message) {
+            let may_be_lost = bytes.len() <= DATAGRAM_BYTES_MAX
+                && self.replica.hosted_overlay().is_datagram(bytes);
+            return self.ports.send_overlay(member, message, may_be_lost);
+        }
         let frame = message.to_bytes();
         match to {
             To::One(member) => self.ports.send(&[member], message, frame),

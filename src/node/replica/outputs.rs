@@ -54,6 +54,15 @@ impl Ports for OutputPorts {
         }
     }
 
+    fn send_overlay(&mut self, to: MemberId, message: &Message, may_be_lost: bool) {
+        let (lane, frame) = (lane(message), message.to_bytes());
+        self.net.send_overlay(to.0, lane, frame, may_be_lost);
+    }
+
+    fn shares_overlay(&self, member: &MemberId) -> bool {
+        self.net.shares_overlay(&member.0)
+    }
+
     fn save(&mut self, number: u64, records: Vec<(u8, Bytes)>) {
         let to_replica = self.to_replica.clone();
         self.log.submit(records, move |positions| {
@@ -106,11 +115,14 @@ impl Ports for OutputPorts {
 }
 
 pub(crate) fn send(net: &Net, to: &[MemberId], message: &Message, frame: Bytes) {
-    let lane = match message.lane() {
-        Lane::Votes => net::Lane::Votes,
-        Lane::Bulk => net::Lane::Bulk,
-    };
     let peers: Vec<net::PeerId> = to.iter().map(|member| member.0).collect();
     // What a full queue drops is counted there, and protocols send again.
-    let _took = net.broadcast(&peers, lane, frame);
+    let _took = net.broadcast(&peers, lane(message), frame);
+}
+
+fn lane(message: &Message) -> net::Lane {
+    match message.lane() {
+        Lane::Votes => net::Lane::Votes,
+        Lane::Bulk => net::Lane::Bulk,
+    }
 }

@@ -1,0 +1,255 @@
+//! `keyring`: the keys under which datagrams are encrypted.
+//!
+//! Source: `docs/operate/overlay.md`. In: keys and their ids. Out: members' files of keys.
+//! Holds: no secret goes over HTTP; no change is made that would lock a member out whom the
+//! running member hears, unless it is forced. Elsewhere: what a keyring allows (`net::keyring`).
+
+use std::io::Read;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use serde::Serialize;
+use zeroize::Zeroizing;
+
+use super::{folders, printable};
+use crate::api::{OverlayMember, OverlayStatus};
+use crate::cli::args::Common;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Output, say, table};
+use crate::cli::target::Targets;
+use crate::client::Api;
+use crate::net::keyring::{Key, KeyId, Keyring, KeyringError};
+use crate::node::NodeError;
+use crate::node::keys::{self, keyring_file};
+
+/// How long others may take to read a change and tell of it.
+const TOLD_WITHIN: Duration = Duration::from_secs(8);
+/// How often the member is asked meanwhile.
+const ASK_EVERY: Duration = Duration::from_millis(200);
+/// Bytes of standard input that are read for a key, at most.
+const INPUT_BYTES_MAX: usize = 256;
+
+/// `keyring`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum KeyringVerb {
+    /// Prints a fresh key, and installs it nowhere.
+    #[command(after_help = "Example:  consortium keyring generate >new.key")]
+    Generate,
+    /// Adds a key that decrypts; the only one encrypts as well.
+    #[command(after_help = "Example:  consortium keyring install - --dir alice <new.key")]
+    Install {
+        /// The key, or - to read it from standard input, where no other user sees it.
+        key: String,
+    },
+    /// Makes an installed key the one that encrypts, once every other member has it.
+    #[command(after_help = "Example:  consortium keyring use ID --dir alice")]
+    Use(ChangeArgs),
+    /// Removes a key, once no member encrypts with it.
+    #[command(after_help = "Example:  consortium keyring remove ID --dir alice")]
+    Remove(ChangeArgs),
+    /// Prints the ids of a member's keys, who else has them, and how often each was used.
+    #[command(after_help = "Example:  consortium keyring list --dir alice")]
+    List,
+}
+
+/// `keyring use` and `keyring remove`.
+#[derive(Debug, Args)]
+pub(crate) struct ChangeArgs {
+    /// The key's id as `keyring list` prints it, or the key.
+    id: String,
+    /// Does it though other members are locked out: their messages take the links then.
+    #[arg(long)]
+    force: bool,
+}
+
+/// What `keyring generate` prints.
+#[derive(Serialize)]
+struct Generated<'a> {
+    id: String,
+    key: &'a str,
+}
+
+/// What the other verbs print.
+#[derive(Serialize)]
+struct Listed {
+    keys: Vec<Row>,
+}
+
+/// One key; the numbers are there where the member runs and has read it.
+#[derive(Serialize)]
+struct Row {
+    id: String,
+    encrypts: bool,
+    /// Members that have it, of those that have told their keys.
+    members: Option<(usize, usize)>,
+    encrypted: Option<u64>,
+    decrypted: Option<u64>,
+}
+
+pub(super) async fn run(common: &Common, verb: &KeyringVerb) -> Result<(), Failure> {
+    let keyrings = match verb {
+        KeyringVerb::Generate => return generate(common),
+        KeyringVerb::List => return list(common, status(common).await),
+        KeyringVerb::Install { key } => {
+            let key = given(key)?;
+            changed(common, &|keyring| keyring.with(key.clone()))?
+        }
+        KeyringVerb::Use(args) => {
+            let id: KeyId = args.id.parse().map_err(refusal)?;
+            let keyrings = changed(common, &|keyring| keyring.using(id))?;
+            let lacks = |keys: &[String]| !keys.contains(&id.to_string());
+            let next = "consortium keyring install there first, or add --force";
+            spare(
+                common,
+                args,
+                &lacks,
+                (format!("key {id} is not installed at"), next),
+            )
+            .await?;
+            keyrings
+        }
+        KeyringVerb::Remove(args) => {
+            let id: KeyId = args.id.parse().map_err(refusal)?;
+            let keyrings = changed(common, &|keyring| keyring.without(id))?;
+            let uses = |keys: &[String]| keys.first() == Some(&id.to_string());
+            let next = "consortium keyring use another key there first, or add --force";
+            spare(
+                common,
+                args,
+                &uses,
+                (format!("key {id} still encrypts at"), next),
+            )
+            .await?;
+            keyrings
+        }
+    };
+    for (dir, keyring) in &keyrings {
+        keyring_file::write(dir, keyring).map_err(NodeError::from)?;
+    }
+    list(common, None)
+}
+
+fn generate(common: &Common) -> Result<(), Failure> {
+    let no_chance = |error| Failure::refused(error, "the system gives no random bytes: try again");
+    let key = Key(keys::entropy().map_err(no_chance)?.into());
+    let generated = Generated {
+        id: key.id().to_string(),
+        key: &key.reveal(),
+    };
+    Output::new(common).document(&generated, |generated| generated.key.into())
+}
+
+/// The key of the command line or of standard input.
+fn given(text: &str) -> Result<Key, Failure> {
+    if text != "-" {
+        return text.parse().map_err(refusal);
+    }
+    let mut text = Zeroizing::new(String::with_capacity(INPUT_BYTES_MAX));
+    let mut input = std::io::stdin().take(INPUT_BYTES_MAX as u64);
+    let read = input.read_to_string(&mut text);
+    read.map_err(|_| refusal(KeyringError::NoKey))?;
+    text.trim().parse().map_err(refusal)
+}
+
+/// The keyring of each folder after `change`; nothing is written, so all take it or none.
+fn changed(
+    common: &Common,
+    change: &dyn Fn(&Keyring) -> Result<Keyring, KeyringError>,
+) -> Result<Vec<(PathBuf, Keyring)>, Failure> {
+    let of = |dir: PathBuf| {
+        let keyring = keyring_file::read(&dir).map_err(NodeError::from)?;
+        Ok((dir, change(&keyring).map_err(refusal)?))
+    };
+    folders(common)?.into_iter().map(of).collect()
+}
+
+/// Waits a moment until no other member has keys that `is_locked_out` by the change.
+///
+/// Errors: `what` with the names of those who have, and what to do `next`.
+async fn spare(
+    common: &Common,
+    args: &ChangeArgs,
+    is_locked_out: &dyn Fn(&[String]) -> bool,
+    (what, next): (String, &str),
+) -> Result<(), Failure> {
+    let start = Instant::now();
+    while !args.force {
+        let Some(status) = status(common).await else {
+            say("the member does not answer: nothing is known of the keys of others");
+            break;
+        };
+        let others = status.members.iter().filter(|one| one.id != status.member);
+        let is_hit = |one: &&OverlayMember| one.keys.as_deref().is_some_and(is_locked_out);
+        let names: Vec<&str> = others.filter(is_hit).map(|one| &one.name[..]).collect();
+        if names.is_empty() {
+            break;
+        }
+        if start.elapsed().as_secs_f64() >= common.timeout.min(TOLD_WITHIN.as_secs_f64()) {
+            let what = printable(&format!("{what} {}", names.join(", ")));
+            return Err(Failure::refused(what, next));
+        }
+        tokio::time::sleep(ASK_EVERY).await;
+    }
+    Ok(())
+}
+
+/// What a member that runs knows.
+async fn status(common: &Common) -> Option<OverlayStatus> {
+    let ask = async |api: Api, limit: Duration| api.overlay(limit).await;
+    Targets::find(common).ok()?.first(ask).await.ok()
+}
+
+fn list(common: &Common, status: Option<OverlayStatus>) -> Result<(), Failure> {
+    let keyring = keyring_file::read(&folders(common)?[0]).map_err(NodeError::from)?;
+    let row = |(place, id): (usize, KeyId)| {
+        let id = id.to_string();
+        let mut counted = status.iter().flat_map(|status| &status.keys);
+        let counted = counted.find(|key| key.id == id);
+        let members = status.iter().flat_map(|status| &status.members);
+        let told: Vec<_> = members.filter_map(|member| member.keys.as_ref()).collect();
+        let holders = told.iter().filter(|keys| keys.contains(&id)).count();
+        Row {
+            encrypts: place == 0,
+            members: (!told.is_empty()).then_some((holders, told.len())),
+            encrypted: counted.map(|key| key.encrypted),
+            decrypted: counted.map(|key| key.decrypted),
+            id,
+        }
+    };
+    let keys = keyring.ids().into_iter().enumerate().map(row).collect();
+    Output::new(common).document(&Listed { keys }, shown)
+}
+
+fn shown(listed: &Listed) -> String {
+    if listed.keys.is_empty() {
+        return "no keyring: datagrams are encrypted under the secret of their link alone".into();
+    }
+    let number = |number: Option<u64>| number.map_or("-".into(), |number| number.to_string());
+    let cells = |row: &Row| {
+        vec![
+            row.id.clone(),
+            if row.encrypts { "yes" } else { "no" }.into(),
+            row.members
+                .map_or("-".into(), |(some, all)| format!("{some} of {all}")),
+            number(row.encrypted),
+            number(row.decrypted),
+        ]
+    };
+    let heads = ["id", "encrypts", "members", "encrypted", "decrypted"];
+    table(&heads, &listed.keys.iter().map(cells).collect::<Vec<_>>())
+}
+
+fn refusal(error: KeyringError) -> Failure {
+    match error {
+        KeyringError::NoKey | KeyringError::Empty => Failure::usage(
+            error,
+            "consortium keyring generate prints a key, consortium keyring list the ids",
+        ),
+        KeyringError::Full => Failure::refused(error, "consortium keyring remove an old one"),
+        KeyringError::Absent { .. } => Failure::refused(error, "consortium keyring list"),
+        KeyringError::InUse { .. } => {
+            Failure::refused(error, "consortium keyring use another key first")
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! What `member list` adds where the overlay knows more than the links do.
+//!
+//! Source: `docs/operate/overlay.md`. In: one member's word. Out: a table. Holds: the list of the
+//! chain is printed whether or not anybody answers here. Elsewhere: that list (`member`).
+
+use std::time::Duration;
+
+use super::printable;
+use crate::api::{OverlayMember, OverlayStatus};
+use crate::cli::output::table;
+use crate::cli::target::{QUICK, Targets};
+use crate::client::Api;
+
+/// What the first member that answers knows, unless its overlay only broadcasts.
+pub(crate) async fn known(targets: &Targets) -> Option<OverlayStatus> {
+    let ask = async |api: Api, limit: Duration| api.overlay(limit.min(QUICK)).await;
+    let status = targets.first(ask).await.ok();
+    status.filter(|status| status.offers != ["broadcast"])
+}
+
+/// Everybody, as that member sees them.
+pub(crate) fn shown(status: &OverlayStatus) -> String {
+    let row = |member: &OverlayMember| {
+        let tags = member
+            .tags
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"));
+        let round_trip = member
+            .round_trip_us
+            .map(|us| format!("{:.1} ms", us as f64 / 1e3));
+        let cells = [
+            member.name.clone(),
+            member.state.clone(),
+            member.route.clone(),
+            member.neighbour.then(|| "yes".into()).unwrap_or_default(),
+            round_trip.unwrap_or_default(),
+            member
+                .incarnation
+                .map(|number| number.to_string())
+                .unwrap_or_default(),
+            tags.collect::<Vec<_>>().join(" "),
+        ];
+        cells.iter().map(|cell| printable(cell)).collect()
+    };
+    let heads = [
+        "name",
+        "state",
+        "route",
+        "neighbour",
+        "round trip",
+        "incarnation",
+        "tags",
+    ];
+    let mut rows: Vec<Vec<String>> = status.members.iter().map(row).collect();
+    rows.sort();
+    let asked = status
+        .members
+        .iter()
+        .find(|member| member.id == status.member);
+    let asked = asked.map_or("one member", |member| &member.name);
+    let title = printable(&format!("as {asked} sees them over {}:", status.name));
+    format!("{title}\n{}", table(&heads, &rows))
+}

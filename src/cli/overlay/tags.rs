@@ -1,0 +1,52 @@
+//! `tags`: what a member tells others of itself.
+//!
+//! Source: `docs/operate/overlay.md`. In: names and values. Out: the member's file of tags.
+//! Holds: tags that break a bound are not written. Elsewhere: who reads the file (`node`).
+
+use clap::Args;
+
+use super::folders;
+use crate::cli::args::Common;
+use crate::cli::failure::Failure;
+use crate::cli::output::Output;
+use crate::membership::Tags;
+use crate::node::NodeError;
+use crate::node::overlay::files::{read_tags, write_tags};
+
+/// `tags`.
+#[derive(Debug, Args)]
+pub(crate) struct TagsArgs {
+    /// Tags to set; without any they are only printed.
+    #[arg(value_name = "NAME=VALUE")]
+    set: Vec<String>,
+    /// Tags to delete, with commas.
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    delete: Vec<String>,
+}
+
+pub(super) fn run(common: &Common, args: &TagsArgs) -> Result<(), Failure> {
+    let [dir] = &folders(common)?[..] else {
+        let what = "tags are of one member: whose folder?";
+        return Err(Failure::usage(what, "give --dir MEMBER_DIR"));
+    };
+    let before = read_tags(dir).map_err(NodeError::from)?;
+    let mut tags = before.as_map().clone();
+    tags.retain(|name, _| !args.delete.contains(name));
+    for tag in &args.set {
+        let bare = || Failure::usage(format!("{tag:?} has no value"), "write NAME=VALUE");
+        let (name, value) = tag.split_once('=').ok_or_else(bare)?;
+        tags.insert(name.into(), value.into());
+    }
+    let tags = Tags::try_from(tags);
+    let tags = tags.map_err(|error| Failure::usage(error, "consortium tags --help"))?;
+    if tags != before {
+        write_tags(dir, &tags).map_err(NodeError::from)?;
+    }
+    Output::new(common).document(&tags, |tags| {
+        let lines = tags
+            .as_map()
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"));
+        lines.collect::<Vec<_>>().join("\n")
+    })
+}

@@ -1,0 +1,165 @@
+//! What a member answers about its overlay, and which orders to send a user event it takes.
+//!
+//! Source: `src/api/openapi.json`. In: the board, the network's routes. Out: plain data.
+//! Holds: only the holder of this member's identity key has it send an event, and once.
+//! Elsewhere: HTTP (`api`), metrics (`metrics`).
+
+use std::collections::BTreeMap;
+
+use crate::api::{
+    AccusationEntry, KeyEntry, OverlayMember, OverlayStatus, Refusal, UserEventEntry,
+    UserEventOrder, UserEvents,
+};
+use crate::committee::MemberId;
+use crate::machine::Time;
+use crate::membership::{Accusation, Liveness, PeerReport, UserEvent};
+use crate::net::keyring::KeyId;
+use crate::net::{PeerRoute, Route};
+use crate::node::handle::Parts;
+use crate::node::messages::ToReplica;
+use crate::node::overlay::board::{Look, ORDER_LASTS, Order};
+use crate::node::overlay::is_plain;
+use crate::node::replica::clock::Clock;
+
+/// `GET /v1/overlay`.
+pub(super) fn status(parts: &Parts) -> OverlayStatus {
+    let (look, net) = (parts.overlay.look(), parts.net.upgrade());
+    let routes = net.as_ref().map(|net| net.routes()).unwrap_or_default();
+    let keys = net.and_then(|net| Some(net.datagram_stats()?.keys));
+    let own: Option<Vec<KeyId>> = keys.as_ref().map(|keys| keys.iter().map(|k| k.0).collect());
+    let entry = |(id, name): (MemberId, String)| match id == parts.who.me {
+        true => Some(member(&look, (id, name), None, own.as_deref())),
+        false => {
+            let PeerRoute { route, keys } = routes.get(&id.0)?;
+            Some(member(&look, (id, name), Some(*route), keys.as_deref()))
+        }
+    };
+    let key = |(id, encrypted, decrypted): (KeyId, u64, u64)| KeyEntry {
+        id: id.to_string(),
+        encrypted,
+        decrypted,
+    };
+    OverlayStatus {
+        member: parts.who.me,
+        name: look.name.into(),
+        offers: look.offers.names().into_iter().map(String::from).collect(),
+        members: names(parts).into_iter().filter_map(entry).collect(),
+        keys: keys.into_iter().flatten().map(key).collect(),
+    }
+}
+
+/// What everybody is called; the register goes before the settings.
+fn names(parts: &Parts) -> BTreeMap<MemberId, String> {
+    let mut names = parts.observers.clone();
+    names.insert(parts.who.me, parts.who.name.clone());
+    let (_, register) = parts.shared_status.register();
+    names.extend(
+        register
+            .members()
+            .map(|(id, member)| (*id, member.name.clone())),
+    );
+    names
+}
+
+/// One entry; there is no `route` to this member itself.
+fn member(
+    look: &Look,
+    (id, name): (MemberId, String),
+    route: Option<Route>,
+    keys: Option<&[KeyId]>,
+) -> OverlayMember {
+    // Where the overlay keeps nothing, the link tells.
+    let (word, liveness) = match route {
+        None => ("self", Liveness::Alive),
+        Some(Route::Datagrams) => ("datagrams", Liveness::Alive),
+        Some(Route::Link) => ("link", Liveness::Alive),
+        Some(Route::Foreign) => ("other_overlay", Liveness::Unknown),
+        Some(Route::Down) => ("down", Liveness::Unknown),
+    };
+    let by_link = PeerReport {
+        liveness,
+        ..PeerReport::default()
+    };
+    let known = look.peers.get(&id).cloned();
+    let (peer, accusations) = known.unwrap_or((by_link, Vec::new()));
+    let accusation = |accusation: Accusation| AccusationEntry {
+        accuser: accusation.accuser,
+        incarnation: accusation.incarnation,
+        signature: accusation.signature,
+    };
+    OverlayMember {
+        id,
+        name,
+        state: peer.liveness.name().into(),
+        route: word.into(),
+        neighbour: look.report.neighbours.contains(&id),
+        incarnation: peer.incarnation,
+        round_trip_us: peer.round_trip.map(|span| span.0),
+        tags: peer.tags.as_map().clone(),
+        keys: keys.map(|keys| keys.iter().map(KeyId::to_string).collect()),
+        accusations: accusations.into_iter().map(accusation).collect(),
+    }
+}
+
+/// `GET /v1/overlay/events`.
+pub(super) fn events(parts: &Parts, from: u64) -> UserEvents {
+    let ((events, next), names) = (parts.overlay.events(from), names(parts));
+    let entry = |(number, member, event): (u64, MemberId, UserEvent)| UserEventEntry {
+        number,
+        member,
+        member_name: names.get(&member).cloned().unwrap_or_default(),
+        time_us: event.time_us(),
+        name: event.name().into(),
+        text: event.text().into(),
+    };
+    let events = events.into_iter().map(entry).collect();
+    UserEvents { events, next }
+}
+
+/// `POST /v1/overlay/events`.
+pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal> {
+    let invalid = |reason: String| Refusal::Invalid { reason };
+    let (who, look) = (&parts.who, parts.overlay.look());
+    let event = UserEvent::new(order.time_us, order.name.clone(), order.text.clone());
+    let event = event.map_err(|error| invalid(error.to_string()))?;
+    if !event.is_ordered(
+        &who.genesis.chain(),
+        &who.identity.public(),
+        &order.signature,
+    ) {
+        return Err(Refusal::BadSignature);
+    }
+    // Its members may be of a release that takes an event for a fault.
+    if is_plain(look.offers) {
+        return Err(invalid(format!(
+            "the overlay {} carries no user events: set overlay = \"swim\" in member.toml",
+            look.name
+        )));
+    }
+    let (_, register) = parts.shared_status.register();
+    if !register
+        .members()
+        .any(|(id, member)| *id == who.me && member.is_met())
+    {
+        return Err(invalid(
+            "only a member of the list sends events, no observer".into(),
+        ));
+    }
+    let send = || {
+        parts
+            .to_replica
+            .try_send(ToReplica::UserEvent(event))
+            .is_ok()
+    };
+    let stamp = (Time(order.time_us), order.signature);
+    match parts.overlay.order(Clock::wall(), stamp, send) {
+        Order::Fresh | Order::Repeated => Ok(()),
+        Order::Busy => Err(Refusal::Busy {
+            retry_after_ms: 1_000,
+        }),
+        Order::Untimely => Err(invalid(format!(
+            "the order is older than this member's start, or more than {} seconds from its clock",
+            ORDER_LASTS.as_ms() / 1_000
+        ))),
+    }
+}

@@ -1,0 +1,199 @@
+//! What the overlay knew a moment ago, and the user events that came, for any thread to read.
+//!
+//! In: the overlay, on the replica's thread; orders of the operator. Out: copies.
+//! Holds: nobody who reads waits for the replica; events and orders are bounded, and an order is
+//! carried out once. Elsewhere: when it is written (`replica::driver`), HTTP (`http::overlay`).
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::committee::MemberId;
+use crate::crypto::Signature;
+use crate::machine::{Span, Time};
+use crate::membership::{
+    Accusation, Liveness, Offers, Overlay, OverlayReport, OverlayStats, PeerReport, UserEvent,
+};
+
+/// User events that are kept, at most; the oldest give way.
+const EVENTS_MAX: usize = 512;
+/// An order is carried out while its time is this near to ours.
+pub(crate) const ORDER_LASTS: Span = Span::from_ms(60_000);
+/// Orders that last, at most; more are refused as busy.
+const ORDERS_MAX: usize = 1_024;
+
+/// The overlay at one moment.
+#[derive(Debug, Default)]
+pub(crate) struct Look {
+    pub(crate) name: &'static str,
+    pub(crate) offers: Offers,
+    pub(crate) stats: OverlayStats,
+    pub(crate) report: OverlayReport,
+    /// Those of whom it keeps something.
+    pub(crate) peers: BTreeMap<MemberId, (PeerReport, Vec<Accusation>)>,
+}
+
+impl Look {
+    /// Asks `overlay` about itself and about `ids`.
+    pub(crate) fn at<'a>(overlay: &dyn Overlay, ids: impl Iterator<Item = &'a MemberId>) -> Self {
+        let of = |id: &MemberId| Some((*id, (overlay.peer(id)?, overlay.accusations(id))));
+        Self {
+            name: overlay.name(),
+            offers: overlay.offers(),
+            stats: overlay.stats(),
+            report: overlay.report(),
+            peers: ids.filter_map(of).collect(),
+        }
+    }
+
+    /// How many stand in each state that anybody is in.
+    pub(crate) fn states(&self) -> Vec<(&'static str, u64)> {
+        let count = |state: &Liveness| {
+            let peers = self.peers.values();
+            let count = peers.filter(|(peer, _)| peer.liveness == *state).count();
+            (state.name(), count as u64)
+        };
+        let counts = Liveness::ALL.iter().map(count);
+        counts.filter(|(_, count)| *count > 0).collect()
+    }
+
+    /// What became of its messages.
+    pub(crate) fn messages(&self) -> [(&'static str, u64); 5] {
+        [
+            ("sent", self.stats.sent),
+            ("delivered", self.stats.delivered),
+            ("repeated", self.stats.repeated),
+            ("dropped", self.stats.dropped),
+            ("refused", self.stats.refused),
+        ]
+    }
+}
+
+/// A user event that came: its number since the start, and who sent it.
+pub(crate) type Heard = (u64, MemberId, UserEvent);
+
+/// What is to be done with an order whose signature holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// Carry it out.
+    Fresh,
+    /// It was carried out.
+    Repeated,
+    /// Its time is too far from ours, or before our start: nobody knows whether it was.
+    Untimely,
+    /// There is no room to remember it.
+    Busy,
+}
+
+/// See the module's head.
+#[derive(Debug)]
+pub(crate) struct Board {
+    look: Mutex<Arc<Look>>,
+    events: Mutex<VecDeque<Heard>>,
+    /// The earliest time of an order that is taken, and those since then.
+    orders: Mutex<(Time, BTreeSet<(Time, Signature)>)>,
+}
+
+impl Board {
+    /// Of a member that starts at `now` by the wall clock.
+    pub(crate) fn new(look: Look, now: Time) -> Self {
+        Self {
+            look: Mutex::new(Arc::new(look)),
+            events: Mutex::default(),
+            orders: Mutex::new((now, BTreeSet::new())),
+        }
+    }
+
+    pub(crate) fn show(&self, look: Look) {
+        *lock(&self.look) = Arc::new(look);
+    }
+
+    pub(crate) fn look(&self) -> Arc<Look> {
+        Arc::clone(&lock(&self.look))
+    }
+
+    /// Notes a user event.
+    pub(crate) fn hear(&self, origin: MemberId, event: UserEvent) {
+        let mut events = lock(&self.events);
+        let number = events.back().map_or(0, |(last, ..)| last + 1);
+        if events.len() == EVENTS_MAX {
+            events.pop_front();
+        }
+        events.push_back((number, origin, event));
+    }
+
+    /// The events that are kept from number `from` on, and the number of the next.
+    pub(crate) fn events(&self, from: u64) -> (Vec<Heard>, u64) {
+        let events = lock(&self.events);
+        let since = events.iter().filter(|(number, ..)| *number >= from);
+        let next = events.back().map_or(0, |(last, ..)| last + 1);
+        (since.cloned().collect(), next)
+    }
+
+    /// Judges the order of `time` at `now`, both by the wall clock. A fresh one is handed to
+    /// `carry_out`, and remembered if that says that it did.
+    pub(crate) fn order(
+        &self,
+        now: Time,
+        (time, signature): (Time, Signature),
+        carry_out: impl FnOnce() -> bool,
+    ) -> Order {
+        let (earliest, orders) = &mut *lock(&self.orders);
+        // It never goes back with the clock: what was forgotten stays refused.
+        *earliest = Time(now.0.saturating_sub(ORDER_LASTS.0)).max(*earliest);
+        orders.retain(|(time, _)| time >= earliest);
+        if time < *earliest || time > now + ORDER_LASTS {
+            Order::Untimely
+        } else if orders.contains(&(time, signature)) {
+            Order::Repeated
+        } else if orders.len() < ORDERS_MAX && carry_out() {
+            orders.insert((time, signature));
+            Order::Fresh
+        } else {
+            Order::Busy
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::crypto::Digest;
+
+    #[test]
+    fn an_order_is_carried_out_once_and_only_near_its_time() {
+        let second = |count: u64| Time(count * 1_000_000);
+        let board = Board::new(Look::default(), second(100));
+        for (now, time, has_room, judged) in [
+            (101, 99, true, Order::Untimely),
+            (101, 162, true, Order::Untimely),
+            (101, 101, false, Order::Busy),
+            (101, 101, true, Order::Fresh),
+            (161, 101, true, Order::Repeated),
+            (162, 101, true, Order::Untimely),
+            (101, 101, true, Order::Untimely),
+        ] {
+            let order = (second(time), Signature([0; 64]));
+            assert_eq!(board.order(second(now), order, || has_room), judged);
+        }
+        let order = |number| (Time(second(200).0 + number), Signature([0; 64]));
+        let taken =
+            |number: &u64| board.order(second(200), order(*number), || true) == Order::Fresh;
+        assert_eq!((0..1_100).filter(taken).count(), ORDERS_MAX);
+    }
+
+    #[test]
+    fn the_newest_events_are_kept_under_their_numbers() {
+        let board = Board::new(Look::default(), Time(0));
+        for time in 0..600 {
+            let event = UserEvent::new(time, "deploy".into(), String::new());
+            board.hear(MemberId(Digest::ZERO), event.expect("it fits"));
+        }
+        let (events, next) = board.events(0);
+        assert_eq!((events.len(), events[0].0, next), (512, 88, 600));
+        assert_eq!(board.events(599).0[0].2.time_us(), 599);
+    }
+}

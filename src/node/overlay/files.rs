@@ -1,0 +1,114 @@
+//! Files of the overlay in a member's folder: its tags, and what it keeps between two lives.
+//!
+//! In: tags, bytes. Out: the same, later. Holds: a file is there whole or not at all, and no more
+//! of it is read than its bound; what the overlay kept never stops a start.
+//! Elsewhere: the keyring (`keys::keyring_file`), who writes when (`keeper`, `cli`).
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::Path;
+
+use bytes::Bytes;
+
+use crate::blocks::saved_text;
+use crate::membership::{KEPT_BYTES_MAX, Tags};
+use crate::node::config::ConfigError;
+
+/// One JSON object of names and values.
+const TAGS_FILE: &str = "tags.json";
+/// Bytes of it that are read, at most: the largest tags, however they are escaped and encoded.
+const TAGS_FILE_BYTES_MAX: usize = 16 << 10;
+/// The overlay's own bytes.
+const KEPT_FILE: &str = "overlay.kept";
+
+/// The tags of the member in `dir`; none without a file.
+///
+/// Errors: [`ConfigError`].
+pub(crate) fn read_tags(dir: &Path) -> Result<Tags, ConfigError> {
+    let path = dir.join(TAGS_FILE);
+    let text = read(&path, TAGS_FILE_BYTES_MAX).and_then(|bytes| Ok(saved_text(&bytes)?));
+    match text {
+        Ok(text) => serde_json::from_str(&text).map_err(|error| ConfigError::Refused {
+            place: path.display().to_string(),
+            reason: format!("{error}; mend it or delete it"),
+        }),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Tags::default()),
+        Err(source) => Err(ConfigError::Read { path, source }),
+    }
+}
+
+/// Replaces the tags of the member in `dir`.
+///
+/// Errors: [`ConfigError::Read`], of a write.
+pub(crate) fn write_tags(dir: &Path, tags: &Tags) -> Result<(), ConfigError> {
+    let path = dir.join(TAGS_FILE);
+    let text = serde_json::to_string_pretty(tags).expect("names and values have a JSON form");
+    replace(&path, (text + "\n").as_bytes()).map_err(|source| ConfigError::Read { path, source })
+}
+
+/// What the overlay of the member in `dir` kept, if that can be read.
+pub(super) fn read_kept(dir: &Path) -> Option<Bytes> {
+    read(&dir.join(KEPT_FILE), KEPT_BYTES_MAX)
+        .ok()
+        .map(Bytes::from)
+}
+
+/// Replaces it. Errors: what the system said, or it is too long.
+pub(super) fn write_kept(dir: &Path, bytes: &[u8]) -> io::Result<()> {
+    match bytes.len() <= KEPT_BYTES_MAX {
+        true => replace(&dir.join(KEPT_FILE), bytes),
+        false => Err(io::ErrorKind::FileTooLarge.into()),
+    }
+}
+
+fn read(path: &Path, most: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?
+        .take(most as u64)
+        .read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let new = path.with_extension("new");
+    let mut file = File::create(&new)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(&new, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_kept_reads_back_and_too_much_leaves_what_was_there() {
+        let dir = tempfile::tempdir().expect("a folder");
+        assert_eq!(read_kept(dir.path()), None);
+        write_kept(dir.path(), b"samples").expect("written");
+        write_kept(dir.path(), &vec![0; KEPT_BYTES_MAX + 1]).expect_err("too much");
+        assert_eq!(read_kept(dir.path()), Some(Bytes::from("samples")));
+    }
+
+    #[test]
+    fn a_file_of_tags_that_breaks_a_bound_is_refused_with_its_name() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let many: Vec<_> = (0..17)
+            .map(|number| format!("\"t{number}\":\"\""))
+            .collect();
+        for (text, said) in [
+            (format!("{{{}}}", many.join(",")), "17 tags"),
+            (format!("{{\"a\":\"{}\"}}", "x".repeat(512)), "513 bytes"),
+            (r#"{"a b":"c"}"#.into(), "no name of a tag"),
+            (r#"{"a":"\u001b[2J"}"#.into(), "control character"),
+            ("zone=north".into(), "line 1"),
+        ] {
+            fs::write(dir.path().join(TAGS_FILE), &text).expect("written");
+            let refused = read_tags(dir.path()).expect_err(&text).to_string();
+            assert!(
+                refused.contains(TAGS_FILE) && refused.contains(said),
+                "{refused}"
+            );
+        }
+    }
+}

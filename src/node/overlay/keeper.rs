@@ -1,0 +1,137 @@
+//! The thread `overlay`: follows the files of keyring and tags, writes what the overlay keeps, and
+//! says how it does.
+//!
+//! In: files, bytes to keep. Out: keyrings for the network, tags for the replica, lines of
+//! statistics. Holds: a file that is wrong is told of once, and what was read before stays.
+//! Elsewhere: who changes the files (`cli`).
+
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::board::{Board, Look};
+use super::files;
+use super::settings::OverlaySettings;
+use crate::membership::{Notice, Tags};
+use crate::net::keyring::Keyring;
+use crate::net::{DatagramStats, Net};
+use crate::node::error::NodeError;
+use crate::node::keys::keyring_file;
+use crate::node::messages::ToReplica;
+use crate::node::replica::wakeup::WakingSender;
+
+/// How often the files are read.
+const READ_EVERY: Duration = Duration::from_secs(1);
+
+/// What the thread owns.
+pub(crate) struct Keeper {
+    dir: PathBuf,
+    keyring: Keyring,
+    tags: Tags,
+    /// What was wrong with the files the last time.
+    complaints: Vec<String>,
+    /// Between two lines of statistics; zero for none.
+    tells_every: Duration,
+}
+
+impl Keeper {
+    /// Of the member in `dir`, which starts with `keyring` and `tags`.
+    pub(super) fn new(
+        dir: &Path,
+        settings: &OverlaySettings,
+        keyring: Keyring,
+        tags: Tags,
+    ) -> Self {
+        Self {
+            dir: dir.into(),
+            keyring,
+            tags,
+            complaints: Vec::new(),
+            tells_every: Duration::from_secs(settings.statistics_seconds.into()),
+        }
+    }
+
+    /// Runs until the replica's thread has ended, and the last that it `kept` is written.
+    pub(crate) fn run(
+        mut self,
+        kept: &Receiver<Bytes>,
+        (net, board): (&Net, &Board),
+        to_replica: &WakingSender<ToReplica>,
+    ) {
+        let mut told = Instant::now();
+        loop {
+            match kept
+                .recv_timeout(READ_EVERY)
+                .map(|bytes| files::write_kept(&self.dir, &bytes))
+            {
+                Ok(Ok(())) | Err(RecvTimeoutError::Timeout) => {}
+                Ok(Err(error)) => tracing::warn!(%error, "what the overlay keeps is not written"),
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+            let followed = [self.follow_keyring(net), self.follow_tags(to_replica)];
+            let errors = followed.into_iter().filter_map(Result::err);
+            let complaints: Vec<String> = errors.map(|error| error.to_string()).collect();
+            for new in complaints
+                .iter()
+                .filter(|one| !self.complaints.contains(one))
+            {
+                tracing::warn!("{new}; what was read before stays");
+            }
+            self.complaints = complaints;
+            if !self.tells_every.is_zero() && told.elapsed() >= self.tells_every {
+                told = Instant::now();
+                tracing::info!("{}", statistics(&board.look(), net.datagram_stats()));
+            }
+        }
+    }
+
+    fn follow_keyring(&mut self, net: &Net) -> Result<(), NodeError> {
+        let keyring = keyring_file::read(&self.dir)?;
+        if keyring != self.keyring {
+            tracing::info!(keys = ?keyring.keys(), "the keyring has changed");
+            net.set_keyring(&keyring);
+            self.keyring = keyring;
+        }
+        Ok(())
+    }
+
+    fn follow_tags(&mut self, to_replica: &WakingSender<ToReplica>) -> Result<(), NodeError> {
+        let tags = files::read_tags(&self.dir)?;
+        let notice = || ToReplica::Notice(Notice::Tags(tags.clone()));
+        // Where the replica has no room, the next reading tells it.
+        if tags != self.tags && to_replica.try_send(notice()).is_ok() {
+            self.tags = tags;
+        }
+        Ok(())
+    }
+}
+
+/// One line of `name=number`, in groups.
+fn statistics(look: &Look, datagrams: Option<DatagramStats>) -> String {
+    let fates = datagrams.into_iter().flat_map(|stats| stats.fates);
+    let fates = fates.filter(|(_, count)| *count > 0);
+    let groups = [
+        ("members", look.states()),
+        ("messages", look.messages().into()),
+        (
+            "datagrams",
+            fates.map(|(fate, count)| (fate.name(), count)).collect(),
+        ),
+        (
+            "own",
+            [&look.report.counters[..], &look.report.gauges].concat(),
+        ),
+    ];
+    let mut line = format!("overlay {}", look.name);
+    for (group, numbers) in groups.iter().filter(|(_, numbers)| !numbers.is_empty()) {
+        line += &format!("; {group}");
+        line.extend(
+            numbers
+                .iter()
+                .map(|(name, number)| format!(" {name}={number}")),
+        );
+    }
+    line
+}
