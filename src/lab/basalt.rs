@@ -36,23 +36,24 @@ fn flood(bench: &mut Bench<'_>) {
     let mut chart = Chart::new("basalt-flood", &title, "round", "% faulty entries");
     let brahms = Attack {
         view: VIEW,
-        pushes: Pushes::Work(FLOOD * pushes_for(VIEW, 10)),
+        pushes: Pushes::Tickets((FLOOD - 1) * pushes_for(VIEW, 10)),
         ..with_tickets(n, FAULTY_PERCENT)
     };
     let unlimited = Attack {
         parameters: &[("work_bits", 1)],
+        pushes: Pushes::Work(FLOOD * pushes_for(VIEW, 10)),
         ..brahms
     };
     let near = Target::AtMost(1.15 * FAULTY_PERCENT as f64);
     // The long run of BASALT is a whole life of a slot.
     let worlds = [
         ("BASALT", flooded(n), 320, ["0", "41 in round 54"], near),
-        ("Brahms, tickets", brahms, 40, ["", ""], near),
+        ("Brahms, tickets", brahms, 20, ["", ""], near),
         (
             "Brahms, no limit",
             unlimited,
-            40,
-            ["616", "99"],
+            20,
+            ["616 in round 125", "99 in round 122"],
             Target::None,
         ),
     ];
@@ -77,7 +78,7 @@ fn flood(bench: &mut Bench<'_>) {
     bench.chart(chart.logarithmic());
     let attack = flooded(bench.members(100_000));
     if attack.members > n {
-        large(bench, &attack, 5);
+        large(bench, &attack, 3);
     }
 }
 

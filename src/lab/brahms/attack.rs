@@ -25,8 +25,8 @@ use crate::membership::{
 /// What faulty members push in each round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pushes {
-    /// Those of their tickets: no others count.
-    Tickets,
+    /// Those of their tickets, and so many more without one.
+    Tickets(usize),
     /// So many to random correct members, each with one bit of work. That costs nothing, so this
     /// number stands for their computing power.
     Work(usize),
@@ -213,7 +213,10 @@ impl Mesh for Liar {
     fn round(&mut self, post: &mut Post) {
         let (me, round) = (post.me, post.now.0 / post.period.0);
         match self.plot.pushes {
-            Pushes::Tickets => {
+            Pushes::Tickets(more) => {
+                for to in self.targets(more, round, post) {
+                    Gossip::Push { round, proof: 0 }.send(to, post);
+                }
                 for proof in 0..pushes_for(self.plot.view, 10) as u64 {
                     let to = ticket(&me, round, proof, post).expect("it is listed, with others");
                     Gossip::Push { round, proof }.send(to, post);

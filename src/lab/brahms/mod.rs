@@ -43,7 +43,7 @@ pub(crate) fn with_tickets(members: usize, faulty_percent: usize) -> Attack<'sta
         view: size_for(members as f64),
         members,
         faulty_percent,
-        pushes: Pushes::Tickets,
+        pushes: Pushes::Tickets(0),
         victims: 0,
     }
 }
@@ -71,7 +71,7 @@ fn balanced(bench: &mut Bench<'_>) {
             let attack = with_tickets(*n, percent);
             let mut siege = attack.begin(bench.seed(done));
             // A sample is uniform once its member has heard of nearly everybody.
-            let rounds = 30 + (7 * n / attack.view.pow(2) * 2) as u64;
+            let rounds = 20 + (10 * n / attack.view.pow(2)) as u64;
             siege.run(rounds);
             let (census, faulty) = (siege.census(), percent as f64);
             let size = format!("{percent} % faulty, round {rounds}, n={n}");
@@ -94,7 +94,7 @@ fn balanced(bench: &mut Bench<'_>) {
 }
 
 /// Rounds before the newcomers come, and rounds of the attack on them.
-const TARGETED_ROUNDS: (u64, u64) = (3, 20);
+const TARGETED_ROUNDS: (u64, u64) = (2, 12);
 
 /// How many newcomers of one world are isolated at its end. Without history a member never turns
 /// to its sample, so only views count.
@@ -124,8 +124,8 @@ fn isolated(members: usize, has_history: bool, seed: u64) -> usize {
 fn targeted(bench: &mut Bench<'_>) {
     let worlds = [
         (100, 1_000, true),
-        (1_000, 20, true),
-        (100, 100, false),
+        (1_000, 10, true),
+        (100, 20, false),
         (1_000, 2, false),
     ];
     for (done, (full, seeds, has_history)) in (0..).zip(worlds) {
@@ -140,7 +140,7 @@ fn targeted(bench: &mut Bench<'_>) {
             false => ("without", "some", Target::AtLeast(1.0)),
         };
         let attacked = seeds * n.div_ceil(20) as u64;
-        let what = format!("isolated of {attacked} {kind} history, {seeds} seeds, n={n}");
+        let what = format!("isolated {kind} history, {attacked} attacked, {seeds} seeds, n={n}");
         bench.figure(what, count as f64, paper, to);
     }
 }
@@ -172,7 +172,7 @@ fn estimate(bench: &mut Bench<'_>) {
     }
     let attack = with_tickets(bench.members(100_000), 20);
     let view = attack.view.min(20);
-    large(bench, &Attack { view, ..attack }, 8);
+    large(bench, &Attack { view, ..attack }, 4);
 }
 
 /// Runs one large world and reports what it costs.

@@ -76,11 +76,10 @@ fn a_peer_that_only_others_reach_stays_in_the_sample() {
     for make in SAMPLERS {
         let mut network = running(make, 6, 20);
         network.world.links.is_cut = |from, to| to == 0 && from < 3;
-        let before = sorted_sample(&mut network, 0);
         network.run(seconds(8));
         assert!(network.number(0, "indirect_probes") > 0);
         assert_eq!(network.number(0, "failed_probes"), 0);
-        assert!(before.iter().any(|peer| *peer < 3));
+        assert!(network.sample(0).iter().any(|peer| *peer < 3));
     }
 }
 

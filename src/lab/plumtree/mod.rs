@@ -95,7 +95,10 @@ fn redundancy(bench: &mut Bench<'_>) {
 
 fn churn(bench: &mut Bench<'_>) {
     let (n, cycles) = (bench.members(10_000), bench.trials(100));
-    let title = format!("Plumtree while {} of {n} crash in each cycle", n / 200);
+    let title = format!(
+        "Plumtree while {} of {n} crash in each cycle of 200 ms",
+        n / 200
+    );
     let mut chart = Chart::new(
         "plumtree-churn",
         &title,
@@ -109,7 +112,7 @@ fn churn(bench: &mut Bench<'_>) {
             network.crash_some(n / 200);
             let sender = if is_one_sender { 0 } else { network.anybody() };
             network.broadcast(sender, BYTES);
-            network.run(Span::from_ms(500));
+            network.run(Span::from_ms(200));
             bench.progress(means.len() as u64 * cycles + cycle, 2 * cycles);
         }
         network.run(Span::from_ms(4_000));

@@ -133,7 +133,7 @@ fn what_links_and_datagrams_lose_is_pulled() {
             ..WIDE
         };
         series(&mut network, 6, Span::from_ms(200), false);
-        network.run(seconds(15));
+        network.run(seconds(30));
         assert_eq!(network.missed(0), 0, "{}", name(&network));
         assert_eq!(network.traffic.suspicions, 0);
     }
@@ -201,7 +201,7 @@ fn iroh_gossip_86_a_split_overlay_merges_by_itself() {
         assert_eq!(network.missed(0), 12);
 
         link_all(&mut network, |a, b| a / 12 != b / 12);
-        network.run(seconds(6));
+        network.run(seconds(10));
         assert_eq!(network.missed(0), 0, "{}", name(&network));
         network.broadcast(23, BYTES);
         network.run(Span::from_ms(600));

@@ -29,7 +29,7 @@ const VIEW: OverlayParameter = OverlayParameter {
 };
 const LIFE: OverlayParameter = OverlayParameter {
     name: "slot_life_rounds",
-    about: "rounds after which a slot searches anew; the more, the nearer to uniform and the staler",
+    about: "rounds after which a slot searches anew; more give a fairer and staler sample",
     default: 300,
     range: 1..=1_000_000,
 };

@@ -253,6 +253,15 @@ impl Sampler for Brahms {
     fn round(&mut self, probes: &Probes, post: &mut Post) -> Vec<MemberId> {
         let round = post.now.0 / post.period.0;
         self.resize(post);
+        if self.rounds == 0 {
+            // Liars show all their ids at once: a history of one view would soon hold no other.
+            for _ in 0..SKETCH_MAX {
+                let drawn = post.draw(|_| true);
+                drawn
+                    .into_iter()
+                    .for_each(|id| self.sketch.offer(id, |_| true));
+            }
+        }
         self.rounds += 1;
         self.renew(round, post);
         self.fill(probes, post);

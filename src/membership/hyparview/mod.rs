@@ -268,6 +268,8 @@ impl HyParView {
         }
         match self.onwards(left, [from, newcomer], post) {
             Some(next) => post.send(next, Part::Mesh, &Message::ForwardJoin(newcomer, left - 1)),
+            // A walk that is stuck has not left the newcomer's side: its edge would close a triangle.
+            None if left > 0 => {}
             None if post.is_reached(&newcomer) && !self.active.contains_key(&newcomer) => {
                 self.accept(newcomer, false, post);
             }
@@ -315,6 +317,8 @@ impl HyParView {
     fn take(&mut self, from: MemberId, message: Message, post: &mut Post) {
         let is_neighbour = self.active.contains_key(&from);
         match message {
+            Message::Join | Message::ForwardJoin(..) | Message::Shuffle(..)
+                if !post.may_run_errand() => {}
             Message::Join => self.joined(from, post),
             Message::Ask { is_urgent } => {
                 let taken = self.active.len() + self.asked.keys().filter(|id| **id != from).count();

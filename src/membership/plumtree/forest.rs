@@ -31,13 +31,15 @@ use crate::membership::{OverlayFaultKind, OverlayOutput, OverlayReport};
 pub(super) const NAMES_MAX: usize = WANTS_OF_ONE_MAX;
 /// Names that are recalled to a stranger, and taken from one.
 const RECALLED_MAX: usize = 8;
+/// A member recalls in one of so many rounds, on average.
+const RECALL_EVERY: usize = 4;
 
 /// A sender's tree is built anew with its first broadcast after so long: repairs make it deeper.
 const TREE_LIFE: Span = Span::from_ms(30_000);
 /// How long offers gather at the end of an edge that has the lower id.
-const OFFER_AFTER: Span = Span::from_ms(100);
+const OFFER_AFTER: Span = Span::from_ms(150);
 /// The other end waits longer, and so mostly finds that it has nothing to offer.
-const ANSWER_AFTER: Span = Span::from_ms(400);
+const ANSWER_AFTER: Span = Span::from_ms(500);
 /// How long a parent has to bring what another offered.
 const PULL_AFTER: Span = Span::from_ms(250);
 /// How long a graft or a prune waits for its answer.
@@ -61,8 +63,8 @@ const SERVED_SHARE: Share = ORIGIN_SHARE;
 pub(super) enum Message {
     /// Its sender keeps these.
     Offer(Vec<Name>),
-    /// Send these, and what follows in their trees.
-    Graft(Vec<Name>),
+    /// Send each of these, and from now on what its tree brings above the counter beside it.
+    Graft(Vec<(Name, u64)>),
     /// The answer to a scout: send this tree from its beginning.
     Adopt(Name),
     /// Send no more of this tree.
@@ -80,13 +82,16 @@ struct Tree {
     adopting: Time,
     /// The parent that was pruned and has not answered, and until when it may.
     leaving: Option<(MemberId, Time)>,
-    children: Vec<MemberId>,
+    /// Each with the counter above which it is sent to.
+    children: Vec<(MemberId, u64)>,
 }
 
 /// What is known of a member that broadcasts.
 #[derive(Debug, Default)]
 struct Origin {
     seen: Seen,
+    /// The highest counter that was seen.
+    highest: u64,
     budget: Budget,
     newer: Tree,
     /// For what is still under way when a scout comes.
@@ -232,7 +237,9 @@ impl Forest {
         };
         let name = (scout.origin, scout.counter);
         let known = self.origins.get(&name.0);
-        let is_new = known.is_none_or(|origin| name.1 > origin.newer.first);
+        // One scout at a time: each costs every member a signature.
+        let is_next = |tree: &Tree| name.1 > tree.first && tree.adopting <= post.now;
+        let is_new = known.is_none_or(|origin| is_next(&origin.newer));
         let is_asked = (self.wants.get_mut(&name)).is_some_and(|want| want.asked.is_some());
         let is_of_use = is_new && !is_asked && self.lacks(&name, post) && self.has_neighbour(&from);
         if !is_of_use || !post.holds(from, &scout) || !self.charge(name.0, frame.len(), post) {
@@ -269,7 +276,9 @@ impl Forest {
             return true;
         }
         // It is marked even beyond the share: else others would offer it while they keep it.
-        self.origin(name.0).seen.mark(name.1);
+        let origin = self.origin(name.0);
+        origin.seen.mark(name.1);
+        origin.highest = origin.highest.max(name.1);
         let want = self.wants.settle(&name);
         if !self.charge(name.0, frame.len(), post) {
             return true;
@@ -287,16 +296,17 @@ impl Forest {
 
     /// Takes what `from` signed; false for bytes that no correct member sends.
     pub(super) fn hear(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool {
-        match codec::decode(body, 12 + 40 * NAMES_MAX) {
+        match codec::decode(body, 12 + 48 * NAMES_MAX) {
+            Ok(Message::Offer(names)) if names.len() > NAMES_MAX => return false,
             Ok(Message::Offer(names)) => self.offered(from, &names, post),
             Ok(Message::Graft(names)) => {
-                for name in names {
-                    self.adopt(from, &name, post);
+                for (name, above) in names {
+                    self.adopt(from, &name, above, post);
                     self.serve(from, &name, post);
                 }
             }
             Ok(Message::Adopt(mut name)) => {
-                self.adopt(from, &name, post);
+                self.adopt(from, &name, 0, post);
                 let newest = self.origins.get(&name.0).map(|origin| origin.newer.first);
                 let end = newest.filter(|first| *first > name.1).unwrap_or(u64::MAX);
                 while name.1 < end && self.serve(from, &name, post) {
@@ -305,7 +315,7 @@ impl Forest {
             }
             Ok(Message::Prune(name)) => {
                 if let Some(tree) = self.tree(&name) {
-                    tree.children.retain(|child| *child != from);
+                    tree.children.retain(|(child, _)| *child != from);
                 }
                 post.send(from, Part::Tree, &Message::Pruned(name));
             }
@@ -322,11 +332,13 @@ impl Forest {
                 offer(*id, neighbour, post);
             }
         }
-        let mut grafts: BTreeMap<MemberId, Vec<Name>> = BTreeMap::new();
+        let mut grafts: BTreeMap<MemberId, Vec<_>> = BTreeMap::new();
         let mut moved = BTreeSet::new();
         for name in self.wants.due(post.now).0 {
             if let Some(holder) = self.pull(name, &mut moved, post) {
-                grafts.entry(holder).or_default().push(name);
+                // The new parent may still await what the old one has brought.
+                let above = self.origin(name.0).highest;
+                grafts.entry(holder).or_default().push((name, above));
             }
         }
         for (holder, names) in grafts {
@@ -346,6 +358,7 @@ impl Forest {
         let settled = kept.take_while(|(place, _)| *place < end);
         let names: Vec<_> = settled.map(|(_, kept)| kept.name).collect();
         if !names.is_empty()
+            && post.below(RECALL_EVERY) == 0
             && let Some(to) = post.draw(|id| !self.has_neighbour(id))
         {
             post.send(to, Part::Tree, &Message::Offer(names));
@@ -365,7 +378,10 @@ impl Forest {
             if *id == from || *id == name.0 {
                 continue;
             }
-            if children.contains(id) {
+            if children
+                .iter()
+                .any(|(child, above)| child == id && name.1 > *above)
+            {
                 post.relay(*id, bytes.clone());
                 continue;
             }
@@ -459,12 +475,11 @@ impl Forest {
         Some(holder)
     }
 
-    fn adopt(&mut self, child: MemberId, name: &Name, post: &Post) {
+    fn adopt(&mut self, child: MemberId, name: &Name, above: u64, post: &Post) {
         if self.has_neighbour(&child) && post.is_listed(&name.0) {
             let tree = self.origin(name.0).tree(name.1);
-            if !tree.children.contains(&child) {
-                tree.children.push(child);
-            }
+            tree.children.retain(|(other, _)| *other != child);
+            tree.children.push((child, above));
         }
     }
 
@@ -502,7 +517,7 @@ impl Forest {
         self.neighbours.remove(&id);
         let origins = self.origins.values_mut();
         for tree in origins.flat_map(|origin| [&mut origin.newer, &mut origin.older]) {
-            tree.children.retain(|child| *child != id);
+            tree.children.retain(|(child, _)| *child != id);
             if tree.parent == Some(id) {
                 // Until it learns of this, it goes on sending.
                 (tree.parent, tree.leaving) = (None, Some((id, now + PULL_AFTER)));

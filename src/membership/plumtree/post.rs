@@ -33,10 +33,17 @@ const HEAD_BYTES: usize = 4;
 /// Bytes of a frame that goes one step, at most.
 const STEP_BYTES_MAX: usize = 16 << 10;
 
-/// What is read from one link before any signature is checked. Beyond it bytes are dropped.
+/// What is read from one link before any signature is checked, of what goes one step and as much
+/// again of what is passed on. Beyond it bytes are dropped.
 const LINK_SHARE: Share = Share {
     messages: 2048,
     bytes: 32 << 20,
+};
+/// Walks and probes that are served for all others together. It is well within [`LINK_SHARE`], so
+/// that nobody can make us flood a third.
+const ERRAND_SHARE: Share = Share {
+    messages: 512,
+    bytes: LINK_SHARE.bytes,
 };
 /// So often all links begin anew, which at most doubles a share and forgets who is quiet.
 const LINKS_KEPT: Span = Span::from_ms(4_000);
@@ -99,8 +106,9 @@ pub(crate) struct Post {
     /// To whom a link stands; none where that is presumed of all who are not `down`.
     up: Option<BTreeSet<MemberId>>,
     down: BTreeSet<MemberId>,
-    /// Since when, and by the number of each peer.
-    budgets: (Time, BTreeMap<Place, Budget>),
+    /// Since when; by the number of each peer, and whether it is for what is passed on.
+    budgets: (Time, BTreeMap<(Place, bool), Budget>),
+    errands: Budget,
     faulted: BTreeMap<MemberId, Time>,
 }
 
@@ -123,6 +131,7 @@ impl Post {
             up: Some(BTreeSet::new()),
             down: BTreeSet::new(),
             budgets: Default::default(),
+            errands: Budget::default(),
             faulted: BTreeMap::new(),
         }
     }
@@ -187,6 +196,13 @@ impl Post {
         self.changes.push((id, false));
     }
 
+    /// Whether a message that makes us send to a third may be served; if not, it counts as dropped.
+    pub(crate) fn may_run_errand(&mut self) -> bool {
+        let may = self.errands.take(self.now, 0, ERRAND_SHARE);
+        self.stats.dropped += u64::from(!may);
+        may
+    }
+
     /// Signs `message` and sends it one step.
     pub(crate) fn send(&mut self, to: MemberId, part: Part, message: &impl Serialize) {
         let frame = self.signed(part, &codec::encode(message));
@@ -237,7 +253,7 @@ impl Post {
             return None;
         };
         let is_relayed = matches!(part, Part::Payload | Part::Scout);
-        if !self.charge(number, frame.len()) {
+        if !self.charge((number, is_relayed), frame.len()) {
             self.stats.dropped += 1;
             if !is_relayed {
                 self.fault(from, OverlayFaultKind::Flood);
@@ -332,11 +348,11 @@ impl Post {
         Some((Place::MAX - place, *self.observers.key(place)))
     }
 
-    fn charge(&mut self, number: Place, bytes: usize) -> bool {
+    fn charge(&mut self, account: (Place, bool), bytes: usize) -> bool {
         if self.now - self.budgets.0 >= LINKS_KEPT {
             self.budgets = (self.now, BTreeMap::new());
         }
-        let budget = self.budgets.1.entry(number).or_default();
+        let budget = self.budgets.1.entry(account).or_default();
         budget.take(self.now, bytes, LINK_SHARE)
     }
 

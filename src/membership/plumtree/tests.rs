@@ -170,6 +170,19 @@ fn iroh_gossip_47_a_flood_fills_no_queue_and_others_are_still_heard() {
     );
 }
 
+#[test]
+fn nobody_can_make_a_member_flood_a_third() {
+    let mut overlay = brahms::make(&setup(0));
+    begin(&mut overlay);
+    let (relay, before) = (codec::encode(&Gossip::Relay(id(3))), overlay.stats().sent);
+    for from in [1, 2, 4] {
+        let frame = signer("brahms", from).signed(Part::Datagram, &relay);
+        (0..4_000).for_each(|_| _ = hear(&mut overlay, from, frame.clone()));
+    }
+    // Four seconds of the share of errands, a quarter of what the third reads.
+    assert_eq!(overlay.stats().sent - before, 4 * 512);
+}
+
 /// Fields that messages are made of, in any order: many of them decode.
 fn noise(rng: &mut ChaCha12Rng) -> Vec<u8> {
     let mut body = rng.random_range(0..11_u32).to_le_bytes().to_vec();
@@ -186,6 +199,8 @@ fn noise(rng: &mut ChaCha12Rng) -> Vec<u8> {
 
 #[test]
 fn whatever_peers_sign_nobody_is_suspected_and_no_stranger_is_sent_to() {
+    use OverlayOutput::{Arm, Fault, Send};
+
     let choices = [
         "hyparview:active=2",
         "brahms:work_bits=1",
@@ -218,8 +233,8 @@ fn whatever_peers_sign_nobody_is_suspected_and_no_stranger_is_sent_to() {
                 _ => OverlayInput::Message { from, bytes },
             };
             for output in tell(&mut *overlay, Time(step * 5_000), input) {
-                let is_sound = matches!(&output, OverlayOutput::Send { to, .. } if known.contains(to))
-                    || matches!(output, OverlayOutput::Arm { .. } | OverlayOutput::Fault(_));
+                let is_sound = matches!(&output, Send { to, .. } if known.contains(to))
+                    || matches!(output, Arm { .. } | Fault(_));
                 assert!(is_sound, "{choice}, step {step}: {output:?}");
             }
         }

@@ -24,7 +24,7 @@ pub(crate) const VIEW_MAX: usize = 256;
 /// Bytes of a message: a view is the longest.
 const MESSAGE_BYTES_MAX: usize = 12 + 32 * VIEW_MAX;
 
-/// Neighbours that a member chooses, and as many again where it finds the mesh split.
+/// Neighbours that a member chooses.
 const CHOSEN: usize = 4;
 /// Neighbours in all; others who attach themselves are refused.
 const NEIGHBOURS_MAX: usize = 128;
@@ -171,9 +171,9 @@ impl Sampled {
         chosen.map(|(id, _)| *id).collect()
     }
 
-    /// Chooses neighbours until there are `count`: from the sample, and else from the list.
-    fn choose(&mut self, count: usize, post: &mut Post) {
-        for _ in self.chosen().len()..if self.has_left { 0 } else { count } {
+    /// Chooses the neighbours that are missing: from the sample, and else from the list.
+    fn choose(&mut self, post: &mut Post) {
+        while !self.has_left && self.chosen().len() < CHOSEN {
             let is_free = |id: &_| !self.neighbours.contains_key(id) && !self.probes.shuns(id);
             let mut sample = self.sampler.sample();
             sample.retain(|id| is_free(id) && post.is_reached(id));
@@ -238,7 +238,7 @@ impl Mesh for Sampled {
         for id in gone.copied().collect::<Vec<_>>() {
             self.remove(id, post);
         }
-        self.choose(CHOSEN, post);
+        self.choose(post);
     }
 
     fn round(&mut self, post: &mut Post) {
@@ -252,7 +252,7 @@ impl Mesh for Sampled {
                 self.part(id, post);
             }
         }
-        self.choose(CHOSEN, post);
+        self.choose(post);
     }
 
     fn hear(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool {
@@ -266,6 +266,8 @@ impl Mesh for Sampled {
                 self.sampler.hear(from, gossip, &self.probes, post);
             }
             Gossip::Ping(asker) => Gossip::Pong(asker).send(from, post),
+            Gossip::Pong(asker) if asker == post.me => {}
+            Gossip::Pong(_) | Gossip::Relay(_) if !post.may_run_errand() => {}
             Gossip::Pong(asker) => Gossip::Vouch(from).send(asker, post),
             Gossip::Relay(target) => Gossip::Ping(from).send(target, post),
             Gossip::Vouch(target) => self.probes.vouched(&from, &target),
@@ -286,16 +288,17 @@ impl Mesh for Sampled {
                 self.probes.begin(id, post);
             }
         }
-        self.choose(CHOSEN, post);
+        self.choose(post);
     }
 
     fn stray(&mut self, id: MemberId, post: &mut Post) {
         Gossip::Detach.send(id, post);
     }
 
-    fn merge(&mut self, _: MemberId, post: &mut Post) {
-        // Not the one who proved it: it could have withheld the broadcast to be chosen.
-        self.choose((self.chosen().len() + 1).min(2 * CHOSEN), post);
+    fn merge(&mut self, id: MemberId, post: &mut Post) {
+        // It does not count as chosen: it could have withheld the broadcast to be so.
+        Gossip::Attach.send(id, post);
+        self.attached(id, post);
     }
 
     fn leave(&mut self, post: &mut Post) {
