@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use super::Options;
 use super::actors::member::{Fate, Member};
+use super::actors::membership_plan::NEWCOMERS_MAX;
 use super::actors::{checkpoint_hints, membership_plan, newcomers, threshold_keys};
 use super::disks::keyring::Keyring;
 use super::disks::log::Disk;
@@ -22,7 +23,7 @@ use crate::blocks::{
     Call, CheckpointRules, Clients, Founder, GENESIS_VERSION, Genesis, Parameters, ViewRules,
 };
 use crate::bootstrap::Leases;
-use crate::committee::{KeyProof, MemberId, View, ViewId};
+use crate::committee::{EVERYONE_BELOW, KeyProof, MemberId, SEATS_MAX, View, ViewId};
 use crate::crypto::{Digest, Domain, SecretKey, Verifier};
 use crate::fsm::PaceOptions;
 use crate::machine::Span;
@@ -292,6 +293,11 @@ fn parameters(rng: &mut Rng, options: &Options) -> Parameters {
     let views = ViewRules {
         rotation_blocks: options.rotation_blocks,
         assemble_blocks: 16,
+        // Members make threshold keys only where a sample is asked for.
+        everyone_below: match options.members as u64 + NEWCOMERS_MAX < EVERYONE_BELOW.into() {
+            true => EVERYONE_BELOW,
+            false => u32::try_from(SEATS_MAX).expect("a few hundred"),
+        },
         ..ViewRules::default()
     };
     let window = [1, 2, 8, 16][rng.index(4)];

@@ -23,7 +23,7 @@ const DRAWN: u64 = 150;
 /// Acts of a world that draws its own, at most.
 const ACTS_MAX: u64 = 12;
 /// Machines that may become members, at most.
-const NEWCOMERS_MAX: u64 = 3;
+pub(crate) const NEWCOMERS_MAX: u64 = 3;
 /// Acts that are open at once, at most.
 const OPEN_MAX: usize = 6;
 /// So long operators work on an act.
