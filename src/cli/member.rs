@@ -8,6 +8,7 @@
 
 mod application_ballot;
 pub(super) mod clients;
+mod gone;
 pub(super) mod rejoin;
 mod show;
 pub(super) mod submit_operation;
@@ -92,6 +93,9 @@ pub(crate) enum MembersVerb {
     Remove {
         /// Its id.
         id: MemberId,
+        /// Puts evidence on the chain with it: other members' signed word that it does not answer.
+        #[arg(long)]
+        gone: bool,
     },
     /// Puts the holder of an identity key in the place of a member, once it has caught up.
     #[command(after_help = "Example:  consortium member replace ID KEY --dir ledger")]
@@ -249,6 +253,7 @@ pub(crate) async fn run(common: &Common, verb: &MembersVerb) -> Result<ExitCode,
         }
         MembersVerb::Convict { evidence } => return convict(common, &targets, evidence).await,
         MembersVerb::Approve { id } => return approve(common, &targets, id).await,
+        MembersVerb::Remove { id, gone: true } => return gone::remove(common, &targets, *id).await,
         MembersVerb::Invite { .. }
         | MembersVerb::Join { .. }
         | MembersVerb::CaughtUp
@@ -310,7 +315,7 @@ async fn operation(
         }
         MembersVerb::CaughtUp => caught_up(targets).await?,
         MembersVerb::Reject { id } => Operation::Reject(ballot(targets, id).await?.id),
-        MembersVerb::Remove { id } => Operation::Move(Motion::Exclude(*id)),
+        MembersVerb::Remove { id, .. } => Operation::Move(Motion::Exclude(*id)),
         MembersVerb::Replace { old, new } => Operation::Move(Motion::Replace(*old, *new)),
         MembersVerb::Weight { id, weight } => Operation::Move(Motion::Weight(*id, *weight)),
         MembersVerb::Leave => Operation::Leave,

@@ -28,6 +28,7 @@ use crate::api::{DetailedBlock, EventFilter, PROOFS_KEYS_MAX, Records, Value, Vi
 use crate::blocks::{Chance, time};
 use crate::committee::{Height, MemberId, ViewId};
 use crate::crypto::PublicKey;
+use crate::membership::Liveness;
 
 /// Bytes of one answer, at most: a page of the largest block as JSON.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
@@ -595,6 +596,18 @@ impl Transport for Doors {
 
     fn records<'a>(&'a self, member: usize, path: &'a str, limit: Duration) -> Asked<'a, Records> {
         Box::pin(self.0[member].records(path, limit))
+    }
+
+    fn suspects(&self, member: usize) -> Asked<'_, Vec<MemberId>> {
+        Box::pin(async move {
+            let gone = [Liveness::Suspect, Liveness::Dead, Liveness::Left].map(Liveness::name);
+            let members = self.0[member]
+                .overlay(Duration::from_secs(2))
+                .await?
+                .members;
+            let members = members.iter().filter(|it| gone.contains(&&*it.state));
+            Ok(members.map(|it| it.id).collect())
+        })
     }
 
     fn status(&self, member: usize) -> Asked<'_, Status> {

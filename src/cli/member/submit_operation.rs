@@ -39,11 +39,21 @@ pub(crate) async fn submit(
     folders: &[PathBuf],
     operation: &Operation,
 ) -> Result<Told, Failure> {
+    submit_as(targets, folders, operation, &operation.to_bytes()).await
+}
+
+/// As [`submit`], of `bytes` that do what `operation` does.
+pub(super) async fn submit_as(
+    targets: &Targets,
+    folders: &[PathBuf],
+    operation: &Operation,
+    bytes: &[u8],
+) -> Result<Told, Failure> {
     let mut told = None;
     let mut refused = None;
     for folder in folders {
         let secret = node_access::identity(folder).map_err(|failure| failure.about(folder))?;
-        let submitted = submit_bytes(targets, secret, operation.to_bytes()).await?;
+        let submitted = submit_bytes(targets, secret, bytes.to_vec()).await?;
         match outcome(&submitted)? {
             Ok(done) => {
                 let is_over = !matches!(done, Done::Open { .. });

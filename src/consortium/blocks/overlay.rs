@@ -65,11 +65,6 @@ impl HostedOverlay {
         !self.foreign.contains(member)
     }
 
-    /// See [`Overlay::sample`].
-    pub(crate) fn sample(&mut self, count: usize) -> Vec<MemberId> {
-        self.overlay.sample(count)
-    }
-
     fn keep(&mut self, origin: MemberId, event: UserEvent) {
         if self.user_events.len() == USER_EVENTS_MAX {
             self.user_events.pop_front();

@@ -27,15 +27,18 @@ pub struct Absence {
 }
 
 impl Absence {
-    /// The evidence among `accusations` against the newest incarnation of `member` that they name:
-    /// it has refuted the others. None where fewer than [`ACCUSERS_MIN`] accuse that one.
+    /// The evidence among `accusations` against the newest incarnation of `member` that
+    /// [`ACCUSERS_MIN`] others accuse: one alone may have made its number up.
     pub fn of(member: MemberId, accusations: &[Accusation]) -> Option<Self> {
-        let against = accusations.iter();
-        let against = against.filter(|one| one.accused == member && one.accuser != member);
-        let incarnation = against.clone().map(|one| one.incarnation).max()?;
-        let newest = against.filter(|one| one.incarnation == incarnation);
-        let signatures: BTreeMap<_, _> = newest.map(|one| (one.accuser, one.signature)).collect();
-        (signatures.len() >= ACCUSERS_MIN).then(|| Self {
+        let mut by_incarnation: BTreeMap<u64, BTreeMap<MemberId, Signature>> = BTreeMap::new();
+        let is_against = |one: &&Accusation| one.accused == member && one.accuser != member;
+        for one in accusations.iter().filter(is_against) {
+            let signatures = by_incarnation.entry(one.incarnation).or_default();
+            signatures.insert(one.accuser, one.signature);
+        }
+        let mut all = by_incarnation.into_iter();
+        let (incarnation, signatures) = all.rfind(|(_, them)| them.len() >= ACCUSERS_MIN)?;
+        Some(Self {
             member,
             incarnation,
             signatures: signatures.into_iter().take(ACCUSERS_MAX).collect(),

@@ -67,14 +67,15 @@ fn evidence_is_refused_of_strangers_of_another_chain_altered_or_on_a_ledger_of_v
 }
 
 #[test]
-fn one_accuser_is_no_evidence_and_neither_is_what_was_refuted() {
+fn one_accuser_is_no_evidence_and_spoils_none() {
     let land = Land::second(4);
     let (chain, gone) = (*land.register.chain(), land.id(3));
     let [one, other] = accusations(&land, [1, 2]);
     let (own, newer) = (accusation(chain, 3, gone, 7), accusation(chain, 0, gone, 8));
-    for few in [&[one, one][..], &[one, own], &[one, other, newer], &[]] {
+    for few in [&[one, one][..], &[one, own], &[one, newer], &[]] {
         assert_eq!(Absence::of(gone, few), None);
     }
+    assert_eq!(moved(&[one, newer, other]), moved(&[one, other]));
 }
 
 proptest! {

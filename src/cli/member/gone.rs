@@ -1,0 +1,103 @@
+//! `member remove --gone`: gathers what members' overlays hold against one, and moves its exclusion.
+//!
+//! Source: `docs/operate/members.md`. In: an id, what each member's overlay knows. Out: how the
+//! ballot stands. Holds: nothing is moved while half of those who probe the member do not hold it
+//! for dead; an accusation that the chain would refuse is left out, whoever showed it.
+//! Elsewhere: what the chain checks (`membership::register`).
+
+use std::process::ExitCode;
+
+use super::super::args::Common;
+use super::super::failure::Failure;
+use super::super::output::{Output, say};
+use super::super::target::Targets;
+use super::submit_operation::{Told, check_format, submit_as};
+use super::{folders, membership};
+use crate::api::{MemberEntry, Membership, OverlayMember, OverlayStatus};
+use crate::client::Api;
+use crate::committee::MemberId;
+use crate::crypto::{Digest, Verifier};
+use crate::membership::register::{ACCUSERS_MIN, Absence, Act, Motion, Operation};
+use crate::membership::{Accusation, Liveness, Status};
+
+/// What is done without evidence.
+const WITHOUT: &str = "or exclude it by the vote alone, without --gone";
+
+pub(super) async fn remove(
+    common: &Common,
+    targets: &Targets,
+    id: MemberId,
+) -> Result<ExitCode, Failure> {
+    check_format(targets, "evidence that a member is gone")?;
+    let (list, rules) = (membership(targets, false).await?, targets.rules().await?);
+    if list.members.iter().all(|member| member.id != id) {
+        let next = "consortium member list shows who is";
+        return Err(Failure::refused(format!("{id} is not listed"), next));
+    }
+    let ask = async |api: Api, limit| api.overlay(limit).await;
+    let sights = sights(targets.heard(targets.every(ask).await)?, id)?;
+    let absence = evidence(&sights, id, &list, rules.chain())?;
+    say(format!(
+        "{} members accuse it",
+        absence.accusations().count()
+    ));
+    let act = Act::MoveAbsence(absence);
+    let means = Operation::Move(Motion::Exclude(id));
+    let told = submit_as(targets, &folders(common)?, &means, &act.to_bytes()).await?;
+    Output::new(common).document(&told, Told::table)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// What those who probe know of `id`, where most of them hold it for dead.
+fn sights(overlays: Vec<OverlayStatus>, id: MemberId) -> Result<Vec<OverlayMember>, Failure> {
+    let probes = |one: &OverlayStatus| one.offers.iter().any(|it| it == "failure_detection");
+    let probing = overlays.into_iter().filter(probes);
+    let members = probing.flat_map(|overlay| overlay.members.into_iter().find(|it| it.id == id));
+    let sights: Vec<OverlayMember> = members.collect();
+    if sights.is_empty() {
+        return Err(Failure::refused(
+            "no member that answers runs an overlay that probes, so nobody accuses anybody",
+            format!("set overlay = \"swim\" in member.toml, {WITHOUT}"),
+        ));
+    }
+    let dead = sights.iter().filter(|it| it.state == Liveness::Dead.name());
+    let (dead, count) = (dead.count(), sights.len());
+    match 2 * dead > count {
+        true => Ok(sights),
+        false => Err(Failure::refused(
+            format!("{dead} of {count} members hold it for dead"),
+            format!("wait until consortium member list shows it dead, {WITHOUT}"),
+        )),
+    }
+}
+
+fn evidence(
+    sights: &[OverlayMember],
+    accused: MemberId,
+    list: &Membership,
+    chain: &Digest,
+) -> Result<Absence, Failure> {
+    let entries = sights.iter().flat_map(|sight| &sight.accusations);
+    let accusations = entries.map(|entry| Accusation {
+        accuser: entry.accuser,
+        accused,
+        incarnation: entry.incarnation,
+        signature: entry.signature,
+    });
+    let holds = |one: &Accusation| {
+        let mut voters = list.members.iter().filter(|member| has_vote(member));
+        voters.any(|voter| one.holds(chain, &voter.identity, Verifier::ed25519()))
+    };
+    let accusations: Vec<Accusation> = accusations.filter(holds).collect();
+    Absence::of(accused, &accusations).ok_or_else(|| {
+        Failure::refused(
+            format!("fewer than {ACCUSERS_MIN} members have signed that it does not answer"),
+            format!("ask more members, each with --api URL, {WITHOUT}"),
+        )
+    })
+}
+
+fn has_vote(member: &MemberEntry) -> bool {
+    let voting = [Status::Joining, Status::CaughtUp, Status::Seated];
+    voting.iter().any(|status| status.name() == member.status)
+}
