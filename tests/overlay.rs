@@ -223,6 +223,25 @@ async fn keyring(place: &Place, alice: &Api) {
     assert!(list.contains(&new_id) && !list.contains(&old_id), "{list}");
 }
 
+#[tokio::test]
+async fn what_an_overlay_keeps_is_written_at_the_end_and_damage_to_it_stops_no_start() {
+    let place = Place::new();
+    let init = "init --names alice,bob --overlay brahms:period_ms=100 --dir l";
+    place.done(&words(init));
+    let start = |name: &str| place.launch(&format!("l/{name}"), &[]);
+    let [alice, _bob] = ["alice", "bob"].map(start);
+    let api = format!("http://{}", setting(&place, "alice", "listen_api"));
+    let api = Api::new(&api).expect("an address");
+    let is_sampled = |bob: &OverlayMember| bob.neighbour && bob.route == "datagrams";
+    knows(&api, "bob", "a sample", is_sampled).await;
+    assert_eq!(alice.end("TERM"), Some(0));
+    let path = place.path("l/alice/overlay.kept");
+    let kept = fs::read(&path).expect("it is written");
+    fs::write(&path, &kept[..kept.len() / 2]).expect("written");
+    let _alice = start("alice");
+    knows(&api, "bob", "a sample again", is_sampled).await;
+}
+
 #[test]
 fn what_cannot_work_is_refused_with_what_can() {
     let place = Place::new();
