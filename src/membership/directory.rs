@@ -13,8 +13,9 @@ pub(crate) type Place = u32;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Directory {
     members: Vec<(MemberId, PublicKey)>,
-    /// The first bytes of each id: searching them touches an eighth of the memory.
-    heads: Vec<u64>,
+    /// Ids are digests, so they spread evenly: the first place of each of as many equal parts of
+    /// all ids as there are members, and the end.
+    parts: Vec<Place>,
 }
 
 impl Directory {
@@ -23,8 +24,10 @@ impl Directory {
         members.retain(|(id, key)| MemberId::of(key) == *id);
         members.sort_unstable();
         members.dedup();
-        let heads = members.iter().map(|(id, _)| head(id)).collect();
-        Self { members, heads }
+        let size = members.len();
+        let first = |of| members.partition_point(|(id, _)| part(id, size) < of) as Place;
+        let parts = (0..=size).map(first).collect();
+        Self { members, parts }
     }
 
     /// How many members there are.
@@ -41,10 +44,12 @@ impl Directory {
 
     /// How many members have a lower id than `id`, which need not be listed.
     pub(crate) fn below(&self, id: &MemberId) -> usize {
-        let wanted = head(id);
-        let first = self.heads.partition_point(|head| *head < wanted);
-        let is_lower = |(other, _): &&(MemberId, PublicKey)| other < id;
-        first + self.members[first..].iter().take_while(is_lower).count()
+        let part = part(id, self.len());
+        let Some(&[first, end]) = self.parts.get(part..part + 2) else {
+            return 0; // nobody is listed
+        };
+        let near = &self.members[first as usize..end as usize];
+        first as usize + near.partition_point(|(other, _)| other < id)
     }
 
     /// The id at a place of this directory.
@@ -58,7 +63,29 @@ impl Directory {
     }
 }
 
-fn head(id: &MemberId) -> u64 {
-    let bytes = id.0.as_bytes().first_chunk();
-    u64::from_be_bytes(*bytes.expect("an id has 32 bytes"))
+/// In which of `parts` equal parts of all ids this one lies.
+fn part(id: &MemberId, parts: usize) -> usize {
+    let head = id.0.as_bytes().first_chunk().expect("an id has 32 bytes");
+    ((u64::from(u32::from_be_bytes(*head)) * parts as u64) >> 32) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::crypto::{Digest, Domain};
+
+    #[test]
+    fn places_follow_the_order_of_ids_and_strangers_have_none() {
+        let key = |i: u8| PublicKey(Digest::of(Domain::Audit, &[i]));
+        let all: Vec<_> = (0..60).map(|i| (MemberId::of(&key(i)), key(i))).collect();
+        for size in [0, 1, 2, 50] {
+            let (listed, with_wrong_key) = (&all[..size], (all[59].0, key(0)));
+            let directory = Directory::new([listed, listed, &[with_wrong_key]].concat());
+            for (i, (id, _)) in all.iter().enumerate() {
+                let below = listed.iter().filter(|(other, _)| other < id).count();
+                assert_eq!(directory.below(id), below);
+                assert_eq!(directory.place(id), (i < size).then_some(below as Place));
+            }
+        }
+    }
 }

@@ -94,6 +94,8 @@ struct Group {
     members: Arc<Directory>,
     /// Whether this member is among them; otherwise it is an observer.
     is_member: bool,
+    /// On how many packets a piece of news rides in a group of this size.
+    transmissions: u32,
     observers: BTreeSet<MemberId>,
     /// The members and observers to which a link is known to stand.
     linked: BTreeSet<MemberId>,
@@ -160,7 +162,11 @@ impl Swim {
     pub(crate) fn list(&mut self, now: Time, members: Arc<Directory>, out: &mut Out) {
         let is_new = self.group.members != members;
         self.group.is_member = members.place(&self.seal.me()).is_some();
+        self.group.transmissions = self.settings.transmissions(members.len());
         self.group.members = members;
+        // Not before: an observer that becomes a member keeps its link.
+        let linked = std::mem::take(&mut self.group.linked).into_iter();
+        self.group.linked = linked.filter(|id| self.group.knows(id)).collect();
         if is_new {
             self.forget_strangers(out);
             self.probes.begin_pass();
@@ -171,8 +177,6 @@ impl Swim {
     }
 
     fn forget_strangers(&mut self, out: &mut Out) {
-        let linked = std::mem::take(&mut self.group.linked).into_iter();
-        self.group.linked = linked.filter(|id| self.group.knows(id)).collect();
         let group = &self.group;
         self.accounts.retain(|id, _| group.knows(id));
         let acquitted = self.table.retain(|id| group.lists(id));
@@ -204,10 +208,12 @@ impl Swim {
         let from = Sender { id, is_member };
         match Message::read(bytes) {
             Some(Message::Packet(head, offers, records)) => {
+                let accuses = |r: &Record| r.member == self.seal.me() && !r.accusers.is_empty();
+                let is_accused = records.iter().any(accuses);
                 if is_member {
                     self.hear(now, id, &head, records, out);
                 }
-                self.packet(now, from, head, &offers, out);
+                self.packet(now, from, (head, is_accused), &offers, out);
             }
             Some(Message::Payload(until, envelope)) => {
                 self.payload(now, from, until, envelope, out);
@@ -216,13 +222,21 @@ impl Swim {
         }
     }
 
-    /// A packet whose records were heard.
-    fn packet(&mut self, now: Time, from: Sender, head: Head, offers: &[Offer], out: &mut Out) {
+    /// A packet whose records were heard, and whether one of them accused this member.
+    fn packet(
+        &mut self,
+        now: Time,
+        from: Sender,
+        (head, is_accused): (Head, bool),
+        offers: &[Offer],
+        out: &mut Out,
+    ) {
         let is_behind = head.incarnation < self.table.incarnation(&from.id);
         let is_told = is_behind || self.table.liveness(&from.id) != Liveness::Alive;
         let ack = |probe| Letter {
             by_link: head.by_link,
             tells: is_told,
+            refutes: is_accused,
             ..Letter::new(from, Body::Ack(probe))
         };
         match head.body {
@@ -247,7 +261,8 @@ impl Swim {
         let Letter { to, by_link, .. } = letter;
         let offers = self.riding_offers(now, to);
         let mut bytes = self.begin(by_link, letter.body, &offers);
-        let first = letter.tells.then_some(to.id);
+        let own = letter.refutes.then_some(self.seal.me());
+        let first = [own, letter.tells.then_some(to.id)];
         self.riding_records(to, first, self.probes.room(now), &mut bytes);
         self.send(to.id, bytes.into(), out);
     }
@@ -345,6 +360,8 @@ struct Letter {
     by_link: bool,
     /// Whether the receiver's own record goes first.
     tells: bool,
+    /// Whether this member's own record does.
+    refutes: bool,
 }
 
 impl Letter {
@@ -354,6 +371,7 @@ impl Letter {
             body,
             by_link: false,
             tells: false,
+            refutes: false,
         }
     }
 
@@ -464,7 +482,7 @@ impl Overlay for Swim {
                 ("probe_chance_percent", (100.0 - 100.0 * unprobed) as u64),
                 ("slowdown", self.probes.slowdown),
                 ("suspicion_min_ms", suspicion.as_ms()),
-                ("transmissions", self.transmissions().into()),
+                ("transmissions", self.group.transmissions.into()),
                 ("records", self.table.len() as u64),
                 ("records_queued", self.news.queue.len() as u64),
             ],
@@ -481,3 +499,6 @@ impl Overlay for Swim {
         accusers.map(|by| news::accusation(&record, by)).collect()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -14,7 +14,7 @@ use super::table::{Entry, Trial};
 use super::{Out, Sender, Swim, VERDICT, arm};
 use crate::committee::MemberId;
 use crate::crypto::Signature;
-use crate::machine::Time;
+use crate::machine::{Span, Time};
 use crate::membership::budget::Share;
 use crate::membership::{Accusation, Liveness, OverlayFaultKind, OverlayOutput};
 
@@ -42,6 +42,8 @@ pub(super) struct News {
     refuted: Option<u64>,
     refuted_at: Option<Time>,
     pulled_at: Option<Time>,
+    /// When the last packet of a member came.
+    heard_at: Time,
     /// When the verdicts' timer is meant to run out.
     verdict_at: Time,
 }
@@ -66,6 +68,7 @@ impl Swim {
         records: Vec<Record>,
         out: &mut Out,
     ) {
+        self.news.heard_at = now;
         for record in records {
             self.merge(now, from, record, head.body != Body::Pulled, out);
         }
@@ -83,6 +86,10 @@ impl Swim {
 
     fn merge(&mut self, now: Time, from: MemberId, record: Record, is_news: bool, out: &mut Out) {
         let id = record.member;
+        if self.table.get(&id).is_some_and(|e| e.record == record) {
+            self.stats.repeated += 1;
+            return;
+        }
         if !self.group.lists(&id) {
             self.stats.refused += 1; // its sender may know another list
             return;
@@ -185,13 +192,14 @@ impl Swim {
         let since = match entry.trial {
             Trial::None if accusers > 0 => Some(now),
             Trial::Open(since, _) => Some(since),
-            Trial::None | Trial::Lost => None,
+            Trial::None | Trial::Called(..) | Trial::Lost => None,
         };
         if let Some(since) = since {
             self.counts.suspicions += u64::from(entry.trial == Trial::None);
             let members = self.group.members.len();
             let timeout = self.settings.suspicion_timeout(members, accusers);
-            entry.trial = Trial::Open(since, since + timeout);
+            let last_call = self.settings.periods(self.settings.last_call);
+            entry.trial = Trial::Open(since, since + Span(timeout.0.saturating_sub(last_call.0)));
         }
         let was_gone = self.table.is_gone(&id);
         self.table.put(entry);
@@ -222,12 +230,36 @@ impl Swim {
             return arm(VERDICT, period, out);
         }
         while let Some((_, id)) = self.table.next_deadline().filter(|(at, _)| *at <= now) {
-            let (record, trial) = (self.table.entry(id).record, Trial::Lost);
-            self.table.put(Entry { record, trial });
-            self.counts.deaths += 1;
-            out.push(OverlayOutput::Suspect(id));
+            let mut entry = self.table.entry(id);
+            let was_open = matches!(entry.trial, Trial::Open(..));
+            let trial = self.next_stage(now, entry.trial);
+            entry.trial = trial;
+            self.table.put(entry);
+            if trial == Trial::Lost {
+                self.counts.deaths += 1;
+                out.push(OverlayOutput::Suspect(id));
+            } else if was_open {
+                self.call(now, id, out);
+            }
         }
         self.arm_verdict(now, out);
+    }
+
+    /// What a trial becomes whose time is over.
+    fn next_stage(&self, now: Time, trial: Trial) -> Trial {
+        let period = self.settings.periods(1);
+        // Who hears nobody may be the one that is cut off, and waits as if nobody had confirmed.
+        let is_deaf = now - self.news.heard_at > period;
+        let longest = self.settings.suspicion_timeout(self.group.members.len(), 1);
+        match trial {
+            Trial::Open(since, _) if self.settings.last_call == 1 => {
+                Trial::Called(since, now + period)
+            }
+            Trial::Called(since, _) if is_deaf && now - since < longest => {
+                Trial::Called(since, now + period)
+            }
+            Trial::None | Trial::Open(..) | Trial::Called(..) | Trial::Lost => Trial::Lost,
+        }
     }
 
     /// Others accuse this member, or hold a word of its earlier life.
@@ -302,27 +334,33 @@ impl Swim {
         }
     }
 
-    /// Writes the record of `first`, and then those of the queue while they fit `room`.
+    /// Writes the records of `first`, and then those of the queue, while they fit `room`.
     pub(super) fn riding_records(
         &mut self,
         to: Sender,
-        first: Option<MemberId>,
+        first: [Option<MemberId>; 2],
         room: usize,
         bytes: &mut Vec<u8>,
     ) {
-        let queued = self.news.queue.first(RIDING_MAX);
-        let rest = queued.iter().filter(|id| Some(**id) != first);
-        let empty = bytes.len();
-        for id in first.iter().chain(rest) {
+        let (table, accusers, empty) = (&self.table, self.accusers_max(), bytes.len());
+        // Whether it is dealt with: what fits no packet is too, and is left to pulls.
+        let mut write = |id: &MemberId| {
             let before = bytes.len();
-            if let Some(entry) = self.table.get(id) {
-                entry.record.write(self.accusers_max(), bytes);
+            if let Some(entry) = table.get(id) {
+                bytes.reserve(room.saturating_sub(before));
+                entry.record.write(accusers, bytes);
             }
             let fits = bytes.len() <= room;
             bytes.truncate(if fits { bytes.len() } else { before });
-            // What fits no packet is counted too, and left to pulls. Observers use nothing up.
-            if to.is_member && (fits || before == empty) && Some(*id) != first {
-                self.news.queue.sent(*id, self.transmissions());
+            fits || before == empty
+        };
+        for id in first.iter().flatten() {
+            write(id);
+        }
+        for (rank, id) in self.news.queue.first(RIDING_MAX) {
+            // Observers use nothing up.
+            if !first.contains(&Some(id)) && write(&id) && to.is_member {
+                self.news.queue.sent(rank, self.group.transmissions);
             }
         }
     }
@@ -350,9 +388,5 @@ impl Swim {
     /// The first accuser and those that confirm it.
     pub(super) fn accusers_max(&self) -> usize {
         self.settings.confirmations as usize + 1
-    }
-
-    pub(super) fn transmissions(&self) -> u32 {
-        self.settings.transmissions(self.group.members.len())
     }
 }

@@ -31,6 +31,9 @@ pub(super) const BUCKETS: usize = 64;
 /// Bytes of a probe or its answer on which nothing rides.
 pub(super) const PROBE_BYTES: usize = 26;
 
+/// Bytes of a record that says anything, at least.
+const RECORD_BYTES_MIN: usize = 108;
+
 /// Set in the first byte of what must take the link.
 const BY_LINK: u8 = 0x80;
 const PAYLOAD: u8 = BY_LINK | 0x40;
@@ -243,6 +246,7 @@ impl<'a> Reader<'a> {
                 bits: self.u64()?,
             });
         }
+        records.reserve_exact((self.0.len() / RECORD_BYTES_MIN).min(RECORDS_MAX));
         while !self.0.is_empty() && records.len() < RECORDS_MAX {
             records.push(self.record()?);
         }

@@ -32,7 +32,7 @@ const SMALL_BYTES: usize = 420;
 /// After so many larger probes in a row without a direct answer, packets are small for a while.
 const LARGE_LOST_MAX: u8 = 6;
 /// Periods until large packets are tried again.
-const SMALL_PERIODS: u64 = 100;
+const SMALL_PERIODS: u64 = 600;
 
 /// What the failure detector remembers.
 #[derive(Debug, Default)]
@@ -51,7 +51,8 @@ pub(super) struct Probes {
     pub(super) slowdown: u64,
     /// Who sends every broadcast to this observer.
     pub(super) feeder: Option<MemberId>,
-    large_lost: u8,
+    /// How many large probes were lost since one as large arrived, and the bytes of the least.
+    large_lost: Option<(u8, usize)>,
     small_until: Time,
 }
 
@@ -62,7 +63,7 @@ struct Probe {
     /// The target's when it was probed: a later one has not failed to answer.
     incarnation: u64,
     sent: Time,
-    is_large: bool,
+    bytes: usize,
     /// None until the direct answer is late; then those who were asked and have not said so too.
     helpers: Option<Vec<(MemberId, bool)>>,
 }
@@ -214,22 +215,21 @@ impl Swim {
         }
         let number = self.probes.next_number();
         self.ping(now, target, number, false, out);
-        let is_large = matches!(
-            out.last(),
-            Some(OverlayOutput::Send { bytes, .. }) if bytes.len() > SMALL_BYTES
-        );
-        self.await_answer(now, target, number, is_large);
+        let Some(OverlayOutput::Send { bytes, .. }) = out.last() else {
+            unreachable!("a probe was just sent");
+        };
+        self.await_answer(now, target, number, bytes.len());
         true
     }
 
-    fn await_answer(&mut self, now: Time, target: MemberId, number: u64, is_large: bool) {
+    fn await_answer(&mut self, now: Time, target: MemberId, number: u64, bytes: usize) {
         self.counts.probes += 1;
         self.probes.open.push(Probe {
             number,
             target,
             incarnation: self.table.incarnation(&target),
             sent: now,
-            is_large,
+            bytes,
             helpers: None,
         });
     }
@@ -325,15 +325,16 @@ impl Swim {
     /// Learns whether the network carries large datagrams.
     fn count_large(&mut self, now: Time, probe: &Probe, has_arrived: bool) {
         let probes = &mut self.probes;
-        if probe.is_large {
-            probes.large_lost = if has_arrived {
-                0
-            } else {
-                probes.large_lost + 1
-            };
+        if has_arrived {
+            probes
+                .large_lost
+                .take_if(|(_, least)| probe.bytes >= *least);
+        } else if probe.bytes > SMALL_BYTES {
+            let (count, least) = probes.large_lost.unwrap_or((0, usize::MAX));
+            probes.large_lost = Some((count + 1, least.min(probe.bytes)));
         }
-        if probes.large_lost == LARGE_LOST_MAX {
-            probes.large_lost = 0;
+        let is_enough = |(count, _): &mut (u8, _)| *count == LARGE_LOST_MAX;
+        if probes.large_lost.take_if(is_enough).is_some() {
             probes.small_until = now + self.settings.periods(SMALL_PERIODS);
         }
     }
@@ -388,11 +389,21 @@ impl Swim {
         }
     }
 
+    /// Tells a member what is held against it; its answer would refute that.
+    pub(super) fn call(&mut self, now: Time, id: MemberId, out: &mut Out) {
+        let ping = Body::Ping(self.probes.next_number());
+        let letter = Letter {
+            by_link: self.group.linked.contains(&id),
+            tells: true,
+            ..Letter::to_member(id, ping)
+        };
+        self.post(now, letter, out);
+    }
+
     /// A new link stands: its other end hears what it missed, and whether it is taken for gone.
     pub(super) fn greet(&mut self, now: Time, id: MemberId, out: &mut Out) {
-        if self.group.is_member && self.table.liveness(&id) != Liveness::Alive {
-            let number = self.probes.next_number();
-            self.ping(now, id, number, true, out);
+        if self.table.liveness(&id) != Liveness::Alive {
+            self.call(now, id, out);
         }
         self.offer_latest(now, id, out);
     }
@@ -433,12 +444,13 @@ impl Swim {
         if let Some(feeder) = self.probes.feeder {
             let number = self.probes.next_number();
             self.post_bare(feeder, Body::Follow(number), (&[], &[]), out);
-            self.await_answer(now, feeder, number, false);
+            self.await_answer(now, feeder, number, 0);
         }
     }
 
     fn draw_linked(&mut self, fits: fn(&Self, &MemberId) -> bool) -> Option<MemberId> {
         let linked = self.group.linked.iter().copied();
+        let linked = linked.filter(|id| self.group.knows(id));
         let fitting: Vec<_> = linked.filter(|id| fits(self, id)).collect();
         let pick = self.rng.random_range(0..fitting.len().max(1));
         fitting.get(pick).copied()

@@ -244,17 +244,17 @@ impl Swim {
 
     /// The offers for a packet to `to`. Observers hear of the latest origins and use nothing up.
     pub(super) fn riding_offers(&mut self, now: Time, to: Sender) -> Vec<Offer> {
-        let origins = match to.is_member {
-            true => self.relay.queue.first(RIDING_MAX),
-            false => self.relay.latest.iter().take(RIDING_MAX).copied().collect(),
-        };
-        let before = Time(now.0.saturating_sub(RIPE.0));
+        let (relay, before) = (&mut self.relay, Time(now.0.saturating_sub(RIPE.0)));
+        if !to.is_member {
+            let latest = relay.latest.iter().take(RIDING_MAX);
+            return latest.filter_map(|id| relay.offer(*id, before)).collect();
+        }
         let mut offers = Vec::new();
-        for id in origins {
-            offers.extend(self.relay.offer(id, before));
-            let newest = self.relay.origin(id).recent.front();
-            if to.is_member && newest.is_none_or(|(_, came)| *came <= before) {
-                self.relay.queue.sent(id, self.transmissions());
+        for (rank, id) in relay.queue.first(RIDING_MAX) {
+            offers.extend(relay.offer(id, before));
+            let newest = relay.origin(id).recent.front();
+            if newest.is_none_or(|(_, came)| *came <= before) {
+                relay.queue.sent(rank, self.group.transmissions);
             }
         }
         offers

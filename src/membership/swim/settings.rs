@@ -22,6 +22,7 @@ pub(super) struct Settings {
     pub(super) confirmations: u64,
     pub(super) slowdown: u64,
     pub(super) buddy: u64,
+    pub(super) last_call: u64,
 }
 
 /// A suspicion that nobody confirms lasts so many times the least.
@@ -32,7 +33,7 @@ type Row = (&'static str, [u64; 3], Field, &'static str);
 type Field = fn(&mut Settings) -> &mut u64;
 
 #[rustfmt::skip]
-const PARAMETERS: [Row; 12] = [
+const PARAMETERS: [Row; 13] = [
     ("period_ms", [1_000, 20, 60_000], |s| &mut s.period_ms,
         "time from one round of probes to the next"),
     ("probes", [1, 1, 16], |s| &mut s.probes,
@@ -57,6 +58,8 @@ const PARAMETERS: [Row; 12] = [
         "a member that seems slow itself stretches its period up to so many times"),
     ("buddy", [1, 0, 1], |s| &mut s.buddy,
         "whether a probe of a suspect tells it of the suspicion first"),
+    ("last_call", [1, 0, 1], |s| &mut s.last_call,
+        "whether a member asks a suspect itself, and must hear somebody, before its verdict"),
 ];
 
 impl Settings {

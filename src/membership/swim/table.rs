@@ -17,10 +17,22 @@ use crate::membership::Liveness;
 pub(super) enum Trial {
     /// It has none.
     None,
-    /// It has from the first time to the second to refute them.
+    /// It is accused since the first time; at the second it gets its last call, or its verdict.
     Open(Time, Time),
-    /// It did not.
+    /// It is accused since the first time, had its last call, and has until the second.
+    Called(Time, Time),
+    /// It did not refute them in time.
     Lost,
+}
+
+impl Trial {
+    /// When it has to be looked at next.
+    fn deadline(self) -> Option<Time> {
+        match self {
+            Self::Open(_, until) | Self::Called(_, until) => Some(until),
+            Self::None | Self::Lost => None,
+        }
+    }
 }
 
 /// What is known of one member.
@@ -35,7 +47,7 @@ impl Entry {
         match self.trial {
             _ if self.record.has_left() => Liveness::Left,
             Trial::None => Liveness::Alive,
-            Trial::Open(..) => Liveness::Suspect,
+            Trial::Open(..) | Trial::Called(..) => Liveness::Suspect,
             Trial::Lost => Liveness::Dead,
         }
     }
@@ -97,12 +109,12 @@ impl Table {
         let id = entry.record.member;
         if let Some(before) = self.entries.remove(&id) {
             self.summary ^= before.mark();
-            if let Trial::Open(_, until) = before.trial {
+            if let Some(until) = before.trial.deadline() {
                 self.deadlines.remove(&(until, id));
             }
         }
         self.summary ^= entry.mark();
-        if let Trial::Open(_, until) = entry.trial {
+        if let Some(until) = entry.trial.deadline() {
             self.deadlines.insert((until, id));
         }
         self.entries.insert(id, entry);
