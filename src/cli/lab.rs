@@ -37,6 +37,9 @@ pub(crate) enum LabVerb {
     /// Counts wrong decisions of snowball under forks and liars, beside its bound.
     #[command(after_help = snowball::HELP)]
     Snowball(snowball::SnowballArgs),
+    /// Repeats the experiments of SWIM and Lifeguard: load, detection, loss, slow members.
+    #[command(after_help = overlays::help("swim", lab::swim::EXPERIMENTS))]
+    Swim(overlays::OverlayArgs),
     /// Repeats the experiments of HyParView: mass crashes, and the shape of the mesh.
     #[command(after_help = overlays::help("hyparview", lab::hyparview::EXPERIMENTS))]
     Hyparview(overlays::OverlayArgs),
@@ -98,6 +101,7 @@ pub(crate) fn run(common: &Common, verb: &LabVerb) -> Result<ExitCode, Failure> 
         LabVerb::Scale(args) => scale::run(common, args),
         LabVerb::Engines(args) => engines::run(common, args),
         LabVerb::Snowball(args) => snowball::run(common, args),
+        LabVerb::Swim(args) => overlays::run(common, args, lab::swim::EXPERIMENTS),
         LabVerb::Hyparview(args) => overlays::run(common, args, lab::hyparview::EXPERIMENTS),
         LabVerb::Plumtree(args) => overlays::run(common, args, lab::plumtree::EXPERIMENTS),
         LabVerb::Brahms(args) => overlays::run(common, args, lab::brahms::EXPERIMENTS),

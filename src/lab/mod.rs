@@ -12,12 +12,13 @@ mod figure;
 mod group;
 pub(crate) mod hyparview;
 pub(crate) mod plumtree;
+pub(crate) mod swim;
 mod world;
 
 pub(crate) use self::chart::Chart;
 pub(crate) use self::figure::{Figure, Target};
 pub(crate) use self::group::{Group, Scheme};
-pub(crate) use self::world::{Links, Step, World};
+pub(crate) use self::world::{Links, World};
 
 /// Steps of progress that each experiment counts for.
 pub(crate) const STEPS: u64 = 1_000;

@@ -78,8 +78,33 @@ pub(crate) struct World<O> {
 struct Member<O> {
     machine: O,
     is_up: bool,
-    /// Each timer that runs, with the serial of the event that is meant.
-    timers: Vec<(u64, u64)>,
+    timers: Timers,
+}
+
+/// For each timer that runs, the serial of the event that is meant; 0 for the others.
+#[derive(Default)]
+struct Timers {
+    /// Those with low numbers stand beside the machine: a large world waits mostly for memory.
+    low: [u64; 4],
+    high: BTreeMap<u64, u64>,
+}
+
+impl Timers {
+    fn serial(&self, timer: u64) -> u64 {
+        let low = usize::try_from(timer).ok().and_then(|i| self.low.get(i));
+        *low.or_else(|| self.high.get(&timer)).unwrap_or(&0)
+    }
+
+    fn set(&mut self, timer: u64, serial: u64) {
+        match usize::try_from(timer)
+            .ok()
+            .and_then(|i| self.low.get_mut(i))
+        {
+            Some(low) => *low = serial,
+            None if serial == 0 => _ = self.high.remove(&timer),
+            None => _ = self.high.insert(timer, serial),
+        }
+    }
 }
 
 impl<O: Overlay> World<O> {
@@ -89,7 +114,7 @@ impl<O: Overlay> World<O> {
         let member = |i| Member {
             machine: make(i),
             is_up: true,
-            timers: Vec::new(),
+            timers: Timers::default(),
         };
         Self {
             links,
@@ -143,15 +168,16 @@ impl<O: Overlay> World<O> {
     /// The member takes no more steps; what is sent to it is lost.
     pub(crate) fn crash(&mut self, member: usize) {
         self.members[member].is_up = false;
-        self.members[member].timers.clear();
+        self.members[member].timers = Timers::default();
     }
 
     /// The member begins another life with `machine`.
+    #[cfg(test)]
     pub(crate) fn restart(&mut self, member: usize, machine: O) {
         self.members[member] = Member {
             machine,
             is_up: true,
-            timers: Vec::new(),
+            timers: Timers::default(),
         };
     }
 
@@ -182,8 +208,7 @@ impl<O: Overlay> World<O> {
         match event {
             Event::Timer(timer) => {
                 let timers = &mut self.members[member].timers;
-                let armed = timers.iter().position(|armed| *armed == (timer, serial))?;
-                timers.swap_remove(armed);
+                (timers.serial(timer) == serial).then(|| timers.set(timer, 0))?;
                 Some(OverlayInput::Timer(timer))
             }
             Event::Message(..) if !self.members[member].is_up => None,
@@ -213,14 +238,9 @@ impl<O: Overlay> World<O> {
             OverlayOutput::Arm { timer, after } => {
                 let event = Event::Timer(*timer);
                 let serial = self.agenda.push(self.now + *after, member, event);
-                let timers = &mut self.members[member].timers;
-                timers.retain(|(armed, _)| armed != timer);
-                timers.push((*timer, serial));
+                self.members[member].timers.set(*timer, serial);
             }
-            OverlayOutput::Cancel(timer) => {
-                let timers = &mut self.members[member].timers;
-                timers.retain(|(armed, _)| armed != timer);
-            }
+            OverlayOutput::Cancel(timer) => self.members[member].timers.set(*timer, 0),
             OverlayOutput::Deliver { .. }
             | OverlayOutput::Suspect(_)
             | OverlayOutput::Trust(_)
@@ -262,14 +282,17 @@ enum Event {
 /// timers run.
 #[derive(Default)]
 struct Agenda {
-    /// Time, serial and index in `events` of those up to `slice`.
-    soon: BinaryHeap<Reverse<(Time, u64, usize)>>,
-    later: BTreeMap<u64, Vec<Reverse<(Time, u64, usize)>>>,
+    /// Those up to `slice`.
+    soon: BinaryHeap<Due>,
+    later: BTreeMap<u64, Vec<Due>>,
     slice: u64,
     events: Vec<Option<(usize, Event)>>,
     free: Vec<usize>,
     serial: u64,
 }
+
+/// When an event is due, its serial, and its index in the events of the agenda.
+type Due = Reverse<(Time, u64, usize)>;
 
 /// Microseconds of a slice of the agenda.
 const SLICE_US: u64 = 1 << 14;

@@ -1,0 +1,234 @@
+//! What `swim` costs to run: time and memory of this process, which no seed repeats.
+//!
+//! Out: experiments 8 to 10. Holds: a world runs on one thread, and is timed by the processor
+//! time of that thread; single steps are timed by the clock, and their median is reported.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+
+use super::{PERIOD, after, machine, tag, world};
+use crate::committee::MemberId;
+use crate::lab::{Bench, Chart, Group, Links, Scheme, Target};
+use crate::lab::{peak_mib, processor_seconds, quantile};
+use crate::machine::Time;
+use crate::membership::swim::Swim;
+use crate::membership::{Overlay, OverlayInput, OverlayOutput};
+
+/// Experiment 8.
+pub(super) fn forming(bench: &mut Bench<'_>) {
+    let (n, seed, start) = (bench.members(16_384), bench.seed(0), processor_seconds());
+    let group = Group::new(n, Scheme::Ed25519, seed);
+    let mut world = world(&group, Links::LOCAL, seed, &[]);
+    let (mut has_probed, mut is_answered) = (vec![None; n], vec![false; n]);
+    world.run_until(after(2), |step| {
+        let first = &mut has_probed[step.member];
+        // A period begins with a probe and two timers.
+        if first.is_none() && step.outputs.len() == 3 {
+            *first = sent(step.outputs).map(|(to, _)| to);
+        }
+        let peer = first.and_then(|target| step.machine.peer(&target));
+        is_answered[step.member] |= peer.is_some_and(|peer| peer.round_trip.is_some());
+    });
+    let what = format!("seconds until {n} members have real keys, the list, and have probed");
+    bench.figure(what, processor_seconds() - start, "", Target::AtMost(10.0));
+    let unanswered = is_answered.iter().filter(|is| !**is).count() as f64;
+    let what = "members whose first probe had no answer";
+    bench.figure(what, unanswered, "", Target::AtMost(0.0));
+
+    // Memory is what members keep beside the list, so some crash until everybody knows.
+    drop(world);
+    let group = Group::new(n, Scheme::Simulated, seed);
+    let mut world = super::world(&group, Links::LOCAL, seed, &[]);
+    let crashed = (n / 8).min(16);
+    (0..crashed).for_each(|member| world.crash(member));
+    let mut unknown = crashed * (n - crashed);
+    while unknown > 0 && world.now() < after(300) {
+        world.run_until(world.now() + PERIOD, |step| {
+            let known = super::verdicts(&group, step.outputs).filter(|dead| *dead < crashed);
+            unknown -= known.count();
+        });
+        bench.progress(world.now().0, after(80).0);
+    }
+    let what = format!("periods until all of {n} call {crashed} crashed members dead");
+    bench.figure(
+        what,
+        super::periods(world.now() - Time(0)),
+        "",
+        Target::None,
+    );
+    let (what, paper) = (
+        "most MiB that this process held so far",
+        "backbone81: 396 at 1,024",
+    );
+    bench.figure(what, peak_mib(), paper, Target::AtMost(4_096.0));
+}
+
+/// The first message of `outputs`.
+fn sent(outputs: &[OverlayOutput]) -> Option<(MemberId, Bytes)> {
+    outputs.iter().find_map(|output| {
+        let OverlayOutput::Send { to, bytes } = output else {
+            return None;
+        };
+        Some((*to, bytes.clone()))
+    })
+}
+
+/// Members that hand each other their messages at once, each step under a stopwatch.
+struct Stopwatch {
+    group: Group,
+    machines: Vec<Swim>,
+    /// The timer of a period.
+    timer: u64,
+    now: Time,
+    out: Vec<OverlayOutput>,
+}
+
+impl Stopwatch {
+    fn new(n: usize, scheme: Scheme, seed: u64) -> Self {
+        let (group, mut out) = (Group::new(n, scheme, seed), Vec::new());
+        let make = |i| {
+            let mut swim = machine(&group, i, 0, &[("pull_periods", 0)]);
+            swim.list(Time(0), Arc::clone(group.directory()), &mut out);
+            swim
+        };
+        let machines = (0..n).map(make).collect();
+        let Some(OverlayOutput::Arm { timer, .. }) = out.pop() else {
+            unreachable!("a list begins the periods");
+        };
+        Self {
+            group,
+            machines,
+            timer,
+            now: Time(0),
+            out,
+        }
+    }
+
+    /// Nanoseconds of one step, and the message that it sends.
+    fn step(&mut self, member: usize, input: OverlayInput) -> (f64, Option<(MemberId, Bytes)>) {
+        self.out.clear();
+        let start = Instant::now();
+        self.machines[member].handle(self.now, input, &mut self.out);
+        (start.elapsed().as_nanos() as f64, sent(&self.out))
+    }
+
+    /// A probe of member 0: nanoseconds to begin the period, to answer, and to take the answer.
+    fn probe(&mut self) -> [f64; 3] {
+        self.now = self.now + PERIOD;
+        let (begin, ping) = self.step(0, OverlayInput::Timer(self.timer));
+        let (target, bytes) = ping.expect("a period begins with a probe");
+        let (from, place) = (self.group.id(0), self.group.directory().below(&target));
+        let (answer, ack) = self.step(place, OverlayInput::Message { from, bytes });
+        let (from, (_, bytes)) = (target, ack.expect("a probe is answered"));
+        [
+            begin,
+            answer,
+            self.step(0, OverlayInput::Message { from, bytes }).0,
+        ]
+    }
+
+    /// Every other member changes its tags and tells member 0; gives the nanoseconds of that.
+    fn fill_queue(&mut self) -> Vec<f64> {
+        let n = self.machines.len();
+        let tell = |i: usize| {
+            self.machines[i].notice(self.now, tag("north"), &mut self.out);
+            let (_, ping) = self.step(i, OverlayInput::Timer(self.timer));
+            let (from, (_, bytes)) = (self.group.id(i), ping.expect("a probe"));
+            self.step(0, OverlayInput::Message { from, bytes }).0
+        };
+        (1..n).map(tell).collect()
+    }
+}
+
+/// Experiment 9.
+pub(super) fn steps(bench: &mut Bench<'_>) {
+    let title = "One step of a member";
+    let mut chart = Chart::new("swim-steps", title, "members", "nanoseconds").logarithmic();
+    let (sizes, probes) = (bench.sizes(&[128, 1_024, 16_384]), bench.trials(5_000));
+    for n in sizes.iter().copied() {
+        let mut watch = Stopwatch::new(n, Scheme::Simulated, bench.seed(0));
+        let quiet: Vec<_> = (0..probes).map(|_| watch.probe()).collect();
+        let mut news = watch.fill_queue();
+        // So few that the queue is still full at the end.
+        let full: Vec<_> = (0..probes.min(n as u64)).map(|_| watch.probe()).collect();
+        let median = |probes: &[[f64; 3]], step: usize| {
+            quantile(&mut probes.iter().map(|p| p[step]).collect::<Vec<_>>(), 0.5)
+        };
+        for (name, nanoseconds, theirs) in [
+            ("begin a period", median(&quiet, 0), Some(77.0 + 94.0)),
+            ("answer a probe", median(&quiet, 1), Some(87.0)),
+            ("take an answer", median(&quiet, 2), Some(56.0)),
+            (
+                "take news, answer",
+                quantile(&mut news, 0.5),
+                Some(87.0 + 157.0),
+            ),
+            ("probe, full queue", median(&full, 0), None),
+        ] {
+            chart.point(name, n as f64, nanoseconds);
+            let paper = theirs.map(|theirs| format!("backbone81: {theirs}"));
+            let target = theirs.map_or(Target::None, Target::AtMost);
+            if Some(&n) == sizes.last() {
+                let what = format!("ns to {name}, {n} members");
+                bench.figure(what, nanoseconds, &paper.unwrap_or_default(), target);
+            }
+        }
+        let mut all: Vec<_> = full.into_iter().flatten().chain(news).collect();
+        let what = format!("microseconds of any step, 99th percentile, news of {n} queued");
+        let slowest = quantile(&mut all, 0.99) / 1e3;
+        bench.figure(what, slowest, "", Target::AtMost(100.0));
+    }
+    bench.chart(chart);
+    let mut real = Stopwatch::new(bench.members(1_024), Scheme::Ed25519, bench.seed(0));
+    let what = "ns to take news and answer, with a real signature";
+    bench.figure(
+        what,
+        quantile(&mut real.fill_queue(), 0.5),
+        "",
+        Target::None,
+    );
+}
+
+/// Experiment 10.
+pub(super) fn speed(bench: &mut Bench<'_>) {
+    let (n, seed) = (bench.members(16_384), bench.seed(0));
+    let rate = |scheme, has_news| 20.0 * n as f64 / seconds(n, 20, scheme, has_news, seed);
+    let quiet = rate(Scheme::Simulated, false);
+    let what = format!("member-periods a second, {n} members, simulated signatures");
+    bench.figure(what, quiet, "backbone81: 1,100", Target::AtLeast(200_000.0));
+    bench.figure(
+        "the same, against the goal",
+        quiet,
+        "",
+        Target::AtLeast(1e6),
+    );
+    let what = "real signatures; a quiet group signs nothing";
+    bench.figure(what, rate(Scheme::Ed25519, false), "", Target::None);
+    bench.progress(1, 8);
+    let what = "simulated signatures, news in every fourth period";
+    let least = Target::AtLeast(200_000.0);
+    bench.figure(what, rate(Scheme::Simulated, true), "", least);
+    let what = "real signatures, news in every fourth period";
+    bench.figure(what, rate(Scheme::Ed25519, true), "", Target::None);
+    bench.progress(2, 8);
+    let n = bench.members(100_000);
+    let seconds = seconds(n, 100, Scheme::Simulated, false, seed);
+    let what = format!("seconds for 100 periods of {n} members");
+    bench.figure(what, seconds, "", Target::AtMost(60.0));
+}
+
+/// The processor time of so many periods.
+fn seconds(n: usize, periods: u64, scheme: Scheme, has_news: bool, seed: u64) -> f64 {
+    let mut world = world(&Group::new(n, scheme, seed), Links::LOCAL, seed, &[]);
+    let start = processor_seconds();
+    for period in 0..periods {
+        if has_news && period % 4 == 0 {
+            let member = period as usize % n;
+            world.act(member, |swim, now, out| swim.notice(now, tag("north"), out));
+        }
+        world.run_until(after(period + 1), |_| {});
+    }
+    processor_seconds() - start
+}

@@ -1,0 +1,120 @@
+//! The experiments with `swim`.
+//!
+//! Source: SWIM (Das, Gupta and Motivala, 2002), section 5; Lifeguard (Dadgar, Phillips and Currey,
+//! 2018); the Go library `backbone81/membership`, whose figures are of an i9-14900K.
+//! Elsewhere: the paper's own (`paper`), slow members and networks (`slow`), what it costs to run
+//! (`cost`), what they found (`docs/internals/swim.md`).
+
+mod cost;
+mod paper;
+mod slow;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{Experiment, Group, Links, World};
+use crate::machine::{Span, Time};
+use crate::membership::swim::Swim;
+use crate::membership::{Notice, Overlay, OverlayOutput, Tags};
+
+/// What `lab swim` runs.
+#[rustfmt::skip]
+pub(crate) static EXPERIMENTS: &[Experiment] = &[
+    Experiment { number: 1, title: "messages of a member in a period", run: paper::load },
+    Experiment { number: 2, title: "periods until a crash is detected", run: paper::detection },
+    Experiment { number: 3, title: "periods until news is everywhere", run: paper::infection },
+    Experiment { number: 4, title: "how long a suspicion lasts", run: paper::suspicion },
+    Experiment { number: 5, title: "17 members join while messages are lost", run: paper::loss },
+    Experiment { number: 6, title: "slow members, and Lifeguard's parts", run: slow::members },
+    Experiment { number: 7, title: "the timeout follows the network", run: slow::network },
+    Experiment { number: 8, title: "a large group forms", run: cost::forming },
+    Experiment { number: 9, title: "what one step of a member costs", run: cost::steps },
+    Experiment { number: 10, title: "how fast worlds run", run: cost::speed },
+];
+
+/// Names and values; of two with one name the later holds.
+type Parameters<'a> = &'a [(&'a str, u64)];
+
+/// The default period.
+const PERIOD: Span = Span::from_ms(1_000);
+
+/// Leaves out Lifeguard's three parts, and our last call.
+const PLAIN: Parameters<'_> = &[
+    ("slowdown", 1),
+    ("confirmations", 0),
+    ("buddy", 0),
+    ("last_call", 0),
+];
+
+/// Leaves out all that the paper does not have. Its period is twice ours, which changes no figure
+/// that is counted in periods.
+const PAPER: Parameters<'_> = &[
+    ("indirect", 1),
+    ("link_probe", 0),
+    ("jitter_percent", 0),
+    ("pull_periods", 0),
+    ("slowdown", 1),
+    ("confirmations", 0),
+    ("buddy", 0),
+    ("last_call", 0),
+];
+
+/// The machine of member `i` in one of its lives; it has no list yet.
+fn machine(group: &Group, i: usize, life: u64, parameters: Parameters<'_>) -> Swim {
+    let mut swim = Swim::new(&group.setup(i, life));
+    for (name, value) in parameters {
+        swim.set(name, *value);
+    }
+    swim
+}
+
+/// A world in which everybody has the list of all.
+fn world(group: &Group, links: Links, seed: u64, parameters: Parameters<'_>) -> World<Swim> {
+    let mut world = World::new(group, links, seed, |i| machine(group, i, seed, parameters));
+    for i in 0..group.directory().len() {
+        let list = Arc::clone(group.directory());
+        world.act(i, |swim, now, out| swim.list(now, list, out));
+    }
+    world
+}
+
+/// When so many periods are over.
+fn after(periods: u64) -> Time {
+    Time(periods * PERIOD.0)
+}
+
+fn periods(span: Span) -> f64 {
+    span.0 as f64 / PERIOD.0 as f64
+}
+
+/// Gives a member the tag `zone`.
+fn tag(zone: &str) -> Notice {
+    let tags = Tags::try_from(BTreeMap::from([("zone".to_owned(), zone.to_owned())]));
+    Notice::Tags(tags.expect("the zones of experiments are short words"))
+}
+
+fn sends(outputs: &[OverlayOutput]) -> usize {
+    let is_send = |output: &&OverlayOutput| matches!(output, OverlayOutput::Send { .. });
+    outputs.iter().filter(is_send).count()
+}
+
+/// The members that `outputs` call dead.
+fn verdicts<'a>(group: &'a Group, outputs: &'a [OverlayOutput]) -> impl Iterator<Item = usize> {
+    outputs.iter().filter_map(|output| {
+        let OverlayOutput::Suspect(id) = output else {
+            return None;
+        };
+        group.directory().place(id).map(|place| place as usize)
+    })
+}
+
+/// A counter or a gauge of a member.
+fn number(swim: &Swim, name: &str) -> u64 {
+    let report = swim.report();
+    let mut all = report.counters.iter().chain(&report.gauges);
+    let found = all.find(|(other, _)| *other == name);
+    found.expect("swim reports a number of that name").1
+}
+
+#[cfg(test)]
+mod tests;

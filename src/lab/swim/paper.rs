@@ -1,0 +1,296 @@
+//! The figures of the SWIM paper, at its sizes and far above them.
+//!
+//! Source: SWIM, figures 2 to 4. Out: experiments 1 to 5.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::f64::consts::E;
+
+use rand::seq::SliceRandom as _;
+
+use super::{PAPER, PERIOD, Parameters, after, machine, periods, sends, tag, verdicts, world};
+use crate::lab::{Bench, Chart, Group, Links, Scheme, Target, World, mean, quantile};
+use crate::machine::Time;
+use crate::membership::directory::Place;
+use crate::membership::{Overlay, OverlayInput, OverlayOutput};
+
+/// Experiment 1.
+pub(super) fn load(bench: &mut Bench<'_>) {
+    let title = "Load does not grow with the group";
+    let mut chart = Chart::new("swim-load", title, "members", "messages a period").logarithmic();
+    let sizes = bench.sizes(&[8, 16, 28, 56, 1_024, 16_384]);
+    for (done, n) in sizes.iter().copied().enumerate() {
+        let mut sent = sent_in_periods(n, bench.seed(0), PAPER);
+        let what = format!("messages that a member sends in a period, {n} members");
+        bench.figure(what, mean(&sent), "2.0", Target::near(2.0, 2.0));
+        chart.point("mean", n as f64, mean(&sent));
+        chart.point("99th percentile", n as f64, quantile(&mut sent, 0.99));
+        if n == 28 || done + 1 == sizes.len() {
+            let what = format!("the same, 99th percentile, {n} members");
+            bench.figure(what, quantile(&mut sent, 0.99), "4", Target::AtMost(4.0));
+        }
+        bench.progress(done as u64 + 1, sizes.len() as u64 + 1);
+    }
+    let n = bench.members(16_384);
+    let sent = mean(&sent_in_periods(n, bench.seed(0), &[]));
+    let what = format!("the mean with our defaults, {n} members");
+    bench.figure(what, sent, "2.0", Target::near(2.0, 2.0));
+    bench.chart(chart);
+}
+
+/// What each member sent in each of 40 periods.
+fn sent_in_periods(n: usize, seed: u64, parameters: Parameters<'_>) -> Vec<f64> {
+    let group = Group::new(n, Scheme::Simulated, seed);
+    let mut world = world(&group, Links::LOCAL, seed, parameters);
+    world.run_until(after(1), |_| {});
+    let mut sent = vec![0.0; 40 * n];
+    for (period, sent) in (2..).zip(sent.chunks_mut(n)) {
+        world.run_until(after(period), |step| {
+            sent[step.member] += sends(step.outputs) as f64;
+        });
+    }
+    sent
+}
+
+/// Experiment 2.
+pub(super) fn detection(bench: &mut Bench<'_>) {
+    let (title, limit) = (
+        "The period in which a crash is first detected",
+        E / (E - 1.0),
+    );
+    let mut chart = Chart::new("swim-detection", title, "members", "period").logarithmic();
+    let (sizes, trials) = (
+        bench.sizes(&[8, 16, 40, 1_024, 16_384]),
+        bench.trials(10_000),
+    );
+    for (done, n) in (0..).zip(sizes.iter().copied()) {
+        let group = Group::new(n, Scheme::Simulated, bench.seed(0));
+        let mut times = Vec::new();
+        while (times.len() as u64) < trials {
+            times.extend(first_suspicions(&group, bench.seed(times.len() as u64)));
+            let all = sizes.len() as u64 * trials;
+            bench.progress(done * trials + trials.min(times.len() as u64), all);
+        }
+        // A probe fails a period after it was sent; the paper counts the period of sending.
+        let mut found: Vec<_> = times.iter().map(|time| time.floor()).collect();
+        let target = match n < 1_000 {
+            true => Target::AtMost(limit * 1.02), // taking turns beats chance in a small group
+            false => Target::near(limit, 2.0),
+        };
+        let what = format!(
+            "period of first detection, {n} members, {} crashes",
+            found.len()
+        );
+        bench.figure(what, mean(&found), "1.582", target);
+        chart.point("ours", n as f64, mean(&found));
+        chart.point("paper: e / (e - 1)", n as f64, limit);
+        let (worst, bound) = (quantile(&mut found, 1.0), 2.0 * n as f64 - 1.0);
+        bench.figure("the latest of them", worst, "2n - 1", Target::AtMost(bound));
+        if done + 1 == sizes.len() as u64 {
+            let what = "periods from the crash to the suspicion, mean";
+            bench.figure(what, mean(&times), "", Target::None);
+        }
+    }
+    bench.chart(chart);
+}
+
+/// Crashes one member in a hundred; gives the periods until somebody accuses each.
+fn first_suspicions(group: &Group, seed: u64) -> Vec<f64> {
+    let n = group.directory().len();
+    // What spreads afterwards changes nothing about the first to notice, and costs most.
+    let quiet = [PAPER, &[("retransmit", 0)]].concat();
+    let mut world = world(group, Links::LOCAL, seed, &quiet);
+    let mut all: Vec<_> = (0..n).collect();
+    let (victims, _) = all.partial_shuffle(world.rng(), (n / 100).max(1));
+    victims.iter().for_each(|victim| world.crash(*victim));
+    let mut unnoticed: BTreeSet<_> = victims.iter().map(|victim| group.id(*victim)).collect();
+    let (mut probed, mut times) = (BTreeMap::<usize, Vec<_>>::new(), Vec::new());
+    for period in 1..=4 * n as u64 {
+        world.run_until(after(period), |step| {
+            for id in probed.get(&step.member).into_iter().flatten() {
+                if !step.machine.accusations(id).is_empty() && unnoticed.remove(id) {
+                    times.push(periods(step.now - Time(0)));
+                }
+            }
+            for output in step.outputs {
+                if let OverlayOutput::Send { to, .. } = output
+                    && unnoticed.contains(to)
+                {
+                    probed.entry(step.member).or_default().push(*to);
+                }
+            }
+        });
+        if unnoticed.is_empty() {
+            break;
+        }
+    }
+    times.extend(unnoticed.iter().map(|_| f64::INFINITY));
+    times
+}
+
+/// Experiment 3.
+pub(super) fn infection(bench: &mut Bench<'_>) {
+    let title = "News spreads in the logarithm of the group";
+    let mut chart = Chart::new("swim-infection", title, "members", "periods").logarithmic();
+    let sizes = bench.sizes(&[8, 16, 56, 512, 16_384, 100_000]);
+    for (done, n) in (0..).zip(sizes.iter().copied()) {
+        let group = Group::new(n, Scheme::Simulated, bench.seed(0));
+        let trials = bench.trials((20_000 / n as u64).clamp(1, 100));
+        let runs = (0..trials).map(|trial| receipts(&group, bench.seed(trial), PAPER));
+        let mut times: Vec<_> = runs.flatten().collect();
+        let (median, last) = (quantile(&mut times, 0.5), quantile(&mut times, 1.0));
+        let (median_most, last_most) = ((n as f64).log2() * 0.7 + 1.0, 3.0 * (n as f64).ln_1p());
+        let (of_median, of_last) = match n {
+            ..=56 => ("2 to 4", "about 6"),
+            512 => ("backbone81: 6", "backbone81: 8"),
+            _ => ("", ""),
+        };
+        let what = format!("periods until half have the news, {n} members, {trials} runs");
+        bench.figure(what, median, of_median, Target::AtMost(median_most));
+        let what = "until the last of any run has it";
+        bench.figure(what, last, of_last, Target::AtMost(last_most));
+        chart.point("half", n as f64, median);
+        chart.point("the last", n as f64, last);
+        chart.point("3 ln(n + 1)", n as f64, last_most);
+        bench.progress(done + 1, sizes.len() as u64);
+    }
+    bench.chart(chart);
+}
+
+/// A member changes its tags; gives the periods until each other has them, which may be never.
+pub(super) fn receipts(group: &Group, seed: u64, parameters: Parameters<'_>) -> Vec<f64> {
+    let (n, source) = (group.directory().len(), group.id(0));
+    let mut world = world(group, Links::LOCAL, seed, parameters);
+    world.act(0, |swim, now, out| swim.notice(now, tag("north"), out));
+    let mut times = vec![f64::INFINITY; n];
+    for period in 1..=60 {
+        world.run_until(after(period), |step| {
+            let has_news = || step.machine.peer(&source).and_then(|p| p.incarnation) > Some(0);
+            if times[step.member].is_infinite() && has_news() {
+                times[step.member] = periods(step.now - Time(0));
+            }
+        });
+        if times[1..].iter().all(|time| time.is_finite()) {
+            break;
+        }
+    }
+    times.split_off(1)
+}
+
+/// Experiment 4.
+pub(super) fn suspicion(bench: &mut Bench<'_>) {
+    let mut chart = Chart::new(
+        "swim-suspicion",
+        "How long a suspicion lasts",
+        "members",
+        "periods",
+    );
+    for n in bench.sizes(&[8, 16, 32, 56]) {
+        let lasted = first_trial(n, n - 1, bench.seed(0), PAPER);
+        let exact = Target::near(3.0 * (n as f64).ln_1p(), 0.01);
+        let what = format!("periods from suspicion to verdict, {n} members");
+        bench.figure(what, lasted, "3 ln(n + 1)", exact);
+        chart.point("ours", n as f64, lasted);
+    }
+    bench.chart(chart);
+    // Of four members, those who live are all the accusers there are.
+    let least = 10.0 * 5_f64.ln();
+    let parameters = [("suspicion", 10), ("slowdown", 1), ("last_call", 0)];
+    for accusers in 1..=3 {
+        let lasted = first_trial(4, accusers, bench.seed(0), &parameters);
+        let exact = 6.0 * least - 5.0 * least * (accusers as f64).ln() / 3_f64.ln();
+        let what = format!("with Lifeguard and suspicion=10, {accusers} of 4 accuse");
+        let paper = "max - (max - min) log(C + 1) / log(K + 1)";
+        bench.figure(what, lasted, paper, Target::near(exact, 0.01));
+    }
+}
+
+/// How many periods member 0 suspects the last member, where only the first `living` run.
+fn first_trial(n: usize, living: usize, seed: u64, parameters: Parameters<'_>) -> f64 {
+    let group = Group::new(n, Scheme::Simulated, seed);
+    let mut world = world(&group, Links::LOCAL, seed, parameters);
+    (living..n).for_each(|member| world.crash(member));
+    let (mut began, mut lasted) = (None, f64::NAN);
+    world.run_until(after(150), |step| {
+        if step.member == 0 && !step.machine.accusations(&group.id(n - 1)).is_empty() {
+            let began = *began.get_or_insert(step.now);
+            if verdicts(&group, step.outputs).any(|dead| dead == n - 1) {
+                lasted = periods(step.now - began);
+            }
+        }
+    });
+    lasted
+}
+
+/// Members that join in the paper's figure 4, and periods that it shows.
+const JOINERS: usize = 17;
+const JOIN_PERIODS: usize = 87;
+
+/// Experiment 5.
+pub(super) fn loss(bench: &mut Bench<'_>) {
+    let n = bench.members(JOINERS);
+    let title = "Members join while a tenth of all messages is lost";
+    let mut chart = Chart::new("swim-loss", title, "period", "members that are left");
+    let mut run = |bench: &mut Bench<'_>, line: &str, seeds: u64, parameters, loss| {
+        let mut sizes = [0.0; JOIN_PERIODS];
+        for trial in 0..seeds {
+            let run = joins(n, bench.seed(trial), parameters, loss);
+            (sizes.iter_mut().zip(run)).for_each(|(sum, size)| *sum += size as f64);
+        }
+        for (period, size) in (1..).zip(sizes).filter(|_| !line.is_empty()) {
+            chart.point(line, f64::from(period), size / seeds as f64);
+        }
+        sizes[JOIN_PERIODS - 1]
+    };
+    let (at_once, seeds) = ([PAPER, &[("suspicion", 0)]].concat(), bench.trials(100));
+    let without = run(bench, "no suspicion", seeds, &at_once, 0.1) / seeds as f64;
+    let what = format!("members left of {n} at 10 % loss, the paper's SWIM without suspicion");
+    bench.figure(what, without, "4, or 2 by multicast", Target::None);
+    let with = run(bench, "the paper's SWIM", seeds, PAPER, 0.1) / seeds as f64;
+    bench.figure("with suspicion", with, "12", Target::AtLeast(without + 1.0));
+
+    let seeds = bench.trials(1_000);
+    let runs: [(_, _, Parameters<'_>, _); 3] = [
+        ("our defaults", "10 % loss", &[], 0.1),
+        ("", "10 % loss, indirect=1", &[("indirect", 1)], 0.1),
+        ("", "20 % loss", &[], 0.2),
+    ];
+    for (done, (line, name, parameters, loss)) in (1..).zip(runs) {
+        let deaths = (n as u64 * seeds) as f64 - run(bench, line, seeds, parameters, loss);
+        let what = format!("false deaths in {seeds} seeds, our defaults, {name}");
+        bench.figure(what, deaths, "", Target::AtMost(0.0));
+        bench.progress(done, 3);
+    }
+    bench.chart(chart);
+}
+
+/// One member joins in every second period, and links lose as much as datagrams do. Whom anybody
+/// calls dead is out for good, as in the paper. Gives the size of the group after each period.
+pub(super) fn joins(n: usize, seed: u64, parameters: Parameters<'_>, loss: f64) -> Vec<usize> {
+    let group = Group::new(n, Scheme::Simulated, seed);
+    let links = Links {
+        datagram_loss: loss,
+        link_loss: loss,
+        ..Links::LOCAL
+    };
+    let mut world = World::new(&group, links, seed, |i| machine(&group, i, 0, parameters));
+    let (mut present, mut listed, mut sizes) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    for period in 0..JOIN_PERIODS {
+        present.extend(Some(period / 2).filter(|i| period % 2 == 0 && *i < n));
+        if present != listed {
+            listed.difference(&present).for_each(|i| world.crash(*i));
+            listed.clone_from(&present);
+            let entry = |i: &usize| (group.id(*i), *group.directory().key(*i as Place));
+            let list: Vec<_> = listed.iter().map(entry).collect();
+            for member in &listed {
+                world.tell(*member, OverlayInput::Members(list.clone()));
+            }
+        }
+        world.run_until(world.now() + PERIOD, |step| {
+            if present.contains(&step.member) {
+                verdicts(&group, step.outputs).for_each(|dead| _ = present.remove(&dead));
+            }
+        });
+        sizes.push(present.len());
+    }
+    sizes
+}

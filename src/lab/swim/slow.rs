@@ -1,0 +1,165 @@
+//! Members that are slow, and a network that becomes so.
+//!
+//! Source: Lifeguard, its experiment with repeated anomalies. Out: experiments 6 and 7.
+
+use super::{PLAIN, Parameters, after, number, periods, sends, verdicts, world};
+use crate::lab::{Bench, Chart, Group, Links, Scheme, Target, quantile};
+use crate::machine::{Span, Time};
+
+/// What is compared: no part of Lifeguard, each alone, all three, and our last call besides.
+#[rustfmt::skip]
+const VARIANTS: [(&str, Parameters<'_>); 6] = [
+    ("SWIM", PLAIN),
+    ("+ local health", &[("confirmations", 0), ("buddy", 0), ("last_call", 0)]),
+    ("+ confirmations", &[("slowdown", 1), ("buddy", 0), ("last_call", 0)]),
+    ("+ buddy", &[("slowdown", 1), ("confirmations", 0), ("last_call", 0)]),
+    ("Lifeguard", &[("last_call", 0)]),
+    ("our defaults", &[]),
+];
+/// How long a slow member's messages wait at a time.
+const STALLS_MS: [u64; 3] = [512, 8_192, 32_768];
+/// How long they flow between two stalls.
+const FLOW: Span = Span::from_ms(16);
+
+/// What happened in worlds with slow members.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Tally {
+    /// Verdicts against healthy members.
+    pub(super) wrong: u64,
+    /// Those of them that healthy members gave.
+    pub(super) wrong_of_healthy: u64,
+    messages: u64,
+}
+
+/// Experiment 6.
+pub(super) fn members(bench: &mut Bench<'_>) {
+    let n = bench.members(128);
+    let group = Group::new(n, Scheme::Simulated, bench.seed(0));
+    let title = "Healthy members that are called dead";
+    let mut chart = Chart::new("swim-lifeguard", title, "slow members", "wrong verdicts");
+    let mut found = Vec::new();
+    for (done, (name, parameters)) in (1..).zip(VARIANTS) {
+        let mut tally = Tally::default();
+        for slow in [1, 8, 32].into_iter().filter(|slow| 4 * slow <= n) {
+            let before = tally.wrong;
+            for stall in STALLS_MS.map(Span::from_ms) {
+                let seed = bench.seed(stall.0 + slow as u64);
+                stalls(&group, seed, parameters, (slow, stall), &mut tally);
+            }
+            chart.point(name, slow as f64, (tally.wrong - before) as f64);
+        }
+        let what = format!("{name}: verdicts against the healthy, {n} members");
+        bench.figure(what, tally.wrong as f64, "", Target::None);
+        let what = "  those that healthy members gave";
+        bench.figure(what, tally.wrong_of_healthy as f64, "", Target::None);
+        found.push(tally);
+        bench.progress(done, VARIANTS.len() as u64 + 1);
+    }
+    bench.chart(chart);
+    let (plain, lifeguard, all) = (found[0], found[4], found[5]);
+    for (name, tally) in [("Lifeguard has", lifeguard), ("our defaults have", all)] {
+        // None counts as one.
+        let fewer = plain.wrong_of_healthy as f64 / tally.wrong_of_healthy.max(1) as f64;
+        let what = format!("{name} so many times fewer of the healthy, at least");
+        bench.figure(what, fewer, "50 to 100", Target::AtLeast(100.0));
+    }
+    let more = 100.0 * all.messages as f64 / plain.messages as f64;
+    let what = "messages with our defaults, per cent of SWIM's";
+    bench.figure(what, more, "", Target::AtMost(110.0));
+
+    let median = |parameters| {
+        let verdict = |trial| first_verdict(&group, bench.seed(trial), parameters);
+        let mut times: Vec<_> = (0..bench.trials(51)).map(verdict).collect();
+        quantile(&mut times, 0.5)
+    };
+    let (plain, all) = (median(PLAIN), median(&[]));
+    let what = "SWIM: periods from a crash to the first verdict, median";
+    bench.figure(what, plain, "", Target::None);
+    let most = Target::AtMost(plain * 1.05);
+    bench.figure("our defaults: the same", all, "unchanged", most);
+}
+
+/// For 120 periods the messages of the first `slow` members wait, again and again, while their
+/// timers run.
+pub(super) fn stalls(
+    group: &Group,
+    seed: u64,
+    parameters: Parameters<'_>,
+    (slow, stall): (usize, Span),
+    tally: &mut Tally,
+) {
+    let mut world = world(group, Links::LOCAL, seed, parameters);
+    while world.now() < after(120) {
+        let until = world.now() + stall;
+        (0..slow).for_each(|member| world.hold(member, until));
+        world.run_until(until + FLOW, |step| {
+            let wrong = verdicts(group, step.outputs).filter(|dead| *dead >= slow);
+            let wrong = wrong.count() as u64;
+            tally.wrong += wrong;
+            tally.wrong_of_healthy += if step.member >= slow { wrong } else { 0 };
+            tally.messages += sends(step.outputs) as u64;
+        });
+    }
+}
+
+/// The periods from a crash until anybody calls the member dead.
+fn first_verdict(group: &Group, seed: u64, parameters: Parameters<'_>) -> f64 {
+    let mut world = world(group, Links::LOCAL, seed, parameters);
+    world.crash(0);
+    let mut first = f64::INFINITY;
+    while first.is_infinite() && world.now() < after(1_000) {
+        world.run_until(world.now() + super::PERIOD, |step| {
+            if verdicts(group, step.outputs).next().is_some() {
+                first = first.min(periods(step.now - Time(0)));
+            }
+        });
+    }
+    first
+}
+
+/// Experiment 7.
+pub(super) fn network(bench: &mut Bench<'_>) {
+    let n = bench.members(16);
+    let group = Group::new(n, Scheme::Simulated, bench.seed(0));
+    let mut world = world(
+        &group,
+        Links::LOCAL,
+        bench.seed(0),
+        &[("timeout_min_ms", 0)],
+    );
+    let title = "The timeout follows the round trips";
+    let mut chart = Chart::new("swim-timeout", title, "period", "milliseconds");
+    let mut timeouts = Vec::new();
+    for period in 0..500 {
+        let trip_us = if (120..240).contains(&period) {
+            50_000
+        } else {
+            1_000
+        };
+        world.links.delay = (Span(trip_us / 2), Span(trip_us / 2));
+        world.run_until(after(period + 1), |_| {});
+        timeouts.push(number(world.machine(0), "probe_timeout_us") as f64 / 1e3);
+        if period >= 20 && period % 4 == 0 {
+            chart.point("timeout", period as f64, timeouts[period as usize]);
+            chart.point("round trip", period as f64, trip_us as f64 / 1e3);
+        }
+    }
+    for (period, trip) in [(119, 1.0), (239, 50.0)] {
+        let what = format!("timeout in ms where round trips take {trip} ms");
+        let target = Target::near(trip * 1.1, 0.1);
+        bench.figure(what, timeouts[period], "99th percentile + 10 %", target);
+    }
+    let suspicions = (0..n).map(|i| number(world.machine(i), "suspicions"));
+    let what = format!("suspicions among {n} members when they rise from 1 to 50 ms");
+    bench.figure(
+        what,
+        suspicions.sum::<u64>() as f64,
+        "",
+        Target::AtMost(0.0),
+    );
+    let back = timeouts[240..].iter().position(|timeout| *timeout < 2.0);
+    let back = back.map_or(f64::INFINITY, |probes| probes as f64 + 1.0);
+    let what = "probes until the timeout is back after they fall";
+    bench.figure(what, back, "", Target::AtMost(200.0));
+    bench.chart(chart);
+}
