@@ -30,8 +30,6 @@ pub(crate) struct Links {
     pub(crate) datagram_loss: f64,
     /// The share that is lost of the rest.
     pub(crate) link_loss: f64,
-    /// A longer datagram is lost.
-    pub(crate) datagram_bytes_max: usize,
     /// Whether nothing gets from the first member to the second.
     pub(crate) is_cut: fn(usize, usize) -> bool,
 }
@@ -42,7 +40,6 @@ impl Links {
         delay: (Span(400), Span(600)),
         datagram_loss: 0.0,
         link_loss: 0.0,
-        datagram_bytes_max: DATAGRAM_BYTES_MAX,
         is_cut: |_, _| false,
     };
 }
@@ -253,7 +250,6 @@ impl<O: Overlay> World<O> {
         let machine = &self.members[from].machine;
         let is_datagram = bytes.len() <= DATAGRAM_BYTES_MAX && machine.is_datagram(bytes);
         let loss = match is_datagram {
-            true if bytes.len() > links.datagram_bytes_max => 1.0,
             true => links.datagram_loss,
             false => links.link_loss,
         };

@@ -59,3 +59,28 @@ fn rows_are_written_as_csv() {
          100,5,0,1000000,16,0.00e0,\n"
     );
 }
+
+#[test]
+fn an_experiment_with_an_overlay_writes_its_rows_and_pictures_and_an_unknown_one_is_refused() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (rows, pictures) = (folder.path().join("rows.csv"), folder.path().join("new"));
+    let swim = |experiment: &str| {
+        let words = "consortium lab swim --progress none --members 8 --experiment".split(' ');
+        let mut words: Vec<std::ffi::OsString> = words.map(Into::into).collect();
+        words.extend([experiment.into(), "--csv".into(), rows.clone().into()]);
+        words.extend(["--pictures".into(), pictures.clone().into()]);
+        let cli = parse(words).expect("the words are right");
+        let Verb::Lab(verb) = &cli.verb else {
+            panic!("it is an experiment: {:?}", cli.verb);
+        };
+        run(&cli.common, verb)
+    };
+    swim("1").expect("a missed target is no failure");
+    let read = |path: &Path| std::fs::read_to_string(path).expect("it was written");
+    let row = "1,\"messages that a member sends in a period, 8 members\",2,2.0,1.96 to 2.04,met";
+    assert_eq!(read(&rows).lines().nth(1), Some(row));
+    assert!(read(&pictures.join("swim-load.svg")).starts_with("<svg"));
+    assert!(read(&pictures.join("swim-load.csv")).contains("\nmean,8,2\n"));
+    let refused = swim("11").expect_err("it is HyParView's");
+    assert!(refused.next.ends_with("1,2,3,4,5,6,7,8,9,10"), "{refused}");
+}

@@ -144,7 +144,7 @@ pub(super) fn infection(bench: &mut Bench<'_>) {
             512 => ("backbone81: 6", "backbone81: 8"),
             _ => ("", ""),
         };
-        let what = format!("periods until half have the news, {n} members, {trials} runs");
+        let what = format!("periods until half have the news, {n} members, runs: {trials}");
         bench.figure(what, median, of_median, Target::AtMost(median_most));
         let what = "until the last of any run has it";
         bench.figure(what, last, of_last, Target::AtMost(last_most));

@@ -231,22 +231,14 @@ fn foca_34_nobody_probes_itself_and_no_broadcast_is_glued_to_a_probe() {
 }
 
 #[test]
-fn memberlist_wishes_packet_size_and_timeout_follow_the_network() {
-    let mut run = Run::new(8, 7, &[("link_probe", 0), ("slowdown", 1)]);
-    run.world.links.datagram_bytes_max = 500;
-    run.world.links.delay = (Span::from_ms(40), Span::from_ms(40));
-    let news = |run: &mut Run, zone: u64| {
-        (0..8).for_each(|member| run.notice(member, tag(&zone.to_string())));
-        run.run(2);
-    };
-    (0..20).for_each(|zone| news(&mut run, zone));
-    let failed = run.total("probes_failed");
-    assert!(failed >= 8 * 6, "each member had to learn it: {failed}");
-    (20..40).for_each(|zone| news(&mut run, zone));
-    assert_eq!(run.total("probes_failed"), failed);
-    run.run(200);
-    assert_eq!(run.total("probe_timeout_us"), 8 * 88_000);
-    assert!(run.is_whole());
+fn memberlist_wishes_the_timeout_follows_the_round_trips() {
+    let mut run = Run::new(8, 7, &[]);
+    for (delay_ms, timeout_us) in [(40, 88_000), (100, 220_000), (1, 20_000), (300, 500_000)] {
+        run.world.links.delay = (Span::from_ms(delay_ms), Span::from_ms(delay_ms));
+        run.run(120);
+        assert_eq!(run.total("probe_timeout_us"), 8 * timeout_us);
+    }
+    assert_eq!(run.total("suspicions"), 0);
 }
 
 #[test]

@@ -263,7 +263,7 @@ impl Swim {
         let mut bytes = self.begin(by_link, letter.body, &offers);
         let own = letter.refutes.then_some(self.seal.me());
         let first = [own, letter.tells.then_some(to.id)];
-        self.riding_records(to, first, self.probes.room(now), &mut bytes);
+        self.riding_records(to, first, &mut bytes);
         self.send(to.id, bytes.into(), out);
     }
 

@@ -16,7 +16,9 @@ use crate::committee::MemberId;
 use crate::crypto::Signature;
 use crate::machine::{Span, Time};
 use crate::membership::budget::Share;
-use crate::membership::{Accusation, Liveness, OverlayFaultKind, OverlayOutput};
+use crate::membership::{
+    Accusation, DATAGRAM_BYTES_MAX, Liveness, OverlayFaultKind, OverlayOutput,
+};
 
 /// Records that ride on one packet beside its receiver's own, at most.
 const RIDING_MAX: usize = 8;
@@ -301,7 +303,7 @@ impl Swim {
         if !self.group.is_member {
             return;
         }
-        // Nobody else can raise it, and at one step a period 64 bits outlast the sun.
+        // Nobody else can raise it, and it rises by one at a time: 64 bits are never used up.
         let last = self.table.incarnation(&me).max(refuted.unwrap_or(0));
         let mut word = Word {
             incarnation: last.saturating_add(1),
@@ -334,25 +336,24 @@ impl Swim {
         }
     }
 
-    /// Writes the records of `first`, and then those of the queue, while they fit `room`.
+    /// Writes the records of `first`, and then those of the queue, as far as they fit a datagram.
     pub(super) fn riding_records(
         &mut self,
         to: Sender,
         first: [Option<MemberId>; 2],
-        room: usize,
         bytes: &mut Vec<u8>,
     ) {
-        let (table, accusers, empty) = (&self.table, self.accusers_max(), bytes.len());
-        // Whether it is dealt with: what fits no packet is too, and is left to pulls.
+        let (table, accusers) = (&self.table, self.accusers_max());
+        // Any one record fits, so none blocks the queue.
         let mut write = |id: &MemberId| {
             let before = bytes.len();
             if let Some(entry) = table.get(id) {
-                bytes.reserve(room.saturating_sub(before));
+                bytes.reserve(DATAGRAM_BYTES_MAX - before);
                 entry.record.write(accusers, bytes);
             }
-            let fits = bytes.len() <= room;
+            let fits = bytes.len() <= DATAGRAM_BYTES_MAX;
             bytes.truncate(if fits { bytes.len() } else { before });
-            fits || before == empty
+            fits
         };
         for id in first.iter().flatten() {
             write(id);

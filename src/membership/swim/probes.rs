@@ -16,7 +16,7 @@ use super::turns::Turns;
 use super::{ANSWER, ERRAND, Group, Letter, Out, PERIOD, Sender, Swim, arm};
 use crate::committee::MemberId;
 use crate::machine::{Span, Time};
-use crate::membership::{DATAGRAM_BYTES_MAX, Liveness, OverlayOutput};
+use crate::membership::{Liveness, OverlayOutput};
 
 /// Probes that are made for one other member at a time; it is not answered beyond.
 const ERRANDS_EACH_MAX: usize = 16;
@@ -26,13 +26,6 @@ const ERRANDS_MAX: usize = 256;
 const URGENT_MAX: usize = 16;
 /// Turns that are passed over in a period since their members are gone.
 const SKIPPED_MAX: usize = 256;
-
-/// Bytes of a packet that every path carries, with what the host puts around it.
-const SMALL_BYTES: usize = 420;
-/// After so many larger probes in a row without a direct answer, packets are small for a while.
-const LARGE_LOST_MAX: u8 = 6;
-/// Periods until large packets are tried again.
-const SMALL_PERIODS: u64 = 600;
 
 /// What the failure detector remembers.
 #[derive(Debug, Default)]
@@ -51,9 +44,6 @@ pub(super) struct Probes {
     pub(super) slowdown: u64,
     /// Who sends every broadcast to this observer.
     pub(super) feeder: Option<MemberId>,
-    /// How many large probes were lost since one as large arrived, and the bytes of the least.
-    large_lost: Option<(u8, usize)>,
-    small_until: Time,
 }
 
 #[derive(Debug)]
@@ -63,7 +53,6 @@ struct Probe {
     /// The target's when it was probed: a later one has not failed to answer.
     incarnation: u64,
     sent: Time,
-    bytes: usize,
     /// None until the direct answer is late; then those who were asked and have not said so too.
     helpers: Option<Vec<(MemberId, bool)>>,
 }
@@ -99,14 +88,6 @@ impl Probes {
         self.open.retain(|probe| group.lists(&probe.target));
         self.errands.retain(|errand| group.lists(&errand.asker.0));
         self.feeder = self.feeder.filter(|id| !group.is_member && group.knows(id));
-    }
-
-    /// The bytes that a packet may have.
-    pub(super) fn room(&self, now: Time) -> usize {
-        match now < self.small_until {
-            true => SMALL_BYTES,
-            false => DATAGRAM_BYTES_MAX,
-        }
     }
 
     /// A helper has no answer either, so the way to that helper is not at fault.
@@ -167,7 +148,6 @@ impl Swim {
             self.counts.probes_failed += 1;
             let is_nack_missing = helpers.iter().any(|(_, has_nacked)| !has_nacked);
             self.slow_down(1 + u64::from(is_nack_missing));
-            self.count_large(now, probe, false);
         }
         if self.table.incarnation(&probe.target) == probe.incarnation {
             self.accuse(now, probe.target, out);
@@ -215,21 +195,17 @@ impl Swim {
         }
         let number = self.probes.next_number();
         self.ping(now, target, number, false, out);
-        let Some(OverlayOutput::Send { bytes, .. }) = out.last() else {
-            unreachable!("a probe was just sent");
-        };
-        self.await_answer(now, target, number, bytes.len());
+        self.await_answer(now, target, number);
         true
     }
 
-    fn await_answer(&mut self, now: Time, target: MemberId, number: u64, bytes: usize) {
+    fn await_answer(&mut self, now: Time, target: MemberId, number: u64) {
         self.counts.probes += 1;
         self.probes.open.push(Probe {
             number,
             target,
             incarnation: self.table.incarnation(&target),
             sent: now,
-            bytes,
             helpers: None,
         });
     }
@@ -307,7 +283,6 @@ impl Swim {
             if is_direct {
                 self.probes.round_trips.add(&from, now - probe.sent);
             }
-            self.count_large(now, &probe, is_direct);
             self.probes.slowdown = (self.probes.slowdown - 1).max(1);
             if self.probes.open.is_empty() {
                 out.push(OverlayOutput::Cancel(ANSWER));
@@ -319,23 +294,6 @@ impl Swim {
         if let Some(errand) = index.and_then(|index| self.probes.errands.remove(index)) {
             let (asker, number) = errand.asker;
             self.post(now, Letter::to_member(asker, Body::Ack(number)), out);
-        }
-    }
-
-    /// Learns whether the network carries large datagrams.
-    fn count_large(&mut self, now: Time, probe: &Probe, has_arrived: bool) {
-        let probes = &mut self.probes;
-        if has_arrived {
-            probes
-                .large_lost
-                .take_if(|(_, least)| probe.bytes >= *least);
-        } else if probe.bytes > SMALL_BYTES {
-            let (count, least) = probes.large_lost.unwrap_or((0, usize::MAX));
-            probes.large_lost = Some((count + 1, least.min(probe.bytes)));
-        }
-        let is_enough = |(count, _): &mut (u8, _)| *count == LARGE_LOST_MAX;
-        if probes.large_lost.take_if(is_enough).is_some() {
-            probes.small_until = now + self.settings.periods(SMALL_PERIODS);
         }
     }
 
@@ -444,7 +402,7 @@ impl Swim {
         if let Some(feeder) = self.probes.feeder {
             let number = self.probes.next_number();
             self.post_bare(feeder, Body::Follow(number), (&[], &[]), out);
-            self.await_answer(now, feeder, number, 0);
+            self.await_answer(now, feeder, number);
         }
     }
 
