@@ -79,6 +79,7 @@ pages! {
     internals_gate: "docs/internals/gate.md",
     internals_honeybadger: "docs/internals/honeybadger.md",
     internals_simulator: "docs/internals/simulator.md",
+    internals_swim: "docs/internals/swim.md",
     internals_figures: "docs/internals/figures.md",
     internals_decisions: "docs/internals/decisions.md",
 }
