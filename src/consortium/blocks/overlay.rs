@@ -102,6 +102,8 @@ impl Consortium {
             false => foreign.insert(member),
         };
         if has_changed {
+            // Its silence meant nothing, and an overlay that forgets it never trusts it again.
+            self.catchup.suspect(member, false);
             self.tell_members_again(now, out);
         }
     }

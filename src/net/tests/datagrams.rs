@@ -190,12 +190,15 @@ fn a_port_that_is_taken_for_datagrams_leaves_the_links() {
 fn datagrams_that_stop_arriving_give_way_to_the_link_and_come_back() {
     let (a, b) = open_pair(&[7]);
     b.net.set_keyring(&keyring(&[8]));
-    a.tell(b"lost", true);
-    a.until_route(Route::Link);
+    // Again and again: one loss hides behind a datagram that arrived in the same time.
+    a.until_net("the link", |net| {
+        a.tell(b"lost", true);
+        net.routes()[&id(2)].route == Route::Link
+    });
     b.net.set_keyring(&keyring(&[8, 7]));
     a.until_route(Route::Datagrams);
     let keys = Some(keyring(&[8, 7]).ids());
-    assert_eq!(a.net.routes()[&id(2)].keys, keys, "told with each pong");
+    a.until_net("its keys", |net| net.routes()[&id(2)].keys == keys);
 }
 
 /// The list of things to do of memberlist: nobody finds out how large a packet may be.
