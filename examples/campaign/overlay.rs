@@ -101,7 +101,7 @@ fn idle(dev: &Dev, words: &Words, violations: &mut Vec<String>) -> Value {
     let percents: Vec<f64> = spent().zip(before).map(percent).collect();
     let called_dead = dev.sum(counts, deaths) - deaths_before;
     let held_dead = dev.sum("consortium_overlay_members", r#"state="dead""#);
-    if called_dead + held_dead > 0.0 {
+    if called_dead + held_dead > 0 {
         violations.push(format!(
             "all live, and {called_dead} were called dead, {held_dead} are held for dead"
         ));
@@ -113,6 +113,7 @@ fn idle(dev: &Dev, words: &Words, violations: &mut Vec<String>) -> Value {
         "percent_of_a_core_most": percents.iter().copied().fold(0.0, f64::max),
         "datagrams_sent": datagrams(r#"what="sent""#),
         "datagrams_received": datagrams(r#"what="received""#),
+        "datagrams_lost": datagrams(r#"what="lost""#),
         "called_dead": called_dead,
     })
 }
@@ -185,19 +186,19 @@ impl Dev {
     }
 
     /// A metric with that label, summed over all who live.
-    fn sum(&self, metric: &str, label: &str) -> f64 {
-        let of = |process: &Process| -> f64 {
+    fn sum(&self, metric: &str, label: &str) -> u64 {
+        let of = |process: &Process| -> u64 {
             let text = self.runtime.block_on(process.door().metrics(LIMIT));
             let text = text.expect("who lives answers");
             let is_meant = |line: &&str| line.starts_with(metric) && line.contains(label);
-            let value = |line: &str| line.rsplit(' ').next()?.parse::<f64>().ok();
+            let value = |line: &str| line.rsplit(' ').next()?.parse::<u64>().ok();
             text.lines().filter(is_meant).filter_map(value).sum()
         };
         self.living.iter().map(of).sum()
     }
 
     /// Copies of broadcasts that were new where they came, and those that were not.
-    fn copies(&self) -> (f64, f64) {
+    fn copies(&self) -> (u64, u64) {
         let count = |what| self.sum("consortium_overlay_messages_total", what);
         (count(r#"what="delivered""#), count(r#"what="repeated""#))
     }

@@ -35,6 +35,10 @@ const READY_LIMIT: Duration = Duration::from_secs(30);
 const PROCESS_LIMIT: Duration = Duration::from_millis(500);
 /// Between two looks at members that start, for each four of them.
 const READY_PAUSE: Duration = Duration::from_millis(20);
+/// Processes that start together. Thousands of handshakes at once would all run out of time.
+const AT_ONCE: usize = 16;
+/// What a later one is given for each process that it has to meet, before the next starts.
+const HANDSHAKE_PAUSE: Duration = Duration::from_millis(5);
 /// How long those beyond a quorum are waited for.
 const LATE_LIMIT: Duration = Duration::from_secs(3);
 /// Members of a ledger for which no number was given.
@@ -111,7 +115,7 @@ struct Process {
 impl Processes {
     /// Starts the ledger in `dir`, which is made where it is absent or empty.
     pub(crate) fn start(dir: &Path, ledger_options: &LedgerOptions) -> Result<Self, Failure> {
-        let mut cluster = match known(dir)? {
+        let cluster = match known(dir)? {
             Some(cluster) => {
                 let (here, wanted) = (cluster.members.len(), usize::from(ledger_options.members));
                 if here != wanted && wanted != MEMBERS_USUAL {
@@ -144,23 +148,33 @@ impl Processes {
                 }
             }
         }
-        let mut running = Vec::new();
-        let seats = cluster.members.len();
-        for (number, member) in cluster.all_mut().enumerate() {
-            let process = spawn(member, number < seats)?;
-            member.pid = process.pid;
-            running.push(process);
-        }
-        let dir = dir.to_owned();
-        Ok(Self {
-            dir,
+        let mut processes = Self {
+            dir: dir.to_owned(),
             cluster,
-            running,
-        })
+            running: Vec::new(),
+        };
+        while processes.running.len() < AT_ONCE && processes.start_next()? {}
+        Ok(processes)
     }
 
-    /// Waits until a transaction can be committed, and a little for those beyond a quorum.
+    /// Starts one more; whether there was one.
+    fn start_next(&mut self) -> Result<bool, Failure> {
+        let (number, seats) = (self.running.len(), self.cluster.members.len());
+        let Some(member) = self.cluster.all_mut().nth(number) else {
+            return Ok(false);
+        };
+        let process = spawn(member, number < seats)?;
+        member.pid = process.pid;
+        self.running.push(process);
+        Ok(true)
+    }
+
+    /// Starts the rest, and waits until a transaction can be committed, and a little for those
+    /// beyond a quorum.
     pub(crate) async fn ready(&mut self) -> Result<(), Failure> {
+        while self.start_next()? {
+            sleep(HANDSHAKE_PAUSE * self.count()).await;
+        }
         let start = Instant::now();
         let doors = self.cluster.all().map(|member| Api::new(&member.api));
         let doors: Vec<Api> = doors.collect::<Result<_, _>>()?;
