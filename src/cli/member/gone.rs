@@ -1,4 +1,4 @@
-//! `member remove --gone`: gathers what members' overlays hold against one, and moves its exclusion.
+//! `member remove --gone`: gathers what overlays hold against a member, and moves its exclusion.
 //!
 //! Source: `docs/operate/members.md`. In: an id, what each member's overlay knows. Out: how the
 //! ballot stands. Holds: nothing is moved while half of those who probe the member do not hold it
