@@ -35,7 +35,7 @@ const CRASHES: [(usize, &str, f64); 4] = [
 
 fn crashes(bench: &mut Bench<'_>) {
     let sizes = bench.sizes(&[10_000, 100_000]);
-    let title = format!("The first broadcast after most of {} crashed", sizes[0]);
+    let title = format!("The first broadcast after a crash among {}", sizes[0]);
     let mut chart = Chart::new(
         "hyparview-crash",
         &title,

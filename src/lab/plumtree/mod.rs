@@ -146,8 +146,11 @@ enum Senders {
     All,
 }
 
-/// What iroh-gossip's own simulator gives: members, RMR, LDH and milliseconds.
-const IROH: [(Senders, &str, &[(usize, [f64; 3])]); 3] = [
+/// Members, and for them RMR, LDH and milliseconds.
+type Measured = (usize, [f64; 3]);
+
+/// What iroh-gossip's own simulator gives.
+const IROH: [(Senders, &str, &[Measured]); 3] = [
     (
         Senders::One,
         "one sender",

@@ -219,6 +219,7 @@ impl Network {
     }
 
     /// The counter or gauge of that name of a member.
+    #[cfg(test)]
     pub(crate) fn number(&self, member: usize, name: &str) -> u64 {
         let report = self.world.machine(member).report();
         let mut numbers = report.counters.iter().chain(&report.gauges);

@@ -17,7 +17,7 @@ use crate::committee::MemberId;
 /// The registry's entry.
 pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
     name: "basalt",
-    about: "neighbours from a sample that lying members cannot tilt, however much they send",
+    about: "neighbours from a sample that lying members cannot tilt for long; needs no clocks",
     make: |setup| Box::new(make(&setup)),
 };
 

@@ -64,6 +64,9 @@ const SETTLED_AFTER: u64 = 30;
 /// Bytes that are kept on disk: the overlay's name, the secret and the sketch.
 const KEPT_BYTES: usize = 64 + 32 * SKETCH_MAX;
 
+/// A round, and who pushed in it.
+type Push = (u64, MemberId);
+
 /// An overlay that was told nothing.
 pub(crate) fn make(setup: &OverlaySetup) -> Plumtree {
     Plumtree::new(PLUGIN.name, setup, |post| {
@@ -99,7 +102,7 @@ struct Brahms {
     view: Vec<MemberId>,
     sketch: Sketch,
     /// The pushes of the rounds that count, and those of them that no view was made of yet.
-    pushes: (BTreeSet<(u64, MemberId)>, Vec<(u64, MemberId)>),
+    pushes: (BTreeSet<Push>, Vec<Push>),
     /// Who was pulled from and has not answered.
     asked: Vec<MemberId>,
     /// One peer of each answer.

@@ -268,7 +268,7 @@ impl HyParView {
         }
         match self.onwards(left, [from, newcomer], post) {
             Some(next) => post.send(next, Part::Mesh, &Message::ForwardJoin(newcomer, left - 1)),
-            // A walk that is stuck has not left the newcomer's side: its edge would close a triangle.
+            // A walk that is stuck is still near the newcomer: its edge would close a triangle.
             None if left > 0 => {}
             None if post.is_reached(&newcomer) && !self.active.contains_key(&newcomer) => {
                 self.accept(newcomer, false, post);
