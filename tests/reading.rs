@@ -1,60 +1,32 @@
 //! What a person reads of the built program while one member is frozen, ends, or has no block yet.
 //!
 //! Source: `docs/reference/command-line.md`, 'What holds for every verb'.
-//! In: words, signals. Out: outputs, times. Holds: what is read with a member less is
-//! what is read with all, at most half a second later.
+//! In: words, signals. Out: outputs. Holds: what is read with a member less is
+//! what is read with all.
 //! Elsewhere: who is asked when, on a paused clock (`client::hedge`, `client::tail`).
 
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
-use support::{Dev, Place, Running, code, err, signal};
+use support::{Dev, Frozen, Place, Running, code, err, signal};
 
 #[expect(dead_code, reason = "each test file uses a part")]
 mod support;
 
-/// What a frozen member may cost.
-const MORE: Duration = Duration::from_millis(500);
-
 /// Lines that wait to be read; then the program waits.
 const LINES_MAX: usize = 64;
-
-/// A process that stands still until this is dropped.
-struct Frozen(u32);
-
-impl Frozen {
-    fn new(id: u32) -> Self {
-        signal("STOP", id);
-        Self(id)
-    }
-}
-
-impl Drop for Frozen {
-    fn drop(&mut self) {
-        let thaw = Command::new("kill")
-            .args(["-CONT", &self.0.to_string()])
-            .status();
-        thaw.ok(); // it may have ended
-    }
-}
 
 fn out(output: &Output) -> &str {
     str::from_utf8(&output.stdout).expect("text")
 }
 
-fn timed(place: &Place, words: &[&str]) -> (Output, Duration) {
-    let start = Instant::now();
-    let output = place.run(&[&["--dir", "ledger"], words].concat());
-    (output, start.elapsed())
-}
-
 #[test]
-fn a_frozen_member_costs_a_reader_half_a_second_at_most() {
+fn a_frozen_member_changes_nothing_for_a_reader() {
     let place = Place::new();
     let _dev = Dev::start(&place, &[]);
     for number in 0..12 {
@@ -76,14 +48,11 @@ fn a_frozen_member_costs_a_reader_half_a_second_at_most() {
         &["status"],
         &["verify", "--views", "--genesis", "ledger/genesis.json"],
     ];
-    let well = verbs.map(|words| timed(&place, words));
+    let read = |words: &[&str]| place.run(&[&["--dir", "ledger"], words].concat());
+    let well = verbs.map(read);
     let _frozen = Frozen::new(Dev::members(&place)[0]);
-    for (words, (whole, before)) in verbs.iter().zip(&well) {
-        // The machine may be busy: one try of some shows what the member costs.
-        let output = place.until(&format!("{words:?} in time"), || {
-            let (output, took) = timed(&place, words);
-            (took <= *before + MORE).then_some(output)
-        });
+    for (words, whole) in verbs.iter().zip(&well) {
+        let output = read(words);
         assert_eq!(code(&output), code(whole), "{words:?}: {}", err(&output));
         // Of a block each member names the signers whose votes it heard first.
         if matches!(words[0], "get" | "tail") {

@@ -17,7 +17,7 @@ use super::{Api, AskError, Client, ClientError, Members, Shared};
 use crate::api::{Problem, Value};
 use crate::blocks::Genesis;
 use crate::blocks::proof::Proof;
-use crate::committee::Height;
+use crate::committee::{Height, Sizes};
 use crate::crypto::Digest;
 
 /// What the ledger held under a key at a certified height.
@@ -123,7 +123,13 @@ where
         }
     };
     let left = limit.saturating_sub(start.elapsed());
-    let answers = hedge.every(left, settle).await.into_iter().flatten();
+    // Any n − f have a correct one that stored whatever is durable: absence needs no more of them.
+    let enough = match &first {
+        Ok(found) if found.height() >= known => hedge.count() - Sizes::of(hedge.count()).f,
+        Ok(_) | Err(_) => hedge.count(),
+    };
+    let answers = hedge.until(enough, left, settle).await;
+    let answers = answers.into_iter().flatten();
     let (mut proved, mut refused) = (Vec::new(), Vec::new());
     for answer in answers {
         match answer {

@@ -105,6 +105,19 @@ impl Hedge {
     where
         F: Future<Output = Result<T, AskError>>,
     {
+        self.until(self.count, limit, question).await
+    }
+
+    /// As [`Hedge::every`], and nobody is waited for once `enough` have answered.
+    pub(super) async fn until<T, F>(
+        &self,
+        enough: usize,
+        limit: Duration,
+        question: impl Fn(usize, Duration) -> F,
+    ) -> Vec<Result<T, AskError>>
+    where
+        F: Future<Output = Result<T, AskError>>,
+    {
         let start = Instant::now();
         let (deadline, mut ends_at) = (start + limit, start + limit);
         let ask = |member| {
@@ -122,6 +135,9 @@ impl Hedge {
                         ends_at = others_until(start, start.elapsed()).min(deadline);
                     }
                     answers[member] = answer;
+                    if answers.iter().flatten().count() >= enough {
+                        return answers;
+                    }
                 }
                 () = sleep_until(ends_at), if !asks.is_empty() => return answers,
                 else => return answers,

@@ -206,6 +206,25 @@ pub(crate) fn signal(name: &str, id: u32) {
     assert!(sent.expect("kill runs").success(), "{name} to {id}");
 }
 
+/// A process that stands still until this is dropped.
+pub(crate) struct Frozen(u32);
+
+impl Frozen {
+    pub(crate) fn new(id: u32) -> Self {
+        signal("STOP", id);
+        Self(id)
+    }
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        let thaw = Command::new("kill")
+            .args(["-CONT", &self.0.to_string()])
+            .status();
+        thaw.ok(); // it may have ended
+    }
+}
+
 /// A process that ends with the test.
 pub(crate) struct Running(pub(crate) Child);
 

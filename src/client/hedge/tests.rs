@@ -46,6 +46,19 @@ async fn first(hedge: &Hedge, acts: [Acts; 4]) -> (Result<usize, Option<u16>>, u
 }
 
 #[tokio::test(start_paused = true)]
+async fn nobody_is_waited_for_once_enough_have_answered() {
+    for (acts, want_ms) in [
+        ([Silent, Answers(5), Answers(9), Answers(7)], 9),
+        ([Silent, Breaks(1), Answers(9), Answers(7)], 350),
+    ] {
+        let (hedge, start) = (Hedge::new(4), Instant::now());
+        let told = hedge.until(3, LIMIT, |member, _| act(member, acts[member]));
+        assert_eq!(told.await[0], Err(AskError::Silent));
+        assert_eq!(start.elapsed().as_millis(), want_ms);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_question_takes_a_moment_more_whatever_one_member_does() {
     let cases = [
         ([Answers(5); 4], Ok(0), 5),
