@@ -4,6 +4,8 @@
 //! Holds: everything is checked before anything changes; outside of spaces the operations of `kv`
 //! have the outcomes that they have there. Elsewhere: who may (`rights`), the state (`draft`).
 
+use std::fmt::Write;
+
 use bytes::Bytes;
 
 use super::super::kv::{self, outcome};
@@ -11,6 +13,7 @@ use super::super::map::value_digest;
 use super::super::{Block, Outcome, Signer, Signers};
 use super::draft::Draft;
 use super::operation::{Code, Condition, Operation, Transaction};
+use super::reserved::{self, Effect, is_reserved};
 use super::rights::{Spaces, refused};
 use super::rows::{self, ENTRY, Head, SPACE, Version};
 use super::space::{Keep, Space};
@@ -32,7 +35,7 @@ impl Step<'_> {
     pub(super) fn run(mut self, bytes: &[u8]) -> Outcome {
         let done = if Operation::is_meant(bytes) {
             let read = Operation::from_bytes(bytes).ok();
-            read.map(|read| self.act(read).map(|()| Bytes::new()))
+            read.map(|read| self.act(read))
         } else {
             let read = kv::Operation::from_bytes(bytes).ok();
             read.map(|read| self.act_as_kv(read))
@@ -56,6 +59,9 @@ impl Step<'_> {
             kv::Operation::Put { key, value: new }
             | kv::Operation::CompareAndSet { key, new, .. } => (key, Some(new)),
         };
+        if is_reserved(key) {
+            return Err(reserved::refusal());
+        }
         let head = self.allowed(key, new)?;
         let present = value(&head);
         let told = match operation {
@@ -80,11 +86,12 @@ impl Step<'_> {
         Ok(Bytes::from_static(told))
     }
 
-    fn act(&mut self, operation: Operation) -> Result<(), Outcome> {
+    fn act(&mut self, operation: Operation) -> Result<Bytes, Outcome> {
         let (signer, signers) = (self.signer, self.signers);
         match operation {
-            Operation::Transact(transaction) => self.transact(transaction)?,
+            Operation::Transact(transaction) => return self.transact(transaction),
             Operation::CreateSpace(prefix, rules) => {
+                reserved::check_space(&prefix, signer)?;
                 let space = self.spaces.created((prefix, rules), signer, signers)?;
                 self.clear(&space.prefix)?;
                 self.set_space(space);
@@ -105,10 +112,10 @@ impl Step<'_> {
                 self.draft.set_head(&key, &head);
             }
         }
-        Ok(())
+        Ok(Bytes::new())
     }
 
-    fn transact(&mut self, transaction: Transaction) -> Result<(), Outcome> {
+    fn transact(&mut self, transaction: Transaction) -> Result<Bytes, Outcome> {
         for (key, new) in &transaction.changes {
             self.allowed(key, new.as_deref())?;
         }
@@ -126,14 +133,21 @@ impl Step<'_> {
                 ));
             }
         }
+        let is_told = transaction.changes.iter().any(|(key, _)| is_reserved(key));
+        let mut told = String::new();
         // Read again, since thousands of long values should not be in memory at once.
         for (key, new) in transaction.changes {
             let head = self.draft.head(&key);
-            if new.is_some() || value(&head).is_some() {
+            let version = head.as_ref().map_or(0, |head| head.version.number) + 1;
+            let effect = Effect::of(version, value(&head).is_some(), new.is_some());
+            if effect != Effect::Nothing {
                 self.write(&key, head, new);
             }
+            if is_told {
+                write!(told, "{effect} ").expect("text");
+            }
         }
-        Ok(())
+        Ok(Bytes::copy_from_slice(told.trim_end().as_bytes()))
     }
 
     /// What stands under `key`, if the signer may make `new` of it.
@@ -142,6 +156,8 @@ impl Step<'_> {
         if let Some(space) = self.spaces.of(key) {
             space.check_writer(self.signer)?;
             space.check_change(value(&head), new)?;
+        } else if is_reserved(key) {
+            return Err(reserved::refusal());
         }
         match new.is_some() && self.draft.is_full() {
             true => Err(bare(kv::Code::Full)),

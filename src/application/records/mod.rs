@@ -24,6 +24,7 @@ mod operation;
 mod parameters;
 mod proof;
 mod query;
+mod reserved;
 mod rights;
 mod rows;
 mod space;
@@ -49,6 +50,7 @@ pub use self::proof::check_answer;
 pub use self::query::{
     Answer, Difference, Entry, LIMIT, LIMIT_MAX, Moment, MomentError, Next, Query, Range,
 };
+pub use self::reserved::{Effect, TABLES};
 pub use self::rights::SPACES_MAX;
 use self::rights::Spaces;
 pub use self::rows::Version;

@@ -261,6 +261,39 @@ fn a_forgettable_space_takes_digests_and_its_owner_has_them_forgotten() {
 }
 
 #[test]
+fn the_keys_of_a_members_tables_are_its_own_from_the_beginning() {
+    let mut ledger = Ledger::new();
+    let space = |prefix| create(prefix, &["alice"], json!({}));
+    let all = |changes: &[Value]| json!({"transact": {"do": changes}});
+    let (a, b) = ("_tables/alice/a", "_tables/alice/b");
+    for (who, operation, want) in [
+        ("bob", put(a, "1"), "denied"),
+        ("alice", all(&[put(a, "1")]), "denied"),
+        ("bob", space("_tables/alice/"), "denied"),
+        ("bob", space("_tables/"), "denied"),
+        ("bob", space("_"), "denied"),
+        ("alice", space("_tables/alice/x"), "denied"),
+        ("bob", space("_table/"), "done"),
+        ("alice/share", space("_tables/alice/"), "done"),
+        ("alice", put(a, "1"), "denied"),
+        ("bob", all(&[put(a, "1")]), "denied"),
+    ] {
+        assert_eq!(ledger.says(who, operation.clone()), want, "{operation}");
+    }
+    for (changes, want) in [
+        ([put(a, "1"), del(b)], "c1 -"),
+        ([put(a, "2"), put(b, "1")], "u2 c1"),
+        ([del(a), put("open", "1")], "d3 c1"),
+        ([put(b, "1"), put(a, "3")], "u2 c4"),
+    ] {
+        assert_eq!(ledger.does("alice", all(&changes)).bytes, want);
+        let read = want.split(' ').map(|word| word.parse().expect("an effect"));
+        let again: Vec<String> = read.map(|effect: Effect| effect.to_string()).collect();
+        assert_eq!(again.join(" "), want);
+    }
+}
+
+#[test]
 fn a_full_state_refuses_puts_and_takes_deletes() {
     let mut ledger = Ledger::new();
     ledger.records.draft.rows_bytes_max = 50;
