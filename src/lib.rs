@@ -54,7 +54,7 @@
 //!
 //! | floor | modules |
 //! |---|---|
-//! | 4 processes | `node`, `client`, `sim`, `cli` |
+//! | 4 processes | `node`, `client`, `tables`, `postgres`, `sim`, `cli` |
 //! | 3 adapters | `storage`, `net`, `api`, `application` |
 //! | 2 replica | `consortium` |
 //! | 1 protocols | `fsm`, `consensus`, `membership`, `checkpoint`, `bootstrap` |
@@ -78,9 +78,12 @@ pub mod membership;
 pub mod mutants;
 pub mod net;
 pub mod node;
+#[cfg(feature = "postgres")]
+mod postgres;
 mod renamed;
 pub mod sim;
 pub mod storage;
+pub mod tables;
 
 /// Compiles the Rust in these pages with the documentation tests.
 #[cfg(doctest)]

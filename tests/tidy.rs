@@ -24,7 +24,7 @@ const FLOORS: [&[&str]; 5] = [
     &["fsm", "consensus", "membership", "checkpoint", "bootstrap"],
     &["consortium"],
     &["storage", "net", "api", "application"],
-    &["node", "client", "sim", "lab", "cli"],
+    &["node", "client", "tables", "postgres", "sim", "lab", "cli"],
 ];
 
 /// The arrows allowed on one floor.
@@ -37,6 +37,11 @@ const SAME_FLOOR: &[(&str, &str)] = &[
     ("consensus", "fsm"),
     ("membership", "consensus"),
     ("sim", "client"),
+    ("tables", "client"),
+    ("postgres", "client"),
+    ("postgres", "tables"),
+    ("cli", "postgres"),
+    ("cli", "tables"),
     ("cli", "node"),
     ("cli", "client"),
     ("cli", "sim"),

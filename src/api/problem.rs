@@ -204,7 +204,7 @@ impl Problem {
     }
 
     /// Whether the same request may be answered later, here.
-    pub(super) fn passes(&self) -> bool {
+    pub(crate) fn passes(&self) -> bool {
         self.status >= 500 || matches!(self.status, 408 | 429)
     }
 

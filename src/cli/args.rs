@@ -25,6 +25,7 @@ use super::restore::RestoreArgs;
 use super::signing::Signing;
 use super::simulate::SimulateArgs;
 use super::start::StartArgs;
+use super::tables::TablesVerb;
 use crate::application::records::Moment;
 
 /// The program's arguments.
@@ -103,6 +104,8 @@ pub(crate) enum Verb {
     Ledger(LedgerVerb),
     #[command(flatten)]
     Records(RecordsVerb),
+    #[command(flatten)]
+    Tables(TablesVerb),
     #[command(flatten)]
     Member(MemberVerb),
     #[command(flatten)]

@@ -39,6 +39,7 @@ mod submit;
 mod submit_line;
 mod submit_lines;
 mod system_errors;
+mod tables;
 mod target;
 mod tools;
 mod typed_commands;
@@ -112,6 +113,7 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
         },
         Verb::Records(verb) => on_runtime(records::run(&common, &verb)),
         Verb::Overlay(verb) => on_runtime(overlay::run(&common, &verb)),
+        Verb::Tables(verb) => tables::run(&common, &verb),
         Verb::Lab(verb) => lab::run(&common, &verb),
         Verb::Tool(verb) => match verb {
             ToolVerb::Verify(args) => verify::run(&common, &args),

@@ -18,6 +18,7 @@ use super::args::Common;
 use super::chance;
 use super::failure::Failure;
 use super::output::{Output, short, table};
+use super::tables::standing;
 use super::target::{Target, Targets, nobody};
 use super::typed_commands::said_at;
 use crate::api::{
@@ -132,6 +133,9 @@ struct Part {
     #[serde(skip_serializing_if = "Option::is_none")]
     clocks: Option<Clocks>,
     version: Option<String>,
+    /// The programs that share or apply tables with its folder, where that is on this machine.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    databases: Vec<standing::Standing>,
 }
 
 pub(crate) async fn run(common: &Common) -> Result<ExitCode, Failure> {
@@ -149,6 +153,7 @@ pub(crate) async fn run(common: &Common) -> Result<ExitCode, Failure> {
         let surroundings = surroundings.ok().filter(|_| row.reachable);
         row.part
             .place(member.dir(common), surroundings.unwrap_or_default());
+        row.part.databases = member.dir(common).map(standing::read).unwrap_or_default();
     }
     Output::new(common).document(&WithChance::new(&report, chance), |_| {
         chance::below(report.table(), chance)
@@ -266,6 +271,7 @@ impl Row {
             warnings: Vec::new(),
             clocks: None,
             version: Some(status.version.clone()),
+            databases: Vec::new(),
         };
     }
 }
@@ -372,6 +378,9 @@ impl Report {
         for row in &self.members {
             for said in row.part.note.iter().chain(&row.part.warnings) {
                 text += &format!("\n{}: {said}", row.name);
+            }
+            for standing in &row.part.databases {
+                text += &format!("\n{}: {standing}", row.name);
             }
             if let Some(bootstrap) = &row.bootstrap {
                 text += &format!("\n{}: {}", row.name, progress(bootstrap));

@@ -174,6 +174,18 @@ impl Client {
     ///
     /// Errors: [`ClientError`].
     pub async fn submit(&self, operation: Bytes, wait: Wait) -> Result<Submitted, ClientError> {
+        let told = self.enqueue(operation, wait).await?;
+        let submitted = told.await.map_err(|_| ClientError::Closed)??;
+        Ok(*submitted)
+    }
+
+    /// Puts `operation` behind those that wait; with one group under way they execute in this
+    /// order, unless one is given up.
+    pub(crate) async fn enqueue(
+        &self,
+        operation: Bytes,
+        wait: Wait,
+    ) -> Result<oneshot::Receiver<Result<Box<Submitted>, ClientError>>, ClientError> {
         self.shared.check_length(&operation)?;
         let (tell, told) = oneshot::channel();
         let job = Job {
@@ -182,9 +194,7 @@ impl Client {
             tell,
         };
         let queued = self.queue.send(job).await;
-        queued.map_err(|_| ClientError::Closed)?;
-        let submitted = told.await.map_err(|_| ClientError::Closed)??;
-        Ok(*submitted)
+        queued.map(|()| told).map_err(|_| ClientError::Closed)
     }
 
     /// Submits `operation` under `id`: by whichever process of `keystore` it is sent, it executes

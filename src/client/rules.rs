@@ -84,7 +84,7 @@ impl Rules {
     }
 
     /// The document that everything is checked against.
-    pub(super) fn genesis(&self) -> Option<&Genesis> {
+    pub(crate) fn genesis(&self) -> Option<&Genesis> {
         self.genesis.as_deref()
     }
 

@@ -20,8 +20,10 @@ use super::super::records::key_of;
 use super::super::submit::shown;
 use super::super::target::{OTHER_LEDGER, QUICK, Targets};
 use crate::api::{Chosen, CloudEvent, DetailedEvent, Event, EventFilter, Whose};
+use crate::application::records::TABLES;
 use crate::client::AskError;
 use crate::crypto::Digest;
+use crate::tables::{Part, row_events};
 
 /// Transactions that `tail` shows without `--from` and `--follow`.
 const LAST: usize = 10;
@@ -49,6 +51,9 @@ pub(crate) struct TailArgs {
     /// Prints each in a form that other programs know, whatever --output says.
     #[arg(long, value_enum)]
     format: Option<Form>,
+    /// Instead of transactions, each row of a shared table that they change: before and after.
+    #[arg(long, requires = "format")]
+    rows: bool,
 }
 
 /// A form of events.
@@ -67,6 +72,10 @@ struct Reach {
 
 pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, Failure> {
     let prefix = key_of(args.prefix.as_deref().unwrap_or_default(), args.hex)?;
+    let prefix = match args.rows && prefix.is_empty() {
+        true => TABLES.into(),
+        false => prefix,
+    };
     let filter = EventFilter::new(prefix, args.signer.clone());
     let targets = Targets::find(common)?;
     let output = Output::new(common);
@@ -84,9 +93,26 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
         Some(Form::Cloudevents) => chance::present(&targets).await,
         None => None,
     };
-    let print = |event: DetailedEvent| match args.format {
-        None => output.line(&event, row),
-        Some(Form::Cloudevents) => {
+    let rules = match args.rows {
+        true => Some(targets.rules().await?),
+        false => None,
+    };
+    let print = async |event: DetailedEvent| match (args.format, &rules) {
+        (None, _) => output.line(&event, row),
+        (Some(Form::Cloudevents), Some(rules)) => {
+            let parts = Part::of_event(&event, |_| true).unwrap_or_else(|why| {
+                say(format!(
+                    "note: transaction {} is passed over: {why}",
+                    event.event.sequence
+                ));
+                Default::default()
+            });
+            let rows = row_events((&event, &parts), &filter.prefix, (targets.asks(), rules)).await;
+            let rows = rows.map_err(|heard| targets.in_vain(&heard))?;
+            let lines: String = rows.iter().map(|row| format!("{row}\n")).collect();
+            output.bytes(lines.as_bytes())
+        }
+        (Some(Form::Cloudevents), None) => {
             let json = serde_json::to_string(&CloudEvent::new(&chain, &event, chance));
             output.lines(&json.expect("an event of strings and numbers has a JSON form"))
         }
@@ -98,8 +124,9 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
         (from, true) => from.unwrap_or(kept.end)..u64::MAX,
         (Some(from), false) => from..kept.end,
         (None, false) => {
-            let last = last(&targets, &filter, kept).await?;
-            last.into_iter().try_for_each(print)?;
+            for event in last(&targets, &filter, kept).await? {
+                print(event).await?;
+            }
             return Ok(ExitCode::SUCCESS);
         }
     };
@@ -141,7 +168,7 @@ async fn last(
     while found.len() < LAST && end > kept.start {
         let from = end.saturating_sub(count).max(kept.start);
         let mut earlier = VecDeque::new();
-        read(targets, filter, from..end, |event| {
+        read(targets, filter, from..end, async |event| {
             earlier.push_back(event);
             if earlier.len() + found.len() > LAST {
                 earlier.pop_front();
@@ -163,7 +190,8 @@ pub(crate) async fn follow(
     mut take: impl FnMut(Event) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let all = EventFilter::default();
-    read(targets, &all, from..end, |detailed| take(detailed.event)).await
+    let take = async |detailed: DetailedEvent| take(detailed.event);
+    read(targets, &all, from..end, take).await
 }
 
 /// Gives the events of `sequences` that `filter` takes to `take`, from whichever member has them.
@@ -174,7 +202,7 @@ async fn read(
     targets: &Targets,
     filter: &EventFilter,
     sequences: Range<u64>,
-    mut take: impl FnMut(DetailedEvent) -> Result<(), Failure>,
+    mut take: impl AsyncFnMut(DetailedEvent) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut events = targets.events(sequences.start).only(filter.clone());
     while events.position() < sequences.end {
@@ -186,7 +214,7 @@ async fn read(
             },
         };
         if let Chosen::Event(event) = step.map_err(|error| targets.in_vain(&error))? {
-            take(*event)?;
+            take(*event).await?;
         }
     }
     Ok(())

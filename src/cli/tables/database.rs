@@ -1,0 +1,270 @@
+//! `share` and `apply`: their flags, whose tables are meant, and how the programs end.
+//!
+//! Source: `docs/use/postgres.md`. In: words. Out: a plan for `postgres`, an exit code.
+//! Holds: no message has the connection string. Elsewhere: what is told meanwhile (`report`).
+
+use std::cell::Cell;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Args;
+
+use super::super::args::Common;
+use super::super::dev::Signals;
+use super::super::failure::Failure;
+use super::super::node_access;
+use super::super::output::{Output, say, table};
+use super::super::signing::Signing;
+use super::super::target::Targets;
+use super::report::Reporter;
+use crate::application::records;
+use crate::client::{Options, Rules};
+use crate::crypto::PublicKey;
+use crate::postgres::apply::{self, Checked};
+use crate::postgres::share::{self, Choice};
+use crate::postgres::{Address, Halt, Ledger};
+
+/// What both understand.
+#[derive(Debug, Args)]
+struct DatabaseArgs {
+    /// As psql takes it: postgres://USER@HOST/NAME?sslmode=verify-full, key=value pairs, or a name.
+    database: String,
+    /// Serves /metrics at this address.
+    #[arg(long, value_name = "ADDRESS")]
+    metrics: Option<SocketAddr>,
+}
+
+/// `share`.
+#[derive(Debug, Args)]
+pub(crate) struct ShareArgs {
+    #[command(flatten)]
+    at: DatabaseArgs,
+    /// The tables, with commas; one that is named no more stays on the ledger as it was.
+    #[arg(long, value_delimiter = ',', required_unless_present_any = ["publication", "end"])]
+    tables: Vec<String>,
+    /// Instead, the tables of a publication of your own, with its column lists and row filters.
+    #[arg(long, value_name = "NAME", conflicts_with = "tables")]
+    publication: Option<String>,
+    /// Shares a row that is too large without its longest values, instead of stopping.
+    #[arg(long)]
+    leave_out: bool,
+    /// Gives the slot up once it keeps so much of the database's log.
+    #[arg(long, value_name = "MIB", default_value_t = 10_240)]
+    keep_mib: u32,
+    /// Begins with a new slot, and shares how the tables differ from the ledger.
+    #[arg(long)]
+    again: bool,
+    /// Removes the slot and the publication, and ends; what was shared stays.
+    #[arg(long, conflicts_with = "again")]
+    end: bool,
+    #[command(flatten)]
+    signing: Signing,
+}
+
+/// `apply`.
+#[derive(Debug, Args)]
+pub(crate) struct ApplyArgs {
+    #[command(flatten)]
+    at: DatabaseArgs,
+    /// Keeps each version in consortium.history, for consortium.as_of.
+    #[arg(long)]
+    history: bool,
+    /// Members whose tables are left out, beside the one in --dir.
+    #[arg(long, value_name = "MEMBERS", value_delimiter = ',')]
+    except: Vec<String>,
+    /// Begins by filling the copies anew from the certified state.
+    #[arg(long)]
+    again: bool,
+    /// Compares whole copies with the certified state, and ends; exit 4 where they differ.
+    #[arg(long, conflicts_with = "again")]
+    check: bool,
+}
+
+/// Runs `act`, whose steps follow each other: a second thread would only pass them to and fro.
+pub(super) fn on_one_thread<T>(
+    act: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let built = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let none = |error| Failure::refused(format!("no runtime: {error}"), "check ulimit -n");
+    built.map_err(none)?.block_on(act)
+}
+
+pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode, Failure> {
+    let common = &args.signing.of_member(common)?;
+    let (address, (targets, ledger)) = (args.at.address()?, ledger(common)?);
+    let (dir, own) = own_member(common)?.unzip();
+    if own.is_none() && args.signing.key.is_none() {
+        let next = "name its folder with --dir, or sign with a client that it lists: --key NAME";
+        return Err(Failure::usage("whose tables these are is not said", next));
+    }
+    let secret = args.signing.or_member(common, None)?;
+    let owner = owner(&targets, secret.public(), own).await?;
+    let report = Reporter::new(common, dir.as_deref(), "share", address.database());
+    if args.end {
+        say(
+            match share::end(&address, (ledger.rules.chain(), &owner), &report).await? {
+                true => {
+                    "the slot and the publication are removed; what was shared stays on the ledger"
+                }
+                false => "this database has no slot and no publication of this member and ledger",
+            },
+        );
+        report.remove_file();
+        return Ok(ExitCode::SUCCESS);
+    }
+    let options = Options {
+        limit: targets.limit,
+        ..Options::default()
+    };
+    let bounds = targets.need_genesis()?.parameters.bounds();
+    let own = || Choice::Tables(args.tables.clone());
+    let plan = share::Plan {
+        address,
+        choice: args
+            .publication
+            .clone()
+            .map_or_else(own, Choice::Publication),
+        owner,
+        ledger,
+        client: targets.client_of(secret, options).await?,
+        operation_bytes_max: bounds.transaction_bytes_max,
+        leaves_out: args.leave_out,
+        kept_bytes_max: u64::from(args.keep_mib) << 20,
+        is_again: Cell::new(args.again),
+        report: &report,
+    };
+    args.at.until_ended(&report, share::run(&plan)).await
+}
+
+pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<ExitCode, Failure> {
+    let (address, (_, ledger)) = (args.at.address()?, ledger(common)?);
+    let (dir, own) = own_member(common)?.unzip();
+    let report = Reporter::new(common, dir.as_deref(), "apply", address.database());
+    let plan = apply::Plan {
+        address,
+        ledger,
+        excepted: args.except.iter().cloned().chain(own).collect(),
+        has_history: args.history,
+        is_again: Cell::new(args.again),
+        report: &report,
+    };
+    if args.check {
+        return print(common, &apply::check(plan).await?);
+    }
+    let ended = args.at.until_ended(&report, apply::run(&plan)).await;
+    ended.inspect(|_| report.remove_file())
+}
+
+impl DatabaseArgs {
+    fn address(&self) -> Result<Address, Failure> {
+        Address::parse(&self.database).map_err(|why| {
+            let next =
+                "it looks like postgres://USER@HOST/NAME, or postgres:///NAME for this machine";
+            Failure::usage(format!("the database's address: {why}"), next)
+        })
+    }
+
+    /// Does `work` until it stops, or a signal comes.
+    async fn until_ended(
+        &self,
+        report: &Reporter<'_>,
+        work: impl Future<Output = Halt>,
+    ) -> Result<ExitCode, Failure> {
+        let mut signals = Signals::listen()?;
+        if let Some(address) = self.metrics {
+            report.serve(address).await?;
+        }
+        let failure = tokio::select! {
+            halt = work => Some(Failure::from(halt)),
+            () = signals.any() => None,
+            never = report.keep_file() => match never {},
+        };
+        report.close(failure.as_ref().map(|failure| failure.what.clone()));
+        failure.map_or(Ok(ExitCode::SUCCESS), Err)
+    }
+}
+
+fn ledger(common: &Common) -> Result<(Targets, Ledger), Failure> {
+    let targets = Targets::find(common)?;
+    let rules = Rules::of(targets.need_genesis()?)?;
+    if targets.application() != records::PLUGIN.name {
+        let what = format!(
+            "this ledger runs {}, which has no tables",
+            targets.application()
+        );
+        return Err(Failure::refused(
+            what,
+            "found one with --application records",
+        ));
+    }
+    let members = targets.asks().clone();
+    Ok((targets, Ledger { members, rules }))
+}
+
+/// The folder and the name of the member in `--dir`, if that is a member's.
+fn own_member(common: &Common) -> Result<Option<(PathBuf, String)>, Failure> {
+    let dir = common.dir.clone().unwrap_or_else(|| ".".into());
+    match node_access::has_keys(&dir) {
+        true => node_access::known_member(&dir).map(|known| Some((dir, known.name))),
+        false => Ok(None),
+    }
+}
+
+/// The member that answers for `key`; where the ledger is away, the one whose folder is `own`.
+async fn owner(targets: &Targets, key: PublicKey, own: Option<String>) -> Result<String, Failure> {
+    let named = match targets
+        .first(async |api, limit| api.signers(limit).await)
+        .await
+    {
+        Ok(named) => named,
+        Err(failure) => return own.ok_or(failure),
+    };
+    let signer = named.signers.into_iter().find(|signer| signer.key == key);
+    signer.map(|signer| signer.member).ok_or_else(|| {
+        let next = "have a member list it: consortium client add NAME KEY --dir MEMBER_DIR";
+        Failure::refused(format!("the key {key} is no member's"), next)
+    })
+}
+
+fn print(common: &Common, checked: &[Checked]) -> Result<ExitCode, Failure> {
+    Output::new(common).document(&checked, |checked| {
+        let heads = ["table", "height", "behind", "rows", "differences"];
+        let cells = |it: &Checked| {
+            let numbers = [it.height, it.behind, it.rows, it.differences_count];
+            let name = it.table.escape_debug().to_string();
+            [name]
+                .into_iter()
+                .chain(numbers.map(|it| it.to_string()))
+                .collect()
+        };
+        let mut text = table(&heads, &checked.iter().map(cells).collect::<Vec<_>>());
+        for Checked {
+            table, differences, ..
+        } in *checked
+        {
+            for (key, how) in differences {
+                text += &format!("\n{} {}: {how}", table.escape_debug(), key.escape_debug());
+            }
+        }
+        text
+    })?;
+    match checked.iter().all(|it| it.differences_count == 0) {
+        true => Ok(ExitCode::SUCCESS),
+        false => Err(Failure::violation(
+            "the copies are not what the ledger certifies",
+            "find out who changed them; consortium apply URL --again fills them anew",
+        )),
+    }
+}
+
+impl From<Halt> for Failure {
+    fn from(halt: Halt) -> Self {
+        match halt {
+            Halt::Passing(what) => Self::refused(what, "try again once that is over"),
+            Halt::Stop(what, next) => Self::refused(what, next),
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Tells how `share` and `apply` get on: on standard error, as metrics, and in a file for `status`.
+//!
+//! Source: `docs/use/postgres.md`. In: notes, progress, lag. Out: text.
+//! Holds: the same thing is said once. Elsewhere: what is measured (`postgres`).
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::header::CONTENT_TYPE;
+use axum::routing::get;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+
+use super::super::args::Common;
+use super::super::failure::Failure;
+use super::super::output::{Meter, say};
+use super::standing::{FOLDER, Standing};
+use crate::postgres::{Lag, Report};
+
+const WRITE_EVERY: Duration = Duration::from_secs(1);
+const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// Hears of one program's work.
+pub(super) struct Reporter<'a> {
+    common: &'a Common,
+    /// Where `status` looks; none without a member's folder.
+    path: Option<PathBuf>,
+    standing: watch::Sender<Standing>,
+    meter: RefCell<Option<Meter>>,
+    said: RefCell<BTreeSet<String>>,
+}
+
+impl<'a> Reporter<'a> {
+    pub(super) fn new(common: &'a Common, dir: Option<&Path>, verb: &str, database: &str) -> Self {
+        let name = utf8_percent_encode(database, NON_ALPHANUMERIC);
+        let standing = Standing {
+            verb: verb.into(),
+            database: database.into(),
+            running: true,
+            ..Standing::default()
+        };
+        Self {
+            common,
+            path: dir.map(|dir| dir.join(FOLDER).join(format!("{verb}-{name}.json"))),
+            standing: watch::Sender::new(standing),
+            meter: RefCell::default(),
+            said: RefCell::default(),
+        }
+    }
+
+    /// Answers `GET /metrics` at `address` from now on.
+    pub(super) async fn serve(&self, address: SocketAddr) -> Result<(), Failure> {
+        let listener = TcpListener::bind(address).await.map_err(|error| {
+            Failure::refused(format!("{address}: {error}"), "give --metrics a free port")
+        })?;
+        say(format!(
+            "metrics at http://{}/metrics",
+            listener.local_addr()?
+        ));
+        let standing = self.standing.subscribe();
+        let scrape = async move || ([(CONTENT_TYPE, OPENMETRICS)], metrics(&standing.borrow()));
+        let routes = Router::new().route("/metrics", get(scrape));
+        tokio::spawn(axum::serve(listener, routes).into_future());
+        Ok(())
+    }
+
+    /// Keeps the file current.
+    pub(super) async fn keep_file(&self) -> Infallible {
+        loop {
+            self.write();
+            tokio::time::sleep(WRITE_EVERY).await;
+        }
+    }
+
+    /// The program ends, maybe for a `trouble`.
+    pub(super) fn close(&self, trouble: Option<String>) {
+        self.end();
+        let close = |it: &mut Standing| (it.running, it.trouble) = (false, trouble);
+        self.standing.send_modify(close);
+        self.write();
+    }
+
+    /// Nothing is left that `status` should tell of.
+    pub(super) fn remove_file(&self) {
+        let _was_not_there = self.path.as_ref().map(fs::remove_file);
+    }
+
+    fn write(&self) {
+        let Some(path) = &self.path else {
+            return;
+        };
+        let json = serde_json::to_vec(&*self.standing.borrow());
+        let draft = path.with_extension(std::process::id().to_string());
+        let written = fs::create_dir_all(path.parent().unwrap_or(path))
+            .and_then(|()| fs::write(&draft, json?))
+            .and_then(|()| fs::rename(&draft, path));
+        if let Err(error) = written {
+            self.note(&format!(
+                "status cannot tell of this: {}: {error}",
+                path.display()
+            ));
+        }
+    }
+}
+
+impl Report for Reporter<'_> {
+    fn note(&self, text: &str) {
+        if self.said.borrow_mut().insert(text.into()) {
+            say(format!("note: {text}"));
+        }
+    }
+
+    fn waits(&self, why: Option<&str>) {
+        self.end();
+        let before = self.standing.borrow().trouble.clone();
+        match why {
+            _ if why == before.as_deref() => {}
+            Some(why) => say(format!("waits: {why}")),
+            None => say("goes on"),
+        }
+        let why = why.map(str::to_owned);
+        self.standing.send_modify(|it| it.trouble = why);
+    }
+
+    fn begin(&self, what: &'static str, rows: u64) {
+        self.end();
+        self.meter
+            .replace(Some(Meter::new(self.common, what, rows)));
+    }
+
+    fn advance(&self, rows: u64) {
+        if let Some(meter) = &mut *self.meter.borrow_mut() {
+            meter.set(rows);
+        }
+    }
+
+    fn end(&self) {
+        self.meter.take().into_iter().for_each(Meter::finish);
+    }
+
+    fn lag(&self, lag: Lag) {
+        self.standing.send_modify(|it| {
+            (it.lag_rows, it.lag_bytes, it.lag_seconds) = (lag.rows, lag.bytes, lag.seconds);
+        });
+    }
+}
+
+fn metrics(standing: &Standing) -> String {
+    let mut registry = Registry::with_prefix(format!("consortium_{}", standing.verb));
+    let waits = u8::from(standing.trouble.is_some());
+    for (name, help, value) in [
+        (
+            "lag_rows",
+            "changes of rows that wait",
+            standing.lag_rows as f64,
+        ),
+        ("lag_bytes", "bytes that wait", standing.lag_bytes as f64),
+        ("lag_seconds", "the age of what waits", standing.lag_seconds),
+        (
+            "waits",
+            "whether the database or the ledger is away",
+            waits.into(),
+        ),
+    ] {
+        let gauge = Gauge::<f64, AtomicU64>::default();
+        gauge.set(value);
+        registry.register(name, help, gauge);
+    }
+    let mut text = String::new();
+    encode(&mut text, &registry).expect("gauges can be written to a string");
+    text
+}

@@ -1,0 +1,62 @@
+//! What `share` and `apply` leave in a member's folder of how they stand, for `status`.
+//!
+//! Source: `docs/use/postgres.md`. In, out: a small file for each, written every second.
+//! Holds: nothing depends on these files; one that is old tells of a program that does not run.
+//! Elsewhere: who writes them (`report`).
+
+use std::fmt;
+use std::path::Path;
+use std::time::SystemTime;
+
+use serde::{Deserialize, Serialize};
+
+/// Below a member's folder.
+pub(super) const FOLDER: &str = "databases";
+/// A program whose file is older does not run.
+const SILENT_SECONDS: u64 = 10;
+
+/// One program at one database.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Standing {
+    /// `share` or `apply`.
+    pub(super) verb: String,
+    pub(super) database: String,
+    pub(super) running: bool,
+    /// What it waits for, or what stopped it.
+    pub(super) trouble: Option<String>,
+    pub(super) lag_rows: u64,
+    pub(super) lag_bytes: u64,
+    pub(super) lag_seconds: f64,
+}
+
+/// Those in the folder of a member.
+pub(crate) fn read(dir: &Path) -> Vec<Standing> {
+    let files = std::fs::read_dir(dir.join(FOLDER)).into_iter().flatten();
+    let mut paths: Vec<_> = files.flatten().map(|file| file.path()).collect();
+    paths.retain(|path| path.extension().is_some_and(|it| it == "json"));
+    paths.sort();
+    let read = |path: &Path| {
+        let mut standing: Standing = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
+        let written = path.metadata().and_then(|it| it.modified()).ok()?;
+        let age = SystemTime::now()
+            .duration_since(written)
+            .unwrap_or_default();
+        standing.running &= age.as_secs() < SILENT_SECONDS;
+        Some(standing)
+    };
+    paths.iter().filter_map(|path| read(path)).collect()
+}
+
+impl fmt::Display for Standing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}: ", self.verb, self.database.escape_debug())?;
+        let (rows, bytes, seconds) = (self.lag_rows, self.lag_bytes, self.lag_seconds);
+        match (self.running, &self.verb[..]) {
+            (true, _) => write!(f, "behind by {rows} rows, {bytes} bytes, {seconds:.1} s")?,
+            (false, "share") => f.write_str("does not run; a slot keeps the log until --end")?,
+            (false, _) => f.write_str("does not run")?,
+        }
+        let trouble = self.trouble.as_deref().and_then(|it| it.lines().next());
+        trouble.map_or(Ok(()), |trouble| write!(f, "; {trouble}"))
+    }
+}

@@ -1,0 +1,262 @@
+//! Changes of many transactions, written by three statements for each table.
+//!
+//! Source: `docs/reference/tables.md`. In: changes. Out: statements. Holds: a row that the ledger
+//! had must be in the copy, and one that it had not must not; what members wrote reaches the server
+//! as parameters, quoted names and known types. Elsewhere: the commit (`writer`).
+
+use std::collections::BTreeMap;
+
+use postgres_protocol::escape::escape_literal;
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::Type;
+
+use super::super::Halt;
+use super::super::compare::key_text;
+use super::super::connect::{qualified, quoted};
+use super::state::Source;
+use super::{FILL_AGAIN, stop_at};
+use crate::tables::{Change, Column, Row, Schema, Stamp, split_key};
+
+/// The rows `r` of a statement, with their places `n`.
+const ROWS: &str = "unnest($1::jsonb[]) WITH ORDINALITY u(r, n)";
+/// Microseconds since the Unix epoch as a time.
+pub(super) const TIME: &str = "timestamptz 'epoch' + interval '1 microsecond' *";
+
+/// What waits to be written.
+pub(super) struct Batch {
+    /// By owner and table, then by key: whether the row was there before, and what it is now.
+    tables: BTreeMap<(String, String), BTreeMap<String, (bool, Option<String>)>>,
+    /// Every version, by owner, where history is kept.
+    history: Option<BTreeMap<String, Vec<(Change, Stamp)>>>,
+    bytes: usize,
+}
+
+/// The copy of one table.
+struct Copy<'a> {
+    client: &'a Client,
+    owner: &'a str,
+    table: &'a str,
+    schema: &'a Schema,
+}
+
+impl Batch {
+    pub(super) fn new(has_history: bool) -> Self {
+        Self {
+            tables: BTreeMap::new(),
+            history: has_history.then(BTreeMap::new),
+            bytes: 0,
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Adds changes that take effect `at`.
+    pub(super) fn add(&mut self, owner: &str, changes: Vec<Change>, at: &Stamp) {
+        if let Some(history) = &mut self.history {
+            let stamped = |it: &Change| (it.clone(), it.stamp.as_ref().unwrap_or(at).clone());
+            let versions = history.entry(owner.into()).or_default();
+            versions.extend(changes.iter().map(stamped));
+        }
+        let mut changes = changes.into_iter().peekable();
+        while let Some(table) = changes.peek().map(|first| first.table.clone()) {
+            let rows = self
+                .tables
+                .entry((owner.into(), table.clone()))
+                .or_default();
+            while let Some(change) = changes.next_if(|change| change.table == table) {
+                self.bytes += change.bytes();
+                rows.entry(change.key).or_insert((change.existed, None)).1 = change.row;
+            }
+        }
+    }
+
+    pub(super) async fn write(
+        self,
+        client: &Client,
+        sources: &BTreeMap<String, Source>,
+    ) -> Result<(), Halt> {
+        for ((owner, table), rows) in &self.tables {
+            let schema = sources.get(owner).and_then(|it| it.schemas.get(table));
+            let lacking = format!("{owner} shared rows of {table} without its schema");
+            let copy = Copy {
+                schema: schema.ok_or_else(|| stop_at(owner, lacking, FILL_AGAIN))?,
+                client,
+                owner,
+                table,
+            };
+            copy.write(rows).await?;
+        }
+        for (owner, versions) in self.history.iter().flatten() {
+            let written = remember(client, owner, versions).await;
+            written.map_err(|error| at_fault(owner, "its history", error))?;
+        }
+        Ok(())
+    }
+}
+
+impl Copy<'_> {
+    async fn write(&self, rows: &BTreeMap<String, (bool, Option<String>)>) -> Result<(), Halt> {
+        let (mut deleted, mut updated, mut inserted) = (Vec::new(), Vec::new(), Vec::new());
+        let places = self.schema.key_places();
+        let key_of = |row: &String| Row::read(self.schema, row.as_bytes())?.key(&places);
+        for (key, change) in rows {
+            if change
+                .1
+                .as_ref()
+                .is_some_and(|row| key_of(row).as_ref() != Some(key))
+            {
+                let (owner, table) = (self.owner, self.table);
+                let what = format!("what {owner} shared as the row {key} of {table} is not that");
+                return Err(stop_at(owner, what, FILL_AGAIN));
+            }
+            match change {
+                (true, None) => deleted.push((key, self.key_json(key))),
+                (true, Some(row)) => updated.push((key, &row[..])),
+                (false, Some(row)) => inserted.push(row),
+                (false, None) => {}
+            }
+        }
+        let deleted: Vec<_> = deleted.iter().map(|(key, row)| (*key, &row[..])).collect();
+        let (name, all) = (
+            qualified(self.owner, self.table),
+            self.schema.columns.iter(),
+        );
+        let names: Vec<String> = all.clone().map(|column| quoted(&column.name)).collect();
+        let values: Vec<String> = all.clone().map(value).collect();
+        let (names, values) = (names.join(", "), values.join(", "));
+        let key = all.filter(|column| self.schema.key.contains(&column.name));
+        let same = key.map(|column| format!("t.{} = {}", quoted(&column.name), value(column)));
+        let same = same.collect::<Vec<_>>().join(" AND ");
+        // In this order, since 1.0 and 1.00 are two keys on the ledger and one here.
+        let delete = format!("DELETE FROM {name} t USING {ROWS} WHERE {same}");
+        self.meet(&delete, &deleted).await?;
+        let update = format!("UPDATE {name} t SET ({names}) = ROW({values}) FROM {ROWS}");
+        self.meet(&format!("{update} WHERE {same}"), &updated)
+            .await?;
+        if !inserted.is_empty() {
+            let insert = format!("INSERT INTO {name} ({names}) SELECT {values} FROM {ROWS}");
+            let rows = [(&inserted as _, Type::TEXT_ARRAY)];
+            let written = self.client.execute_typed(&insert, &rows).await;
+            written.map_err(|error| at_fault(self.owner, self.table, error))?;
+        }
+        Ok(())
+    }
+
+    /// Runs a statement that must meet each of `rows`, which are given with their keys.
+    async fn meet(&self, statement: &str, rows: &[(&String, &str)]) -> Result<(), Halt> {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let values: Vec<&str> = rows.iter().map(|(_, row)| *row).collect();
+        let first_missed = format!(
+            "WITH met AS ({statement} RETURNING u.n) SELECT min(n) FROM ( \
+             SELECT generate_series(1, cardinality($1)) EXCEPT SELECT n FROM met) missed(n)"
+        );
+        let values = [(&values as _, Type::TEXT_ARRAY)];
+        let told = self.client.query_typed_one(&first_missed, &values).await;
+        let told = told.map_err(|error| at_fault(self.owner, self.table, error))?;
+        let missed = told.get::<_, Option<i64>>(0);
+        let Some((key, _)) = missed.and_then(|place| rows.get(place as usize - 1)) else {
+            return Ok(());
+        };
+        let (owner, table) = (self.owner, self.table);
+        let what = format!("the copy of {owner}.{table} has diverged: it lacks the row {key}");
+        Err(stop_at(owner, what, FILL_AGAIN))
+    }
+
+    /// The columns of a key as a row.
+    fn key_json(&self, key: &str) -> String {
+        let values: BTreeMap<_, _> = self.schema.key.iter().zip(split_key(key)).collect();
+        serde_json::to_string(&values).expect("text has a JSON form")
+    }
+}
+
+/// The value of `column` in the row `r`.
+fn value(column: &Column) -> String {
+    format!(
+        "(u.r ->> {})::{}",
+        escape_literal(&column.name),
+        column.kind
+    )
+}
+
+/// Why the server did not take what `owner` has for `table`.
+pub(super) fn at_fault(owner: &str, table: &str, error: tokio_postgres::Error) -> Halt {
+    let code = error.code().cloned();
+    let how = match code == Some(SqlState::UNIQUE_VIOLATION) {
+        true => "has diverged",
+        false => "cannot be written",
+    };
+    match Halt::from(error) {
+        // The same rows would take as much memory again.
+        Halt::Passing(why) if code != Some(SqlState::OUT_OF_MEMORY) => Halt::Passing(why),
+        Halt::Passing(why) | Halt::Stop(why, _) => {
+            let what = format!("the copy of {owner}.{table} {how}: {why}");
+            stop_at(owner, what, FILL_AGAIN)
+        }
+    }
+}
+
+/// Adds `versions` to the history; a fill brings some again.
+async fn remember(
+    client: &Client,
+    owner: &str,
+    versions: &[(Change, Stamp)],
+) -> Result<u64, tokio_postgres::Error> {
+    let text = |of: fn(&(Change, Stamp)) -> Option<&String>| -> Vec<_> {
+        versions.iter().map(of).collect()
+    };
+    let number = |of: fn(&(Change, Stamp)) -> u64| -> Vec<_> {
+        versions.iter().map(|it| of(it).cast_signed()).collect()
+    };
+    let insert = format!(
+        "INSERT INTO consortium.history
+        SELECT $1, name, key, version, height, {TIME} us, signer, value::jsonb
+        FROM unnest($2, $3, $4, $5, $6, $7, $8) u(name, key, version, height, us, signer, value)
+        ON CONFLICT DO NOTHING"
+    );
+    let values = [
+        (&owner as _, Type::TEXT),
+        (&text(|(it, _)| Some(&it.table)) as _, Type::TEXT_ARRAY),
+        (&text(|(it, _)| Some(&it.key)) as _, Type::TEXT_ARRAY),
+        (&number(|(it, _)| it.version) as _, Type::INT8_ARRAY),
+        (&number(|(_, at)| at.height) as _, Type::INT8_ARRAY),
+        (&number(|(_, at)| at.time_us) as _, Type::INT8_ARRAY),
+        (&text(|(_, at)| Some(&at.signer)) as _, Type::TEXT_ARRAY),
+        (&text(|(it, _)| it.row.as_ref()) as _, Type::TEXT_ARRAY),
+    ];
+    client.execute_typed(&insert, &values).await
+}
+
+/// After a fill, ends the history of the rows that are gone; nobody here knows who deleted them.
+pub(super) async fn bury(
+    client: &Client,
+    (owner, source): (&str, &Source),
+    at: &Stamp,
+) -> Result<(), Halt> {
+    for (table, schema) in &source.schemas {
+        let (name, key) = (qualified(owner, table), key_text(schema));
+        let bury = format!(
+            "INSERT INTO consortium.history
+            SELECT $1, $2, key, version + 1, $3, {TIME} $4 FROM (
+                SELECT DISTINCT ON (key) key, version, value IS NOT NULL AS is_there
+                FROM consortium.history WHERE owner = $1 AND name = $2
+                ORDER BY key DESC, version DESC) newest
+            WHERE is_there AND NOT EXISTS (
+                SELECT FROM (SELECT {key} AS key FROM {name}) there WHERE there.key = newest.key)"
+        );
+        let (height, time_us) = (at.height.cast_signed(), at.time_us.cast_signed());
+        let values = [
+            (&owner as _, Type::TEXT),
+            (table as _, Type::TEXT),
+            (&height as _, Type::INT8),
+            (&time_us as _, Type::INT8),
+        ];
+        let buried = client.execute_typed(&bury, &values).await;
+        buried.map_err(|error| at_fault(owner, table, error))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,149 @@
+//! `apply --check`: whole copies beside the certified state that they should be.
+//!
+//! Source: `docs/use/postgres.md`. In: a snapshot of the database, proved pages. Out: [`Checked`].
+//! Holds: it writes nothing, and `apply` may go on meanwhile; which tables there are, their columns
+//! and their rows all come out of proofs. Elsewhere: the walk over both sides (`compare`).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+use tokio_postgres::Client;
+
+use super::super::Halt;
+use super::super::compare::{Pair, State, compare};
+use super::super::connect::{qualified, session};
+use super::state::{self, Kept, Source};
+use super::watch::positions;
+use super::{FILL_AGAIN, Plan, stop_at};
+use crate::tables::{Place, Position, Row, Schema};
+
+/// Rows that are named for each table; the rest is counted.
+const NAMED_MAX: usize = 10;
+/// A commit may end within a block, whose state nobody certified: so often, and so long, the next
+/// one is tried.
+const AGAIN: Duration = Duration::from_millis(30);
+const ALIGNED_WITHIN: Duration = Duration::from_secs(10);
+
+/// One table beside the ledger.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct Checked {
+    pub(crate) table: String,
+    /// Of the state that it was compared with.
+    pub(crate) height: u64,
+    /// Changes of its owner's rows that the ledger has beyond that.
+    pub(crate) behind: u64,
+    pub(crate) rows: u64,
+    pub(crate) differences_count: u64,
+    /// The first of them: a key, and `missing`, `changed` or `not on the ledger`.
+    pub(crate) differences: BTreeMap<String, &'static str>,
+}
+
+/// Compares every copy; what `plan` says of history and members counts for nothing.
+pub(crate) async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
+    let client = session(&plan.address).await?;
+    let kept = aligned(&plan, &client).await?;
+    plan.excepted = kept.excepted;
+    let shared = positions(&plan).await?;
+    let rows = shared.iter().map(|(_, position)| position.totals.held);
+    plan.report
+        .begin("check", rows.fold(0, u64::saturating_add));
+    let (mut all, mut done) = (Vec::new(), 0);
+    for (owner, now) in &shared {
+        let Some(source) = kept.sources.get(owner).filter(|it| it.height > 0) else {
+            let what = format!("no table of {owner} is here yet");
+            return Err(Halt::stop(what, "let consortium apply catch up"));
+        };
+        let at = State::At(source.height);
+        let mut schemas = plan.ledger.list(Place::Schema("").key(owner), at);
+        while let Some((table, json)) = schemas.next().await? {
+            let schema = Schema::read(&json).map_err(|why| stop_at(owner, why, FILL_AGAIN))?;
+            let mut checked = Checked {
+                table: format!("{owner}.{table}"),
+                height: source.height,
+                behind: now.totals.rows.saturating_sub(source.position.totals.rows),
+                ..Checked::default()
+            };
+            let held = plan.ledger.list(Place::Row(&table, "").key(owner), at);
+            let ours = (&client, &qualified(owner, &table)[..], &schema);
+            let compared = compare(ours, held, async |pair| {
+                checked.add(&schema, pair);
+                plan.report.advance(done + checked.rows);
+                Ok(())
+            });
+            compared.await?;
+            done += checked.rows;
+            all.push(checked);
+        }
+    }
+    plan.report.end();
+    Ok(all)
+}
+
+/// Begins a snapshot in which each source stands where it stood after some block.
+async fn aligned(plan: &Plan<'_>, client: &Client) -> Result<Kept, Halt> {
+    let (start, is_set_up) = (Instant::now(), state::is_set_up(client).await?);
+    while is_set_up && start.elapsed() < ALIGNED_WITHIN {
+        let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
+        client.batch_execute(begin).await?;
+        if let Some(kept) = state::load(client).await? {
+            if kept.chain != plan.ledger.rules.chain().to_string() {
+                return Err(Halt::stop(
+                    "the copies here are of another ledger",
+                    "check --dir",
+                ));
+            }
+            if are_certified(plan, &kept).await? {
+                return Ok(kept);
+            }
+        }
+        client.batch_execute("ROLLBACK").await?;
+        sleep(AGAIN).await;
+    }
+    let what = "this database has no copies that stand at the end of a block";
+    Err(Halt::stop(what, "let consortium apply catch up"))
+}
+
+async fn are_certified(plan: &Plan<'_>, kept: &Kept) -> Result<bool, Halt> {
+    let sources = kept.sources.iter();
+    let sources = sources.filter(|(owner, it)| it.height > 0 && !kept.excepted.contains(*owner));
+    for (
+        owner,
+        Source {
+            position, height, ..
+        },
+    ) in sources
+    {
+        let held = plan
+            .ledger
+            .get(Place::Position.key(owner), State::At(*height));
+        let held = held
+            .await?
+            .and_then(|it| serde_json::from_slice::<Position>(&it).ok());
+        if held.as_ref() != Some(position) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+impl Checked {
+    fn add(&mut self, schema: &Schema, (key, row, held): Pair<'_>) {
+        self.rows += u64::from(held.is_some());
+        let is_same = |row: &Row<'_>, held: &[u8]| {
+            row.to_json() == held
+                || Row::read(schema, held).is_some_and(|it| it.values == row.values)
+        };
+        let how = match (row, held) {
+            (Some(row), Some(held)) if is_same(&row, &held) => return,
+            (Some(_), Some(_)) => "changed",
+            (Some(_), None) => "not on the ledger",
+            (None, _) => "missing",
+        };
+        self.differences_count += 1;
+        if self.differences.len() < NAMED_MAX {
+            self.differences.insert(key.into(), how);
+        }
+    }
+}

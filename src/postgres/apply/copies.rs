@@ -1,0 +1,121 @@
+//! Makes the copy of a table, and keeps its columns those of its owner.
+//!
+//! Source: `docs/use/postgres.md`. In: a schema. Out: statements, or those that a person must run.
+//! Holds: nothing is changed that `apply` did not make, and no value is lost but by a person's
+//! statement. Elsewhere: which names and types a member can give (`tables`), rows (`batch`).
+
+use std::collections::BTreeMap;
+
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+use super::super::Halt;
+use super::super::connect::{qualified, quoted};
+use super::super::halt::plain;
+use super::batch::at_fault;
+use super::{FILL_AGAIN, stop_at};
+use crate::tables::{Column, NAME_BYTES_MAX, Schema};
+
+/// Whether the schema `$1` has anything that is no copy, and whether `$2` in it is one.
+const PLACE: &str = "
+    WITH there AS (
+        SELECT relname, EXISTS (
+            SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = 'consortium_copy') AS is_copy
+        FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = $1)
+    SELECT EXISTS (SELECT FROM there), (SELECT is_copy FROM there WHERE relname = $2)";
+/// The columns of the table `$1`.
+const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, atttypmod) FROM pg_attribute \
+    WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped";
+
+/// Gives the copy of `table` the columns of `schema`; `known` are the owner's tables so far. For a
+/// fill it is emptied.
+pub(super) async fn adopt(
+    client: &Client,
+    (owner, table): (&str, &str),
+    (known, schema): (&BTreeMap<String, Schema>, &Schema),
+    is_fill: bool,
+) -> Result<(), Halt> {
+    let names = [(&owner as _, Type::TEXT), (&table as _, Type::TEXT)];
+    let place = client.query_typed_one(PLACE, &names).await?;
+    let is_foreign = known.is_empty() && place.get(0);
+    if is_foreign || owner == "public" || owner.len() > NAME_BYTES_MAX {
+        let what = format!("the tables of {owner} cannot have a schema of that name to themselves");
+        return Err(stop_at(owner, what, "rename the one that is here"));
+    }
+    let name = qualified(owner, table);
+    let statements = match (place.get(1), known.get(table)) {
+        (None::<bool>, before) if is_fill || before.is_none() => create(owner, &name, schema),
+        (Some(true), Some(before)) => {
+            let rows = client.query_typed(COLUMNS, &[(&name, Type::TEXT)]).await?;
+            let there = rows.iter().map(|row| (row.get(0), row.get(1))).collect();
+            let altered = alter(&name, (before, &there), schema);
+            let altered = altered.map_err(|mend| {
+                let what = format!("{owner} has altered {table} in a way that needs a person");
+                let mend: Vec<String> = mend.iter().map(|line| plain(line)).collect();
+                let mend = format!(
+                    "run this, and apply again; if it fails, drop the table and add --again:\
+                     \n    {}",
+                    mend.join("\n    ")
+                );
+                stop_at(owner, what, &mend)
+            });
+            let emptied = is_fill.then(|| format!("DELETE FROM {name};"));
+            emptied.unwrap_or_default() + &altered?
+        }
+        (None, _) => return Err(stop_at(owner, format!("{name} is gone"), FILL_AGAIN)),
+        (Some(_), _) => {
+            let what = format!("{name} is there, and is not the copy that apply made");
+            return Err(stop_at(owner, what, "rename or drop it"));
+        }
+    };
+    let done = client.batch_execute(&statements).await;
+    done.map_err(|error| at_fault(owner, table, error))
+}
+
+fn create(owner: &str, name: &str, schema: &Schema) -> String {
+    let columns: Vec<String> = schema.columns.iter().map(definition).collect();
+    let key: Vec<String> = schema.key.iter().map(|name| quoted(name)).collect();
+    let (owner, columns, key) = (quoted(owner), columns.join(", "), key.join(", "));
+    format!(
+        "CREATE SCHEMA IF NOT EXISTS {owner};
+        CREATE TABLE {name} ({columns}, PRIMARY KEY ({key}));
+        CREATE TRIGGER consortium_copy BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON {name}
+            EXECUTE FUNCTION consortium.refuse()"
+    )
+}
+
+/// The statements that add columns to a copy that was made after `before` and has the columns that
+/// are `there`; or those that a person must run first.
+fn alter(
+    name: &str,
+    (before, there): (&Schema, &BTreeMap<String, String>),
+    schema: &Schema,
+) -> Result<String, Vec<String>> {
+    if before.key != schema.key {
+        return Err(vec![format!(
+            "DROP TABLE {name}; -- its key is another: add --again"
+        )]);
+    }
+    let is_kept = |old: &&Column| schema.columns.iter().any(|new| new.name == old.name);
+    let is_there = |column: &&Column| there.contains_key(&column.name);
+    let gone = before.columns.iter().filter(|old| !is_kept(old));
+    let mut mend: Vec<String> = (gone.filter(is_there))
+        .map(|old| format!("ALTER TABLE {name} DROP {};", quoted(&old.name)))
+        .collect();
+    let mut added = String::new();
+    for new in &schema.columns {
+        let (column, kind) = (quoted(&new.name), &new.kind);
+        match there.get(&new.name) {
+            None => added += &format!("ALTER TABLE {name} ADD {};", definition(new)),
+            Some(old) if old != kind => mend.push(format!(
+                "ALTER TABLE {name} ALTER {column} TYPE {kind} USING {column}::text::{kind};"
+            )),
+            Some(_) => {}
+        }
+    }
+    mend.is_empty().then_some(added).ok_or(mend)
+}
+
+fn definition(column: &Column) -> String {
+    format!("{} {}", quoted(&column.name), column.kind)
+}

@@ -1,0 +1,140 @@
+//! Fills the copies from one certified state, for who comes late or was away too long.
+//!
+//! Source: `docs/use/records.md`, 'Coming late'. In: pages. Out: one commit.
+//! Holds: readers see the copies as they were until all is there; a member that is half way through
+//! a transaction in that state gets its rows with the last part of it.
+//! Elsewhere: parts and their end (`writer`).
+
+use std::mem;
+
+use tokio_postgres::types::Type;
+
+use super::super::Halt;
+use super::super::compare::State;
+use super::batch::TIME;
+use super::watch::positions;
+use super::writer::Writer;
+use super::{FILL_AGAIN, Plan, stop_at};
+use crate::application::records::{Entry, LIMIT_MAX, Next, Query, Range, TABLES};
+use crate::tables::{Part, Place, Position, Stamp, space_of};
+
+/// The member whose entries come now.
+struct Filled {
+    owner: String,
+    part: Part,
+    position: Option<Position>,
+}
+
+pub(super) async fn fill(plan: &Plan<'_>, writer: &mut Writer<'_>) -> Result<(), Halt> {
+    let (ledger, report) = (&plan.ledger, plan.report);
+    let rows = positions(plan)
+        .await?
+        .into_iter()
+        .map(|(_, it)| it.totals.held);
+    let (rows, mut done) = (rows.fold(0, u64::saturating_add), 0);
+    let all = Query::List(Range::of(TABLES), None).limited(LIMIT_MAX);
+    let mut page = ledger.page(&all, State::Since(0)).await?;
+    let (height, time_us, signer) = (page.height.0, page.time_us, String::new());
+    let (at, sequence) = (
+        Stamp {
+            height,
+            time_us,
+            signer,
+        },
+        page.sequence,
+    );
+
+    report.begin("fill", rows);
+    let mut filled: Option<Filled> = None;
+    loop {
+        for entry in mem::take(&mut page.answer.entries) {
+            let Some((owner, place)) = Place::of(&entry.key) else {
+                continue;
+            };
+            if let Some(before) = filled.take_if(|it| it.owner != owner) {
+                before.end(writer, &at).await?;
+            }
+            if !plan.excepted.contains(owner) {
+                if filled.is_none() && plan.has_history {
+                    note_gap(writer, owner, &at).await?;
+                }
+                done += u64::from(matches!(place, Place::Row(..)));
+                Filled::add(&mut filled, (owner, &entry), writer).await?;
+            }
+        }
+        if let Some(Filled { owner, part, .. }) = &mut filled {
+            writer.put_aside(owner, mem::take(part)).await?;
+        }
+        report.advance(done);
+        skip_excepted(plan, &mut page.answer.next);
+        match ledger.members.next_page(&page, &ledger.rules).await? {
+            Some(next) => page = next,
+            None => break,
+        }
+    }
+    report.end();
+    if let Some(last) = filled {
+        last.end(writer, &at).await?;
+    }
+    writer.next = sequence;
+    writer.commit().await
+}
+
+impl Filled {
+    async fn add(
+        filled: &mut Option<Self>,
+        (owner, entry): (&str, &Entry),
+        writer: &mut Writer<'_>,
+    ) -> Result<(), Halt> {
+        if filled.is_none() {
+            writer.begin_fill(owner).await?;
+        }
+        let filled = filled.get_or_insert_with(|| Self {
+            owner: owner.into(),
+            part: Part::default(),
+            position: None,
+        });
+        let added = filled.part.add_entry(entry);
+        added.map_err(|why| stop_at(owner, why, FILL_AGAIN))?;
+        filled.position = filled.part.position.take().or(filled.position.take());
+        Ok(())
+    }
+
+    async fn end(mut self, writer: &mut Writer<'_>, at: &Stamp) -> Result<(), Halt> {
+        self.part.position = self.position;
+        match self.part.position.as_ref().is_some_and(Position::is_open) {
+            true => writer.put_aside(&self.owner, self.part).await,
+            false => writer.finish(&self.owner, self.part, at).await,
+        }
+    }
+}
+
+/// Where the next page would begin among the rows of a member that is left out, it begins behind.
+fn skip_excepted(plan: &Plan<'_>, next: &mut Option<Next>) {
+    let Some(Next::Key(key)) = next else {
+        return;
+    };
+    let mut spaces = plan.excepted.iter().map(|owner| space_of(owner));
+    if let Some(space) = spaces.find(|space| key.starts_with(space.as_bytes())) {
+        // The letter after `/`.
+        *key = format!("{}0", space.trim_end_matches('/')).into();
+    }
+}
+
+/// Notes that history lacks what happened between the last version of `owner` and this state.
+async fn note_gap(writer: &mut Writer<'_>, owner: &str, at: &Stamp) -> Result<(), Halt> {
+    let note = format!(
+        "INSERT INTO consortium.gaps
+        SELECT $3, int8range(least(coalesce(max(height), 0), $1), $1),
+            tstzrange(least(coalesce(max(time), '-infinity'), {TIME} $2), {TIME} $2)
+        FROM consortium.history WHERE owner = $3 ON CONFLICT DO NOTHING"
+    );
+    let (height, time_us) = (at.height.cast_signed(), at.time_us.cast_signed());
+    let values = [
+        (&height as _, Type::INT8),
+        (&time_us as _, Type::INT8),
+        (&owner as _, Type::TEXT),
+    ];
+    writer.begun().await?.execute_typed(&note, &values).await?;
+    Ok(())
+}

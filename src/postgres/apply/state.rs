@@ -1,0 +1,134 @@
+//! What `apply` remembers in its database, in the schema `consortium` (`setup.sql`).
+//!
+//! In: a session. Out: the position, and how far each source is. Holds: it is written in the
+//! transaction that writes the rows. Elsewhere: when that is (`writer`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+use super::super::Halt;
+use super::{Plan, stop_at};
+use crate::tables::{Position, Schema, TABLES_MAX};
+
+/// Where the copies stand, and how they are kept.
+pub(super) struct Kept {
+    pub(super) chain: String,
+    /// The first event that is not applied.
+    pub(super) next: u64,
+    pub(super) has_history: bool,
+    pub(super) excepted: BTreeSet<String>,
+    pub(super) sources: BTreeMap<String, Source>,
+}
+
+/// One member's database, as far as it is here.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Source {
+    /// After its last transaction that is applied, and the height of that.
+    pub(super) position: Position,
+    pub(super) height: u64,
+    /// Its tables that have a copy.
+    pub(super) schemas: BTreeMap<String, Schema>,
+    /// Its transaction whose last part is still to come.
+    pub(super) waiting: Option<Waiting>,
+}
+
+/// A transaction whose parts stand in `consortium.parts`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Waiting {
+    pub(super) parts: i64,
+    pub(super) rows: u64,
+    /// The last schema that it gives each table.
+    pub(super) schemas: BTreeMap<String, Schema>,
+    /// Whether it has all rows, and replaces those that are there.
+    pub(super) is_fill: bool,
+}
+
+impl Source {
+    /// The transaction at hand, which has these `schemas` too.
+    pub(super) fn wait_with(
+        &mut self,
+        owner: &str,
+        schemas: BTreeMap<String, Schema>,
+    ) -> Result<&mut Waiting, Halt> {
+        let waiting = self.waiting.get_or_insert_default();
+        waiting.schemas.extend(schemas);
+        let new = waiting
+            .schemas
+            .keys()
+            .filter(|it| !self.schemas.contains_key(*it));
+        if self.schemas.len() + new.count() > TABLES_MAX {
+            let what = format!("{owner} shares more than {TABLES_MAX} tables");
+            return Err(stop_at(
+                owner,
+                what,
+                "share does not do that: ask the member",
+            ));
+        }
+        Ok(waiting)
+    }
+}
+
+/// Whether `apply` has been at work in this database.
+pub(super) async fn is_set_up(client: &Client) -> Result<bool, Halt> {
+    let ask = "SELECT to_regclass('consortium.position') IS NOT NULL";
+    Ok(client.query_typed_one(ask, &[]).await?.get(0))
+}
+
+pub(super) async fn set_up(client: &Client) -> Result<(), Halt> {
+    Ok(client.batch_execute(include_str!("setup.sql")).await?)
+}
+
+/// None before the first commit.
+pub(super) async fn load(client: &Client) -> Result<Option<Kept>, Halt> {
+    let ask = "SELECT chain, next, has_history, excepted FROM consortium.position";
+    let Some(position) = client.query_typed_opt(ask, &[]).await? else {
+        return Ok(None);
+    };
+    let mut sources = BTreeMap::new();
+    let ask = "SELECT owner, state FROM consortium.sources";
+    for row in client.query_typed(ask, &[]).await? {
+        let read = serde_json::from_str(row.get(1)).map_err(|why| {
+            let next = "drop the schema consortium and the copies, and apply again";
+            Halt::stop(format!("consortium.sources cannot be read: {why}"), next)
+        });
+        sources.insert(row.get(0), read?);
+    }
+    Ok(Some(Kept {
+        chain: position.get(0),
+        next: position.get::<_, i64>(1).cast_unsigned(),
+        has_history: position.get(2),
+        excepted: position.get::<_, Vec<String>>(3).into_iter().collect(),
+        sources,
+    }))
+}
+
+/// Writes the position, and the sources that `changed`.
+pub(super) async fn save<'a>(
+    client: &Client,
+    (plan, next): (&Plan<'_>, u64),
+    changed: impl Iterator<Item = (&'a String, &'a Source)>,
+) -> Result<(), Halt> {
+    let save = "
+        WITH sources AS (
+            INSERT INTO consortium.sources SELECT * FROM unnest($5, $6)
+            ON CONFLICT (owner) DO UPDATE SET state = excluded.state)
+        INSERT INTO consortium.position VALUES (true, $1, $2, $3, $4)
+        ON CONFLICT (is_one) DO UPDATE SET (chain, next, has_history, excepted) = ($1, $2, $3, $4)";
+    let json = |source| serde_json::to_string(source).expect("a source has a JSON form");
+    let (owners, states): (Vec<_>, Vec<_>) = changed.map(|(owner, it)| (owner, json(it))).unzip();
+    let (chain, excepted) = (plan.ledger.rules.chain().to_string(), &plan.excepted);
+    let (next, excepted): (_, Vec<&String>) = (next.cast_signed(), excepted.iter().collect());
+    let values = [
+        (&chain as _, Type::TEXT),
+        (&next as _, Type::INT8),
+        (&plan.has_history as _, Type::BOOL),
+        (&excepted as _, Type::TEXT_ARRAY),
+        (&owners as _, Type::TEXT_ARRAY),
+        (&states as _, Type::TEXT_ARRAY),
+    ];
+    client.execute_typed(save, &values).await?;
+    Ok(())
+}

@@ -1,0 +1,83 @@
+//! Measures how far the copies are behind what members have shared.
+//!
+//! Source: `docs/use/postgres.md`. In: the sources' positions, on the ledger and here. Out: lag.
+//! Holds: it goes on while applying waits for the database. Elsewhere: applying (`writer`).
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::{Duration, SystemTime};
+
+use tokio::time::sleep;
+
+use super::super::Halt;
+use super::super::compare::State;
+use super::super::lag::{LOOK_EVERY, Lag, age};
+use super::Plan;
+use super::state::Source;
+use crate::application::records::{Query, Range, TABLES};
+use crate::tables::{Place, Position, Totals};
+
+/// What the database has.
+#[derive(Debug, Default)]
+pub(super) struct Applied {
+    totals: BTreeMap<String, Totals>,
+    /// Whatever is missing was shared later than this.
+    since: Option<SystemTime>,
+}
+
+impl Applied {
+    pub(super) fn note(&mut self, sources: &BTreeMap<String, Source>) {
+        let totals = |(owner, it): (&String, &Source)| (owner.clone(), it.position.totals);
+        self.totals = sources.iter().map(totals).collect();
+    }
+
+    /// An event of a block of that time is at hand.
+    pub(super) fn works_on(&mut self, time_us: u64) {
+        self.since = SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(time_us));
+    }
+
+    fn behind(&mut self, shared: &[(String, Position)]) -> Lag {
+        let mut lag = Lag::default();
+        for (owner, Position { totals, .. }) in shared {
+            let here = self.totals.get(owner).copied().unwrap_or_default();
+            lag.rows = (lag.rows).saturating_add(totals.rows.saturating_sub(here.rows));
+            lag.bytes = (lag.bytes).saturating_add(totals.bytes.saturating_sub(here.bytes));
+        }
+        match self.since.filter(|_| lag.rows > 0) {
+            Some(since) => lag.seconds = age(since),
+            None => self.since = Some(SystemTime::now()),
+        }
+        lag
+    }
+}
+
+/// Tells the lag again and again.
+pub(super) async fn watch(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Infallible {
+    loop {
+        sleep(LOOK_EVERY).await;
+        // Why the ledger does not answer is said by who applies.
+        if let Ok(shared) = positions(plan).await {
+            plan.report.lag(applied.borrow_mut().behind(&shared));
+        }
+    }
+}
+
+/// The members who share and are not left out, each with its position on the ledger.
+pub(super) async fn positions(plan: &Plan<'_>) -> Result<Vec<(String, Position)>, Halt> {
+    let (mut next, mut found) = (Some(Query::Spaces(Range::of(TABLES))), Vec::new());
+    while let Some(query) = next {
+        let answer = plan.ledger.page(&query, State::Since(0)).await?.answer;
+        next = query.after(&answer);
+        for space in answer.spaces {
+            let prefix = String::from_utf8_lossy(&space.prefix);
+            let owner = prefix.trim_start_matches(TABLES).trim_end_matches('/');
+            if !plan.excepted.contains(owner) {
+                let held = plan.ledger.get(Place::Position.key(owner), State::Since(0));
+                let position = held.await?.and_then(|it| serde_json::from_slice(&it).ok());
+                found.extend(position.map(|position| (owner.to_owned(), position)));
+            }
+        }
+    }
+    Ok(found)
+}

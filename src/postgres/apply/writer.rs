@@ -1,0 +1,260 @@
+//! One transaction of the database after the other, each with many of the ledger and the position.
+//!
+//! Source: `docs/reference/tables.md`. In: events. Out: statements. Holds: parts wait in the
+//! database until their last one, so a member that stops half way keeps nobody else waiting; what
+//! came before a new schema is committed before that can stop the work.
+//! Elsewhere: the statements for rows (`batch`) and tables (`copies`), what is kept (`state`).
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+
+use tokio::time::Instant;
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+use super::super::Halt;
+use super::super::connect::{alone, session};
+use super::batch::{self, Batch};
+use super::state::{self, Kept, Source, Waiting};
+use super::watch::Applied;
+use super::{FILL_AGAIN, Plan, copies, stop_at};
+use crate::api::DetailedEvent;
+use crate::tables::{Change, Part, Stamp};
+
+/// A commit that a crash takes back takes its position along, so none is waited for.
+const SETTINGS: &str = "SET consortium.applies = on; SET synchronous_commit = off";
+/// Bytes of rows that are gathered before they are written.
+const BATCH_BYTES_MAX: usize = 4 << 20;
+/// Progress is shown for a transaction of so many rows.
+const SHOWN_ROWS: u64 = 50_000;
+
+/// The session that writes.
+pub(super) struct Writer<'a> {
+    plan: &'a Plan<'a>,
+    applied: &'a RefCell<Applied>,
+    client: Client,
+    /// The first event that was not taken, and that of the last commit.
+    pub(super) next: u64,
+    saved: Option<u64>,
+    pub(super) saved_at: Instant,
+    is_begun: bool,
+    sources: BTreeMap<String, Source>,
+    changed: BTreeSet<String>,
+    batch: Batch,
+}
+
+impl<'a> Writer<'a> {
+    /// Goes on where the database stands; gives also whether that takes a fill first.
+    pub(super) async fn open(
+        plan: &'a Plan<'a>,
+        applied: &'a RefCell<Applied>,
+    ) -> Result<(Self, bool), Halt> {
+        let client = session(&plan.address).await?;
+        alone(&client, "apply").await?;
+        client.batch_execute(SETTINGS).await?;
+        if !state::is_set_up(&client).await? {
+            state::set_up(&client).await?;
+        }
+        let kept = state::load(&client).await?;
+        let is_fill_due = plan.is_again.get() || is_fill_due(plan, kept.as_ref())?;
+        let (saved, sources) = kept.map(|kept| (kept.next, kept.sources)).unzip();
+        let sources = sources.unwrap_or_default();
+        applied.borrow_mut().note(&sources);
+        let writer = Self {
+            plan,
+            applied,
+            client,
+            next: saved.unwrap_or(0),
+            saved,
+            saved_at: Instant::now(),
+            is_begun: false,
+            sources,
+            changed: BTreeSet::new(),
+            batch: Batch::new(plan.has_history),
+        };
+        Ok((writer, is_fill_due))
+    }
+
+    /// Whether the database has the position.
+    pub(super) fn is_saved(&self) -> bool {
+        self.saved == Some(self.next)
+    }
+
+    pub(super) async fn take(&mut self, event: &DetailedEvent) -> Result<(), Halt> {
+        let parts = Part::of_event(event, |owner| !self.plan.excepted.contains(owner));
+        let parts = parts.map_err(|why| stop_at(&why.owner, &why, FILL_AGAIN))?;
+        let may_stop = |(owner, part): (&String, &Part)| {
+            let waiting = self.sources.get(owner).and_then(|it| it.waiting.as_ref());
+            let has_schemas = waiting.is_some_and(|waiting| !waiting.schemas.is_empty());
+            !self.stays_open(owner, part) && (has_schemas || !part.schemas.is_empty())
+        };
+        if parts.iter().any(may_stop) {
+            self.commit().await?;
+        }
+        let stamp = Stamp::of(event);
+        self.applied.borrow_mut().works_on(stamp.time_us);
+        for (owner, part) in parts {
+            match self.stays_open(&owner, &part) {
+                true => self.put_aside(&owner, part).await?,
+                false => self.finish(&owner, part, &stamp).await?,
+            }
+        }
+        self.next = event.event.sequence + 1;
+        Ok(())
+    }
+
+    fn stays_open(&self, owner: &str, part: &Part) -> bool {
+        let waits = || {
+            self.sources
+                .get(owner)
+                .is_some_and(|it| it.waiting.is_some())
+        };
+        part.position.as_ref().map_or_else(waits, |it| it.is_open())
+    }
+
+    /// From here on the parts of `owner` are all of its rows.
+    pub(super) async fn begin_fill(&mut self, owner: &str) -> Result<(), Halt> {
+        self.forget_parts(owner).await?;
+        self.source(owner).waiting = Some(Waiting {
+            is_fill: true,
+            ..Waiting::default()
+        });
+        Ok(())
+    }
+
+    /// Keeps a part until the last one of its transaction.
+    pub(super) async fn put_aside(&mut self, owner: &str, part: Part) -> Result<(), Halt> {
+        let waiting = self.source(owner).wait_with(owner, part.schemas)?;
+        if part.changes.is_empty() {
+            return Ok(());
+        }
+        waiting.rows += part.changes.len() as u64;
+        waiting.parts += 1;
+        let number = waiting.parts;
+        let changes = serde_json::to_vec(&part.changes).expect("changes have a JSON form");
+        let values = [
+            (&owner as _, Type::TEXT),
+            (&number as _, Type::INT8),
+            (&changes as _, Type::BYTEA),
+        ];
+        let keep = "INSERT INTO consortium.parts VALUES ($1, $2, $3)";
+        self.begun().await?.execute_typed(keep, &values).await?;
+        Ok(())
+    }
+
+    /// Applies the transaction of `owner` that `last` ends.
+    pub(super) async fn finish(&mut self, owner: &str, last: Part, at: &Stamp) -> Result<(), Halt> {
+        let source = self.source(owner);
+        source.wait_with(owner, last.schemas)?;
+        let mut waiting = source.waiting.take().unwrap_or_default();
+        if let Some(position) = last.position {
+            (source.position, source.height) = (position, at.height);
+        }
+
+        for (table, schema) in mem::take(&mut waiting.schemas) {
+            self.flush().await?;
+            let known = &mut self.sources.entry(owner.into()).or_default().schemas;
+            let copy = (owner, &table[..]);
+            copies::adopt(&self.client, copy, (known, &schema), waiting.is_fill).await?;
+            known.insert(table, schema);
+        }
+        if waiting.parts > 0 {
+            self.replay(owner, &waiting, at).await?;
+        }
+        self.add(owner, last.changes, at).await?;
+        if waiting.is_fill && self.plan.has_history {
+            self.flush().await?;
+            batch::bury(&self.client, (owner, &self.sources[owner]), at).await?;
+        }
+        Ok(())
+    }
+
+    async fn replay(&mut self, owner: &str, waiting: &Waiting, at: &Stamp) -> Result<(), Halt> {
+        let (report, mut done) = (self.plan.report, 0);
+        if waiting.rows >= SHOWN_ROWS {
+            report.begin("write", waiting.rows);
+        }
+        for number in 1..=waiting.parts {
+            let take = "DELETE FROM consortium.parts WHERE owner = $1 AND number = $2 \
+                        RETURNING changes";
+            let values = [(&owner as _, Type::TEXT), (&number as _, Type::INT8)];
+            let part = self.begun().await?.query_typed_opt(take, &values).await?;
+            let changes = part.and_then(|part| serde_json::from_slice(part.get(0)).ok());
+            let lost = || Halt::stop("a part is missing from consortium.parts", FILL_AGAIN);
+            let changes: Vec<Change> = changes.ok_or_else(lost)?;
+            done += changes.len() as u64;
+            self.add(owner, changes, at).await?;
+            report.advance(done);
+        }
+        report.end();
+        Ok(())
+    }
+
+    async fn add(&mut self, owner: &str, changes: Vec<Change>, at: &Stamp) -> Result<(), Halt> {
+        self.batch.add(owner, changes, at);
+        match self.batch.bytes() > BATCH_BYTES_MAX {
+            true => self.flush().await,
+            false => Ok(()),
+        }
+    }
+
+    /// Makes all that was taken visible at once.
+    pub(super) async fn commit(&mut self) -> Result<(), Halt> {
+        self.flush().await?;
+        let changed = mem::take(&mut self.changed);
+        let changed = self.sources.iter().filter(|(it, _)| changed.contains(*it));
+        state::save(&self.client, (self.plan, self.next), changed).await?;
+        self.client.batch_execute("COMMIT").await?;
+        (self.is_begun, self.saved, self.saved_at) = (false, Some(self.next), Instant::now());
+        self.applied.borrow_mut().note(&self.sources);
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<(), Halt> {
+        self.begun().await?;
+        let batch = mem::replace(&mut self.batch, Batch::new(self.plan.has_history));
+        batch.write(&self.client, &self.sources).await
+    }
+
+    async fn forget_parts(&mut self, owner: &str) -> Result<(), Halt> {
+        let forget = "DELETE FROM consortium.parts WHERE owner = $1";
+        let client = self.begun().await?;
+        client
+            .execute_typed(forget, &[(&owner, Type::TEXT)])
+            .await?;
+        Ok(())
+    }
+
+    /// The session, within the transaction that the next commit ends.
+    pub(super) async fn begun(&mut self) -> Result<&Client, Halt> {
+        if !mem::replace(&mut self.is_begun, true) {
+            self.client.batch_execute("BEGIN").await?;
+        }
+        Ok(&self.client)
+    }
+
+    fn source(&mut self, owner: &str) -> &mut Source {
+        self.changed.insert(owner.into());
+        self.sources.entry(owner.into()).or_default()
+    }
+}
+
+/// Whether events cannot lead from what is `kept` to what is planned.
+fn is_fill_due(plan: &Plan<'_>, kept: Option<&Kept>) -> Result<bool, Halt> {
+    let rules = &plan.ledger.rules;
+    let Some(kept) = kept else {
+        // History is whole where it begins with the first event; a successor has rows before that.
+        let is_successor = rules.genesis().is_some_and(|it| it.successor_of.is_some());
+        return Ok(!plan.has_history || is_successor);
+    };
+    if kept.chain != rules.chain().to_string() {
+        let next = format!("check --dir; if this ledger is the successor of that, {FILL_AGAIN}");
+        return Err(Halt::stop("the copies here are of another ledger", next));
+    }
+    if kept.has_history && !plan.has_history {
+        let next = "add --history; or --again, to keep none from here on";
+        return Err(Halt::stop("history is kept in this database", next));
+    }
+    Ok(plan.has_history != kept.has_history || !kept.excepted.is_subset(&plan.excepted))
+}

@@ -1,0 +1,212 @@
+//! What a database says of its tables, and whether they can be shared.
+//!
+//! Source: PostgreSQL's 'System Catalogs' and 'Publication'. In: a session, tables' numbers.
+//! Out: [`Table`]s, each with its flaws. Holds: a table without a flaw can be published without
+//! harm to those who write it; its mark changes with whatever changes rows past the change stream.
+//! Elsewhere: the publication (`share::source`), which types travel (`tables`).
+
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+use super::connect::{qualified, quoted};
+use super::halt::{Halt, plain};
+use crate::tables::{Column, NAME_BYTES_MAX, Schema, is_portable, is_table_name};
+
+/// The tables of publication `$2`, and those numbered `$1`, without the copies that `apply` keeps
+/// unless they are asked for. Before version 15 a publication has no columns and no filter.
+const TABLES: &str = include_str!("catalog.sql");
+
+/// The type below each domain, by its name; null for one that is there no more.
+const TYPES: &str = "
+    WITH RECURSIVE below(place, type, modifier) AS (
+        SELECT place, type, modifier FROM unnest($1, $2) WITH ORDINALITY u(type, modifier, place)
+        UNION ALL
+        SELECT place, typbasetype, typtypmod FROM below JOIN pg_type t ON t.oid = type
+        WHERE typtype = 'd')
+    SELECT format_type(t.oid, modifier) FROM below LEFT JOIN pg_type t ON t.oid = type
+    WHERE typtype IS DISTINCT FROM 'd' ORDER BY place";
+
+/// One table of the source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Table {
+    pub(super) number: u32,
+    /// Its name on the ledger.
+    pub(super) name: String,
+    /// Its name in SQL; with ONLY, unless its rows are those of its partitions.
+    pub(super) target: String,
+    /// The condition of its publication.
+    pub(super) filter: Option<String>,
+    /// What it is copied under is its mark.
+    pub(super) schema: Schema,
+    /// Changes when its rows are written anew, which a snapshot of before does not see.
+    pub(super) files: String,
+    /// Whether `REPLICA IDENTITY FULL` is harmless: all its columns are published.
+    pub(super) may_be_full: bool,
+    /// Why it cannot be shared.
+    pub(super) flaws: Vec<Flaw>,
+}
+
+/// What is wrong, and the statement that mends it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Flaw {
+    what: String,
+    mend: String,
+    /// While the table is published, its owner can neither update nor delete.
+    pub(super) breaks_writes: bool,
+}
+
+/// The tables of `publication`, and those that are `numbered`.
+pub(super) async fn tables(
+    client: &Client,
+    numbered: &[u32],
+    publication: &str,
+) -> Result<Vec<Table>, Halt> {
+    let asked = [
+        (&numbered as _, Type::OID_ARRAY),
+        (&publication as _, Type::TEXT),
+    ];
+    let mut tables: Vec<Table> = Vec::new();
+    let rows = client.query_typed(TABLES, &asked).await?;
+    let kinds = rows.iter().flat_map(|row| {
+        let (types, modifiers): (Vec<u32>, Vec<i32>) = (row.get("types"), row.get("modifiers"));
+        types.into_iter().zip(modifiers)
+    });
+    let mut names = type_names(client, kinds).await?.into_iter();
+    for row in &rows {
+        let mut table = Table::of(row, &mut names);
+        if tables.iter().any(|other| other.name == table.name) {
+            table.flaw("another one has its name", "RENAME TO another_name");
+        }
+        tables.push(table);
+    }
+    Ok(tables)
+}
+
+/// The name of each type, by its number and modifier.
+pub(super) async fn type_names(
+    client: &Client,
+    kinds: impl Iterator<Item = (u32, i32)>,
+) -> Result<Vec<String>, Halt> {
+    let (types, modifiers): (Vec<u32>, Vec<i32>) = kinds.unzip();
+    let asked = [
+        (&types as _, Type::OID_ARRAY),
+        (&modifiers as _, Type::INT4_ARRAY),
+    ];
+    let rows = client.query_typed(TYPES, &asked).await?;
+    let names = rows.iter().map(|row| row.get::<_, Option<String>>(0));
+    Ok(names.map(Option::unwrap_or_default).collect())
+}
+
+/// The column as others get it: a type that they may lack, as an enum, becomes text.
+pub(super) fn column(name: &str, kind: &str) -> Column {
+    let kind = if is_portable(kind) { kind } else { "text" };
+    let (name, kind) = (name.into(), kind.into());
+    Column { name, kind }
+}
+
+/// What a column should be whose values mean something only in the database that has them.
+fn instead_of(kind: &str) -> Option<String> {
+    let element = kind.strip_suffix("[]");
+    let instead = match element.unwrap_or(kind) {
+        "money" => "numeric",
+        "oid" => "bigint",
+        name if name.starts_with("reg") && !name.contains('.') => "text",
+        _ => return None,
+    };
+    Some([instead, element.map_or("", |_| "[]")].concat())
+}
+
+/// Stops at the flaws of `tables`, with the statements to run.
+pub(super) fn demand_fit(tables: &[Table]) -> Result<(), Halt> {
+    let flaws = || tables.iter().flat_map(|table| &table.flaws);
+    let what: Vec<String> = flaws().map(|flaw| plain(&flaw.what)).collect();
+    let mend: Vec<String> = flaws().map(|flaw| plain(&flaw.mend)).collect();
+    let next = format!("run this, then share again:\n    {}", mend.join("\n    "));
+    match what.is_empty() {
+        true => Ok(()),
+        false => Err(Halt::stop(what.join("; "), next)),
+    }
+}
+
+impl Table {
+    /// The table in a row of [`TABLES`]; `types` has the names of its columns' types next.
+    fn of(row: &tokio_postgres::Row, types: &mut impl Iterator<Item = String>) -> Self {
+        let (name, names): (String, Vec<String>) = (row.get("name"), row.get("columns"));
+        let kinds: Vec<String> = types.take(names.len()).collect();
+        let columns = || names.iter().zip(&kinds);
+        let only = if row.get("is_partitioned") {
+            ""
+        } else {
+            "ONLY "
+        };
+        let mark = blake3::hash(row.get::<_, &str>("mark").as_bytes()).to_hex();
+        let mut table = Self {
+            number: row.get("number"),
+            target: format!("{only}{}", qualified(row.get("schema"), &name)),
+            name,
+            filter: row.get("filter"),
+            schema: Schema {
+                columns: columns().map(|(name, kind)| column(name, kind)).collect(),
+                key: row.get("key"),
+                copied: Some(mark[..16].into()),
+            },
+            files: row.get("files"),
+            may_be_full: row.get("is_whole"),
+            flaws: Vec::new(),
+        };
+        table.judge_identity(row.get("without_identity"));
+        for partition in row.get::<_, Vec<String>>("unlogged") {
+            let what = format!("changes of its partition {partition} are in no log");
+            table.flaw(&what, &format!("DETACH PARTITION {partition}"));
+        }
+        if !is_table_name(&table.name) {
+            let what = format!("a name has no / or . and at most {NAME_BYTES_MAX} bytes");
+            table.flaw(&what, "RENAME TO another_name");
+        }
+        for (name, kind) in columns() {
+            if let (Some(instead), name) = (instead_of(kind), quoted(name)) {
+                let what = format!("{name} is of type {kind}, which reads otherwise elsewhere");
+                table.flaw(&what, &format!("ALTER {name} TYPE {instead}"));
+            }
+        }
+        table
+    }
+
+    /// `without` are the table, or those of its partitions, whose old rows the log does not name.
+    fn judge_identity(&mut self, without: Vec<String>) {
+        if self.schema.key.is_empty() {
+            let what = "it has no primary key, or one that is deferrable";
+            self.flaw(what, "ADD PRIMARY KEY (the columns that name a row)");
+            self.flaws[0].breaks_writes = !without.is_empty();
+            return;
+        }
+        if self.schema.key_places().len() < self.schema.key.len() {
+            let what = "a column of its key is generated, or is not published";
+            self.flaw(what, "ALTER that_column DROP EXPRESSION");
+        }
+        self.flaws.extend(without.iter().map(|table| Flaw {
+            what: format!(
+                "{table}: its replica identity lacks the key, or has a column that is not published"
+            ),
+            mend: format!("ALTER TABLE {table} REPLICA IDENTITY DEFAULT;"),
+            breaks_writes: true,
+        }));
+    }
+
+    fn flaw(&mut self, what: &str, mend: &str) {
+        let table = self.target.trim_start_matches("ONLY ");
+        self.flaws.push(Flaw {
+            what: format!("{table}: {what}"),
+            mend: format!("ALTER TABLE {table} {mend};"),
+            breaks_writes: false,
+        });
+    }
+
+    /// What stands behind FROM for its shared rows.
+    pub(super) fn from(&self) -> String {
+        match &self.filter {
+            Some(filter) => format!("{} WHERE {filter}", self.target),
+            None => self.target.clone(),
+        }
+    }
+}

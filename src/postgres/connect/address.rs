@@ -1,0 +1,357 @@
+//! Connection strings as `psql` takes them: a URL, `key=value` pairs, or a database's name.
+//!
+//! Source: libpq's 'Connection Strings', 'Environment Variables' and 'The Password File'.
+//! In: text, variables, `~/.pgpass`. Out: [`Address`]. Holds: no message has the password; a key
+//! that would change who is trusted is refused, never passed over. Elsewhere: using it (`link`).
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use percent_encoding::percent_decode_str;
+
+/// The keys that are understood, each with the variable that stands in for it.
+const KEYS: [(&str, &str); 15] = [
+    ("application_name", "PGAPPNAME"),
+    ("channel_binding", "PGCHANNELBINDING"),
+    ("connect_timeout", "PGCONNECT_TIMEOUT"),
+    ("dbname", "PGDATABASE"),
+    ("host", "PGHOST"),
+    ("hostaddr", "PGHOSTADDR"),
+    ("options", "PGOPTIONS"),
+    ("passfile", "PGPASSFILE"),
+    ("password", "PGPASSWORD"),
+    ("port", "PGPORT"),
+    ("sslcert", "PGSSLCERT"),
+    ("sslkey", "PGSSLKEY"),
+    ("sslmode", "PGSSLMODE"),
+    ("sslrootcert", "PGSSLROOTCERT"),
+    ("user", "PGUSER"),
+];
+/// Beginnings of keys that change nothing here.
+const PASSED_OVER: [&str; 5] = [
+    "client_encoding",
+    "fallback_application_name",
+    "keepalives",
+    "target_session_attrs",
+    "tcp_user_timeout",
+];
+/// Variables that narrow whom `psql` trusts, and would narrow nothing here.
+const REFUSED: [&str; 5] = [
+    "PGREQUIREAUTH",
+    "PGREQUIREPEER",
+    "PGSERVICE",
+    "PGSSLCRL",
+    "PGSSLCRLDIR",
+];
+/// Where servers keep their sockets: Debian's, then PostgreSQL's own default.
+const SOCKETS: [&str; 2] = ["/var/run/postgresql", "/tmp"];
+const PORT: u16 = 5432;
+const CONNECT_WITHIN: Duration = Duration::from_secs(10);
+
+/// What `sslmode` asks for; each demands more than the one before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Tls {
+    Disable,
+    Prefer,
+    Require,
+    VerifyCa,
+    VerifyFull,
+}
+
+/// One database, and how to be let in.
+#[derive(Clone)]
+pub(crate) struct Address {
+    given: BTreeMap<String, String>,
+    home: PathBuf,
+    pub(in crate::postgres) user: String,
+    pub(super) port: u16,
+    pub(super) tls: Tls,
+    pub(super) limit: Duration,
+}
+
+impl Address {
+    /// Reads `text`, and takes what it leaves open from the environment.
+    ///
+    /// Errors: what is wrong with it.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        Self::with(text, |name| std::env::var(name).ok())
+    }
+
+    fn with(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
+        let mut given = match text.split_once("://") {
+            Some(("postgres" | "postgresql", rest)) => of_url(rest)?,
+            _ if text.contains('=') => of_pairs(text)?,
+            Some(_) => return Err("a URL begins with postgres://".into()),
+            None => [("dbname".into(), text.into())].into(),
+        };
+        given.retain(|key, value| {
+            !value.is_empty() && !PASSED_OVER.iter().any(|start| key.starts_with(start))
+        });
+        let is_known = |key: &String| KEYS.iter().any(|(known, _)| known == key);
+        if !given.keys().all(is_known) {
+            let known = KEYS.map(|(key, _)| key).join(", ");
+            return Err(format!("only these keys are understood: {known}"));
+        }
+        if let Some(name) = REFUSED.iter().find(|name| variable(name).is_some()) {
+            return Err(format!("{name} is set, and is not understood"));
+        }
+        for (key, name) in KEYS {
+            if let Some(value) = variable(name).filter(|value| !value.is_empty()) {
+                given.entry(key.into()).or_insert(value);
+            }
+        }
+        Self::of(given, variable("HOME").unwrap_or_default().into())
+    }
+
+    fn of(given: BTreeMap<String, String>, home: PathBuf) -> Result<Self, String> {
+        let get = |key: &str| given.get(key).map(String::as_str);
+        if get("host").is_some_and(|host| host.contains(',')) {
+            return Err("name one host".into());
+        }
+        let tls = match get("sslmode") {
+            None if get("sslrootcert") == Some("system") => Tls::VerifyFull,
+            Some("disable") => Tls::Disable,
+            None | Some("allow" | "prefer") => Tls::Prefer,
+            Some("require") => Tls::Require,
+            Some("verify-ca") => Tls::VerifyCa,
+            Some("verify-full") => Tls::VerifyFull,
+            Some(_) => {
+                return Err("sslmode is disable, prefer, require, verify-ca or verify-full".into());
+            }
+        };
+        if get("sslrootcert") == Some("system") && tls != Tls::VerifyFull {
+            return Err("sslrootcert=system goes with sslmode=verify-full".into());
+        }
+        if get("channel_binding").is_some_and(|it| !["disable", "prefer", "require"].contains(&it))
+        {
+            return Err("channel_binding is disable, prefer or require".into());
+        }
+        let seconds = get("connect_timeout").map(str::parse).transpose();
+        let seconds = seconds.or(Err("connect_timeout is a number of seconds"))?;
+        let port = get("port").map_or(Ok(PORT), str::parse);
+        let user = get("user").map(str::to_owned);
+        let user = user.or_else(|| whoami::username().ok());
+        Ok(Self {
+            user: user.ok_or("this process has no user's name: give one")?,
+            port: port.or(Err("the port is a number up to 65535"))?,
+            limit: (seconds.filter(|it| *it > 0)).map_or(CONNECT_WITHIN, Duration::from_secs),
+            tls,
+            given,
+            home,
+        })
+    }
+
+    pub(in crate::postgres) fn get(&self, key: &str) -> Option<&str> {
+        self.given.get(key).map(String::as_str)
+    }
+
+    pub(crate) fn database(&self) -> &str {
+        self.get("dbname").unwrap_or(&self.user)
+    }
+
+    /// The socket of the server; none where it is reached by TCP.
+    pub(super) fn socket(&self) -> Option<PathBuf> {
+        let inside = |folder: &str| Path::new(folder).join(format!(".s.PGSQL.{}", self.port));
+        match (self.get("hostaddr"), self.get("host")) {
+            (Some(_), _) => None,
+            (None, Some(host)) => host.starts_with('/').then(|| inside(host)),
+            (None, None) => {
+                let found = SOCKETS.map(inside).into_iter().find(|path| path.exists());
+                Some(found.unwrap_or_else(|| inside(SOCKETS[0])))
+            }
+        }
+    }
+
+    /// The name that the server's certificate must have.
+    pub(super) fn host(&self) -> &str {
+        let named = self.get("host").or(self.get("hostaddr"));
+        named.unwrap_or("localhost")
+    }
+
+    /// The file that `key` names, or else the one called `usual` in the home, if that is there.
+    pub(super) fn file(&self, key: &str, usual: &str) -> Option<PathBuf> {
+        let usual = || Some(self.home.join(usual)).filter(|path| path.exists());
+        self.get(key).map(PathBuf::from).or_else(usual)
+    }
+
+    /// The password that is given, or the first that fits in a file that only its owner reads.
+    pub(in crate::postgres) fn password(&self) -> Option<String> {
+        if let Some(password) = self.get("password") {
+            return Some(password.into());
+        }
+        let path = self.file("passfile", ".pgpass")?;
+        let is_private = path.metadata().ok()?.permissions().mode() & 0o077 == 0;
+        let text = std::fs::read_to_string(path).ok().filter(|_| is_private)?;
+        let host = Some(self.host()).filter(|host| !SOCKETS.contains(host));
+        let (host, port) = (host.unwrap_or("localhost"), self.port.to_string());
+        let wanted = [host, &port, self.database(), &self.user];
+        text.lines().find_map(|line| password_in(line, wanted))
+    }
+}
+
+/// What follows `postgres://`.
+fn of_url(rest: &str) -> Result<BTreeMap<String, String>, String> {
+    // A password may have a `?`, but no `/`.
+    let (login, rest) = match rest.find(['@', '/']).map(|at| rest.split_at(at)) {
+        Some((login, rest)) if rest.starts_with('@') => (login, &rest[1..]),
+        Some(_) | None => ("", rest),
+    };
+    let (user, password) = login.split_once(':').unwrap_or((login, ""));
+    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let (server, database) = rest.split_once('/').unwrap_or((rest, ""));
+    let (host, port) = match server.strip_prefix('[').and_then(|it| it.split_once(']')) {
+        Some((host, port)) => (host, port.trim_start_matches(':')),
+        None => server.split_once(':').unwrap_or((server, "")),
+    };
+    if server.contains('@') || database.contains('@') {
+        return Err("in a URL's password @ is written %40, and / is %2F".into());
+    }
+    let mut pairs = vec![("user", user), ("password", password), ("host", host)];
+    pairs.extend([("port", port), ("dbname", database)]);
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        pairs.push(pair.split_once('=').ok_or("a parameter lacks its =")?);
+    }
+    let decoded = |(key, value): (&str, &str)| {
+        let value = percent_decode_str(value).decode_utf8();
+        Ok((key.into(), value.or(Err("it is not UTF-8"))?.into()))
+    };
+    pairs.into_iter().map(decoded).collect()
+}
+
+/// `key = value`, where a value with spaces stands in single quotes, and `\` takes a letter as is.
+fn of_pairs(mut text: &str) -> Result<BTreeMap<String, String>, String> {
+    let mut pairs = BTreeMap::new();
+    while !text.trim().is_empty() {
+        let (key, rest) = text.split_once('=').ok_or("a key lacks its =")?;
+        let rest = rest.trim_start();
+        let quoted = rest.strip_prefix('\'');
+        let (value, rest) = match quoted {
+            Some(rest) => until(rest, |letter| letter == '\''),
+            None => until(rest, char::is_whitespace),
+        };
+        let ended = quoted.is_none().then_some("");
+        text = rest.or(ended).ok_or("a quote is not closed")?;
+        pairs.insert(key.trim().into(), value);
+    }
+    Ok(pairs)
+}
+
+/// The password of a line `host:port:database:user:password`, if its fields are `*` or `wanted`.
+fn password_in(mut line: &str, wanted: [&str; 4]) -> Option<String> {
+    for wanted in wanted {
+        let (field, rest) = until(line, |letter| letter == ':');
+        let fits = field == wanted || line.starts_with("*:");
+        line = rest.filter(|_| fits)?;
+    }
+    Some(until(line, |letter| letter == ':').0)
+}
+
+/// The text before the first letter that `is_end` and has no `\` before it, and what follows that.
+fn until(text: &str, is_end: impl Fn(char) -> bool) -> (String, Option<&str>) {
+    let (mut value, mut letters) = (String::new(), text.chars());
+    while let Some(letter) = letters.next() {
+        match letter {
+            '\\' => value.extend(letters.next()),
+            _ if is_end(letter) => return (value, Some(letters.as_str())),
+            _ => value.push(letter),
+        }
+    }
+    (value, None)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::{Config, RngSeed};
+
+    use super::*;
+
+    fn read(text: &str) -> Result<Address, String> {
+        let variables = [("PGUSER", "env"), ("PGPORT", "6000")];
+        let found = |name: &str| variables.iter().find(|(known, _)| *known == name);
+        Address::with(text, |name| found(name).map(|(_, value)| (*value).into()))
+    }
+
+    #[test]
+    fn every_form_of_psql_is_read() {
+        for (text, want) in [
+            ("erp", "env - localhost 6000 erp"),
+            ("postgres:///erp", "env - localhost 6000 erp"),
+            ("postgresql://", "env - localhost 6000 env"),
+            ("postgres://u:p%40?x@db:1/a%20b", "u p@?x db 1 a b"),
+            ("postgres://[::1]:2/erp?user=u", "u - ::1 2 erp"),
+            ("postgres://%2Frun/erp?keepalives=1", "env - /run 6000 erp"),
+            ("postgres:///erp?host=/run&port=3", "env - /run 3 erp"),
+            (
+                r"host = db password='a \'b' dbname=a\ b",
+                "env a 'b db 6000 a b",
+            ),
+        ] {
+            let it = read(text).expect(text);
+            let (password, host) = (it.get("password").unwrap_or("-"), it.host());
+            let got = format!(
+                "{} {password} {host} {} {}",
+                it.user,
+                it.port,
+                it.database()
+            );
+            assert_eq!(got, want);
+        }
+    }
+
+    #[test]
+    fn what_is_not_understood_is_refused_without_its_password() {
+        for text in [
+            "mysql://u:secret@db/erp",
+            "postgres://u:secret@db:port/erp",
+            "postgres://u:sec@ret@db/erp",
+            "postgres://u:sec/ret@db/erp",
+            "postgres://u:secret@a,b/erp",
+            "postgres://u:secret@db/erp?sslmode=verify",
+            "postgres://u:secret@db/erp?sslcrl=file",
+            "password=my secret host=db",
+            "password='secret",
+        ] {
+            let why = read(text).err().expect(text);
+            assert!(!why.contains("sec"), "{why}");
+        }
+    }
+
+    #[test]
+    fn a_line_of_the_password_file_fits_by_fields_or_stars() {
+        for (line, want) in [
+            ("db:1:erp:u:a\\:b", Some("a:b")),
+            ("*:*:*:*:any", Some("any")),
+            ("db:1:erp:other:no", None),
+            ("\\*:1:erp:u:no", None),
+            ("db:1:erp:u", None),
+        ] {
+            assert_eq!(password_in(line, ["db", "1", "erp", "u"]).as_deref(), want);
+        }
+    }
+
+    proptest! {
+        #![proptest_config(Config {
+            rng_seed: RngSeed::Fixed(20),
+            failure_persistence: None,
+            ..Config::default()
+        })]
+
+        #[test]
+        fn any_password_can_be_written_in_both_forms(password in "[a@/:?&=%'\\\\ é]{1,9}") {
+            let quoted = password.replace('\\', "\\\\").replace('\'', "\\'");
+            let set = percent_encoding::NON_ALPHANUMERIC;
+            let encoded = percent_encoding::utf8_percent_encode(&password, set);
+            for text in [format!("password='{quoted}'"), format!("postgres://u:{encoded}@h")] {
+                prop_assert_eq!(read(&text).map(|it| it.password()), Ok(Some(password.clone())));
+            }
+        }
+
+        #[test]
+        fn no_text_makes_it_panic(text in "(postgres://)?[a@/:?&=%'\\\\\\[\\] é]{0,12}") {
+            prop_assert!(read(&text).err().is_none_or(|why| !why.is_empty()));
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! A socket to a database, with TLS where its address asks for it, before anybody is let in.
+//!
+//! Source: PostgreSQL's protocol, 'SSL Session Encryption'. In: an address. Out: a [`Link`].
+//! Holds: SQL and the change stream get their links here alone, so they trust the same servers.
+//! Elsewhere: whom they trust (`tls`), logging in (`connect`, `replication`).
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::BytesMut;
+use postgres_protocol::message::frontend;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::net::{TcpStream, UnixStream};
+use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
+use tokio_rustls::TlsConnector;
+
+use super::super::halt::Halt;
+use super::address::{Address, Tls};
+use super::tls;
+
+/// A server that vanished is missed after so many seconds of silence, and as many probes.
+const KEEPALIVE_SECONDS: u64 = 10;
+
+trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
+
+/// Bytes to and from one server.
+pub(in crate::postgres) struct Link {
+    socket: Box<dyn Socket>,
+    /// What binds a password to this connection; none without TLS.
+    pub(in crate::postgres) end_point: Option<Vec<u8>>,
+}
+
+impl Link {
+    pub(in crate::postgres) async fn open(address: &Address) -> Result<Self, Halt> {
+        if let Some(path) = address.socket() {
+            let socket = UnixStream::connect(&path).await;
+            return Ok(Self::plain(socket.map_err(no_server(path.display()))?));
+        }
+        let mut socket = dial(address).await?;
+        if address.tls == Tls::Disable {
+            return Ok(Self::plain(socket));
+        }
+        let mut request = BytesMut::new();
+        frontend::ssl_request(&mut request);
+        socket.write_all(&request).await?;
+        let refused = match socket.read_u8().await? {
+            b'S' => match Self::secure(socket, address).await? {
+                Ok(link) => return Ok(link),
+                Err(why) => why,
+            },
+            b'N' if address.tls == Tls::Prefer => return Ok(Self::plain(socket)),
+            b'N' => "it speaks no TLS".into(),
+            _ => return Err(Halt::passing("the database takes no connection")),
+        };
+        match address.tls {
+            Tls::Disable | Tls::Prefer => Ok(Self::plain(dial(address).await?)),
+            Tls::Require | Tls::VerifyCa | Tls::VerifyFull => Err(Halt::stop(
+                format!("{}: {refused}", address.host()),
+                "check sslmode and sslrootcert; the certificate is of version 3, and for \
+                 verify-full it has the host among its alternative names",
+            )),
+        }
+    }
+
+    fn plain(socket: impl Socket + 'static) -> Self {
+        Self {
+            socket: Box::new(socket),
+            end_point: None,
+        }
+    }
+
+    /// The link with TLS, or why the two do not agree on it.
+    async fn secure(socket: TcpStream, address: &Address) -> Result<Result<Self, String>, Halt> {
+        let Ok(name) = ServerName::try_from(address.host().to_owned()) else {
+            return Ok(Err("no certificate can have this name".into()));
+        };
+        let connector = TlsConnector::from(Arc::new(tls::config(address)?));
+        let stream = match connector.connect(name, socket).await {
+            Ok(stream) => stream,
+            Err(why) if why.kind() == io::ErrorKind::InvalidData => {
+                return Ok(Err(why.to_string()));
+            }
+            Err(why) => return Err(why.into()),
+        };
+        let own = stream
+            .get_ref()
+            .1
+            .peer_certificates()
+            .and_then(<[_]>::first);
+        Ok(Ok(Self {
+            end_point: own.and_then(|own| tls::end_point(own)),
+            socket: Box::new(stream),
+        }))
+    }
+}
+
+async fn dial(address: &Address) -> Result<TcpStream, Halt> {
+    use rustix::net::sockopt;
+    let (host, port) = (
+        address.get("hostaddr").unwrap_or(address.host()),
+        address.port,
+    );
+    let socket = TcpStream::connect((host, port)).await;
+    let socket = socket.map_err(no_server(format!("{host}:{port}")))?;
+    socket.set_nodelay(true)?;
+    let silence = std::time::Duration::from_secs(KEEPALIVE_SECONDS);
+    let kept = sockopt::set_socket_keepalive(&socket, true)
+        .and_then(|()| sockopt::set_tcp_keepidle(&socket, silence))
+        .and_then(|()| sockopt::set_tcp_keepintvl(&socket, silence));
+    kept.map_err(io::Error::from)?;
+    Ok(socket)
+}
+
+fn no_server(place: impl std::fmt::Display) -> impl FnOnce(io::Error) -> Halt {
+    move |error| Halt::passing(format!("no database answers at {place}: {error}"))
+}
+
+/// Gives `tokio-postgres` a link as it is, where that would begin TLS.
+pub(super) struct Opened;
+
+impl TlsConnect<Link> for Opened {
+    type Stream = Link;
+    type Error = io::Error;
+    type Future = std::future::Ready<io::Result<Link>>;
+
+    fn connect(self, link: Link) -> Self::Future {
+        std::future::ready(Ok(link))
+    }
+}
+
+impl TlsStream for Link {
+    fn channel_binding(&self) -> ChannelBinding {
+        let end_point = self.end_point.clone();
+        end_point.map_or_else(ChannelBinding::none, ChannelBinding::tls_server_end_point)
+    }
+}
+
+impl AsyncRead for Link {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_read(context, into)
+    }
+}
+
+impl AsyncWrite for Link {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(context)
+    }
+}

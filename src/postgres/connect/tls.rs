@@ -1,0 +1,157 @@
+//! Whom a connection to a database trusts, and what it shows of itself.
+//!
+//! Source: libpq's 'SSL Support'; RFC 5929. In: an address, files in PEM. Out: settings of TLS.
+//! Holds: as in libpq, `require` checks the certificate only where a file of roots is there.
+//! Elsewhere: the handshake (`link`).
+
+use std::fmt::Display;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{self, WebPkiSupportedAlgorithms, ring};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use sha2::{Digest, Sha256, Sha384, Sha512};
+use x509_cert::der::Decode;
+use x509_cert::der::oid::db::rfc5912 as signed;
+
+use super::super::halt::Halt;
+use super::address::{Address, Tls};
+
+/// What `address` asks of TLS.
+pub(super) fn config(address: &Address) -> Result<ClientConfig, Halt> {
+    let provider = ring::default_provider();
+    let vouching = vouching(address)?;
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(vouching.iter().flatten().cloned());
+    let trust = Trust {
+        vouching,
+        roots,
+        checks_name: address.tls == Tls::VerifyFull,
+        algorithms: provider.signature_verification_algorithms,
+    };
+    let builder = ClientConfig::builder_with_provider(Arc::new(provider))
+        .with_safe_default_protocol_versions()
+        .expect("the ring provider has suites of TLS 1.3")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(trust));
+    let Some(chain) = address.file("sslcert", ".postgresql/postgresql.crt") else {
+        return Ok(builder.with_no_client_auth());
+    };
+    let path = address.file("sslkey", ".postgresql/postgresql.key");
+    let path = path.ok_or_else(|| unusable(&chain, "its key is not named by sslkey"))?;
+    let key = PrivateKeyDer::from_pem_file(&path).map_err(|why| unusable(&path, why))?;
+    let config = builder.with_client_auth_cert(certificates(&chain)?, key);
+    config.map_err(|why| unusable(&path, why))
+}
+
+/// The certificates that may vouch for the server; none where anybody is taken.
+fn vouching(address: &Address) -> Result<Option<Vec<CertificateDer<'static>>>, Halt> {
+    match address.file("sslrootcert", ".postgresql/root.crt") {
+        Some(path) if path == Path::new("system") => {
+            Ok(Some(rustls_native_certs::load_native_certs().certs))
+        }
+        Some(path) => certificates(&path).map(Some),
+        None if address.tls < Tls::VerifyCa => Ok(None),
+        None => Err(Halt::stop(
+            "nothing is named that vouches for the database's certificate",
+            "add sslrootcert=FILE to the address, or sslrootcert=system",
+        )),
+    }
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Halt> {
+    let found = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<_, _>>);
+    let found: Vec<_> = found.map_err(|why| unusable(path, why))?;
+    match found.is_empty() {
+        true => Err(unusable(path, "it holds no certificate")),
+        false => Ok(found),
+    }
+}
+
+fn unusable(path: &Path, why: impl Display) -> Halt {
+    let next = "sslrootcert, sslcert and sslkey name files in PEM, the key without a passphrase";
+    Halt::stop(format!("{}: {why}", path.display()), next)
+}
+
+/// `tls-server-end-point`: the certificate under the hash that it is signed with.
+pub(super) fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
+    let read = x509_cert::Certificate::from_der(certificate).ok()?;
+    match read.signature_algorithm.oid {
+        signed::SHA_1_WITH_RSA_ENCRYPTION
+        | signed::SHA_256_WITH_RSA_ENCRYPTION
+        | signed::ECDSA_WITH_SHA_256 => Some(Sha256::digest(certificate).to_vec()),
+        signed::SHA_384_WITH_RSA_ENCRYPTION | signed::ECDSA_WITH_SHA_384 => {
+            Some(Sha384::digest(certificate).to_vec())
+        }
+        signed::SHA_512_WITH_RSA_ENCRYPTION | signed::ECDSA_WITH_SHA_512 => {
+            Some(Sha512::digest(certificate).to_vec())
+        }
+        _ => None,
+    }
+}
+
+#[derive(Debug)]
+struct Trust {
+    vouching: Option<Vec<CertificateDer<'static>>>,
+    roots: RootCertStore,
+    checks_name: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Trust {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _stapled: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let Some(vouching) = &self.vouching else {
+            return Ok(ServerCertVerified::assertion());
+        };
+        let parsed = ParsedCertificate::try_from(own)?;
+        // A server that signs its own certificate is trusted by naming that very one.
+        if !vouching.iter().any(|known| known == own) {
+            let algorithms = self.algorithms.all;
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                &self.roots,
+                chain,
+                now,
+                algorithms,
+            )?;
+        }
+        if self.checks_name {
+            verify_server_name(&parsed, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls12_signature(message, own, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls13_signature(message, own, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

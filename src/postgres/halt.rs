@@ -1,0 +1,160 @@
+//! Why work with a database ended: for a while, or until a person has done something.
+//!
+//! Source: PostgreSQL's appendix of error codes. In: errors of both sides. Out: [`Halt`].
+//! Holds: what passes is tried again from the stored position; what stops says what to do next.
+//! Elsewhere: exit codes (`cli`).
+
+use std::convert::Infallible;
+use std::error::Error;
+use std::fmt::Display;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::lag::Report;
+use crate::client::{AskError, ClientError};
+
+/// Beginnings of the codes that pass: connections, rollbacks, resources, an object in use, a lock,
+/// a server that ends or starts.
+const PASSING: [&str; 8] = [
+    "08", "40", "53", "55006", "55P03", "57P01", "57P02", "57P03",
+];
+/// What to do about a code that stops.
+const NEXT: [(&str, &str); 5] = [
+    (
+        "28",
+        "check user and password in the address, and the server's pg_hba.conf",
+    ),
+    (
+        "3D000",
+        "name a database that is there, or make it: createdb NAME",
+    ),
+    (
+        "42501",
+        "give the role the rights that docs/use/postgres.md names under 'Rights'",
+    ),
+    ("25006", "name the primary server, not a standby"),
+    ("", "the database's own log says more"),
+];
+/// Between two tries, at first and at most.
+const PAUSE_LEAST: Duration = Duration::from_millis(100);
+const PAUSE_MOST: Duration = Duration::from_secs(3);
+
+/// Why work ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Halt {
+    /// It may go on by itself.
+    Passing(String),
+    /// What happened, and what to do next.
+    Stop(String, String),
+}
+
+impl Halt {
+    pub(super) fn passing(what: impl Display) -> Self {
+        Self::Passing(what.to_string())
+    }
+
+    pub(super) fn stop(what: impl Display, next: impl Display) -> Self {
+        Self::Stop(what.to_string(), next.to_string())
+    }
+
+    /// The same, but if it stops, this is what to do.
+    pub(super) fn or_next(self, next: &str) -> Self {
+        match self {
+            Self::Stop(what, _) => Self::stop(what, next),
+            passing @ Self::Passing(_) => passing,
+        }
+    }
+
+    /// What a server says with this code.
+    pub(super) fn of_server(code: &str, message: &str) -> Self {
+        let what = format!("the database says: {}", plain(message));
+        if PASSING.iter().any(|start| code.starts_with(start)) && code != "08P01" {
+            return Self::Passing(what);
+        }
+        let next = NEXT.iter().find(|(start, _)| code.starts_with(start));
+        Self::stop(what, next.map_or("", |(_, next)| next))
+    }
+}
+
+/// `text` as it may stand in a message: what another member wrote moves no cursor.
+pub(super) fn plain(text: &str) -> String {
+    let shown = |letter: char| match letter.is_control() {
+        true => letter.escape_debug().to_string(),
+        false => letter.into(),
+    };
+    text.chars().take(2000).map(shown).collect()
+}
+
+impl From<tokio_postgres::Error> for Halt {
+    fn from(error: tokio_postgres::Error) -> Self {
+        if let Some(said) = error.as_db_error() {
+            let detail = said.detail().unwrap_or_default();
+            let message = format!("{}. {detail}", said.message());
+            return Self::of_server(said.code().code(), message.trim_end_matches([' ', '.']));
+        }
+        let cause = error.source();
+        let what = cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"));
+        match error.is_closed() || cause.is_some_and(|cause| cause.is::<std::io::Error>()) {
+            true => Self::passing(format!("the database: {what}")),
+            false => Self::stop(
+                format!("the database: {what}"),
+                "check the address; a password stands in it, in PGPASSWORD or in ~/.pgpass",
+            ),
+        }
+    }
+}
+
+impl From<std::io::Error> for Halt {
+    fn from(error: std::io::Error) -> Self {
+        Self::passing(format!("the database: {error}"))
+    }
+}
+
+impl From<ClientError> for Halt {
+    fn from(error: ClientError) -> Self {
+        match &error {
+            ClientError::Refused { problem } if problem.code != "expired" && !problem.passes() => {
+                Self::stop(&error, &problem.help)
+            }
+            ClientError::OtherChain { .. } | ClientError::Unproved { .. } => Self::stop(
+                error,
+                "check --genesis, --api and --dir: they must be of one ledger",
+            ),
+            ClientError::Refused { .. }
+            | ClientError::TimedOut { .. }
+            | ClientError::Unreachable { .. }
+            | ClientError::Conflict
+            | ClientError::TooLong { .. }
+            | ClientError::Malformed { .. }
+            | ClientError::Home { .. }
+            | ClientError::Closed => Self::passing(format!("the ledger: {error}")),
+        }
+    }
+}
+
+impl From<AskError> for Halt {
+    fn from(error: AskError) -> Self {
+        Self::passing(format!("the ledger: {error}"))
+    }
+}
+
+/// Does `round` again whenever it ended for something that passes; gives what stopped it.
+pub(super) async fn persist(
+    report: &dyn Report,
+    mut round: impl AsyncFnMut() -> Result<Infallible, Halt>,
+) -> Halt {
+    let mut pause = PAUSE_LEAST;
+    loop {
+        let start = Instant::now();
+        match round().await {
+            Err(Halt::Passing(why)) => report.waits(Some(&why)),
+            Err(stop @ Halt::Stop(..)) => return stop,
+        }
+        pause = match start.elapsed() > PAUSE_MOST {
+            true => PAUSE_LEAST,
+            false => (pause * 2).min(PAUSE_MOST),
+        };
+        sleep(pause).await;
+    }
+}

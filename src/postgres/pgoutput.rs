@@ -1,0 +1,291 @@
+//! The messages of a logical replication stream.
+//!
+//! Source: PostgreSQL's 'Streaming Replication Protocol', and version 1 of its 'Logical Replication
+//! Message Formats'. In: the bytes of one CopyData. Out: a [`Message`] that borrows them.
+//! Holds: no length is believed beyond the bytes that are there. Elsewhere: sockets
+//! (`replication`), what a message means for the ledger (`share::follow`).
+
+use std::time::{Duration, SystemTime};
+
+/// PostgreSQL's times count microseconds from 2000 on.
+const EPOCH: Duration = Duration::from_secs(946_684_800);
+
+/// The bytes are no message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the change stream cannot be read: {0}")]
+pub(super) struct Unreadable(&'static str);
+
+/// What a server sends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Message<'a> {
+    /// Everything below `lsn` was sent; the server may want to hear how far it is safe.
+    Keepalive { lsn: u64, wants_answer: bool },
+    /// A transaction follows, whose commit begins at `lsn`.
+    Begin { lsn: u64, time: SystemTime },
+    /// It is whole, and its commit ends at `lsn`.
+    Commit { lsn: u64 },
+    /// How the rows of a table look from here on.
+    Relation(u32, Vec<Attribute<'a>>),
+    /// A change of a transaction.
+    Change(Change<'a>),
+    /// An origin, or the name of a type.
+    Other,
+}
+
+/// One change; a table is named by its number.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Change<'a> {
+    Insert(u32, Tuple<'a>),
+    /// The old row, or its key, is there only where the key changed or the identity is full.
+    Update(u32, Option<Tuple<'a>>, Tuple<'a>),
+    Delete(u32, Tuple<'a>),
+    Truncate(Vec<u32>),
+}
+
+/// A column of a relation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Attribute<'a> {
+    pub(super) name: &'a str,
+    /// Whether old rows have it.
+    pub(super) is_identity: bool,
+    /// The number of its type, and its modifier.
+    pub(super) kind: (u32, i32),
+}
+
+pub(super) type Tuple<'a> = Vec<Cell<'a>>;
+
+/// A value in a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cell<'a> {
+    Null,
+    /// A long value that the update did not touch, and the log does not repeat.
+    Unchanged,
+    Text(&'a str),
+}
+
+impl<'a> Cell<'a> {
+    pub(super) fn text(self) -> Option<&'a str> {
+        match self {
+            Self::Text(text) => Some(text),
+            Self::Null | Self::Unchanged => None,
+        }
+    }
+}
+
+impl<'a> Message<'a> {
+    pub(super) fn read(bytes: &'a [u8]) -> Result<Self, Unreadable> {
+        let mut reader = Reader(bytes);
+        match reader.byte()? {
+            b'k' => {
+                let (lsn, _clock) = (reader.long()?, reader.long()?);
+                let wants_answer = reader.byte()? == 1;
+                Ok(Self::Keepalive { lsn, wants_answer })
+            }
+            // Where it begins, where the log ends, and the clock.
+            b'w' => reader.take(24).and_then(|_| reader.message()),
+            _ => Err(Unreadable("it is neither data nor a keepalive")),
+        }
+    }
+}
+
+/// The answer that everything below `lsn` is safe; the server is asked for a keepalive or not.
+pub(super) fn status(lsn: u64, wants_answer: bool) -> Vec<u8> {
+    let now = (SystemTime::UNIX_EPOCH + EPOCH).elapsed();
+    let now = u64::try_from(now.unwrap_or_default().as_micros()).unwrap_or_default();
+    let numbers = [lsn, lsn, lsn, now].map(u64::to_be_bytes);
+    [b"r", numbers.as_flattened(), &[wants_answer.into()]].concat()
+}
+
+struct Reader<'a>(&'a [u8]);
+
+impl<'a> Reader<'a> {
+    fn message(&mut self) -> Result<Message<'a>, Unreadable> {
+        Ok(match self.byte()? {
+            b'B' => {
+                let (lsn, since) = (self.long()?, Duration::from_micros(self.long()?));
+                let time = SystemTime::UNIX_EPOCH + EPOCH + since;
+                Message::Begin { lsn, time }
+            }
+            b'C' => {
+                let (_flags, _begins, lsn) = (self.byte()?, self.long()?, self.long()?);
+                Message::Commit { lsn }
+            }
+            b'R' => {
+                let table = self.number()?;
+                let (_schema, _name, _identity) = (self.name()?, self.name()?, self.byte()?);
+                let columns = (0..self.short()?).map(|_| self.attribute());
+                Message::Relation(table, columns.collect::<Result<_, _>>()?)
+            }
+            b'O' | b'Y' => Message::Other,
+            kind => Message::Change(self.change(kind)?),
+        })
+    }
+
+    fn change(&mut self, kind: u8) -> Result<Change<'a>, Unreadable> {
+        let (first, marker) = (self.number()?, self.byte()?);
+        Ok(match (kind, marker) {
+            (b'I', b'N') => Change::Insert(first, self.tuple()?),
+            (b'U', b'N') => Change::Update(first, None, self.tuple()?),
+            (b'U', b'K' | b'O') => match (self.tuple()?, self.byte()?) {
+                (old, b'N') => Change::Update(first, Some(old), self.tuple()?),
+                _ => return Err(Unreadable("an update has no new row")),
+            },
+            (b'D', b'K' | b'O') => Change::Delete(first, self.tuple()?),
+            (b'T', _) => {
+                let tables = (0..first).map(|_| self.number());
+                Change::Truncate(tables.collect::<Result<_, _>>()?)
+            }
+            _ => return Err(Unreadable("a message is of no known kind")),
+        })
+    }
+
+    fn attribute(&mut self) -> Result<Attribute<'a>, Unreadable> {
+        Ok(Attribute {
+            is_identity: self.byte()? & 1 == 1,
+            name: self.name()?,
+            kind: (self.number()?, self.number()?.cast_signed()),
+        })
+    }
+
+    fn tuple(&mut self) -> Result<Tuple<'a>, Unreadable> {
+        let cells = (0..self.short()?).map(|_| match self.byte()? {
+            b'n' => Ok(Cell::Null),
+            b'u' => Ok(Cell::Unchanged),
+            b't' => {
+                let length = self.number()? as usize;
+                self.take(length).and_then(text).map(Cell::Text)
+            }
+            _ => Err(Unreadable("a value is of no known kind")),
+        });
+        cells.collect()
+    }
+
+    fn name(&mut self) -> Result<&'a str, Unreadable> {
+        let length = self.0.iter().position(|byte| *byte == 0);
+        let name = self.take(length.unwrap_or(usize::MAX))?;
+        self.byte().and_then(|_| text(name))
+    }
+
+    fn take(&mut self, length: usize) -> Result<&'a [u8], Unreadable> {
+        let taken = self.0.split_off(..length);
+        taken.ok_or(Unreadable("a message ends early"))
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Unreadable> {
+        Ok(self.take(N)?.try_into().expect("as many were taken"))
+    }
+
+    fn byte(&mut self) -> Result<u8, Unreadable> {
+        self.array().map(u8::from_be_bytes)
+    }
+
+    fn short(&mut self) -> Result<u16, Unreadable> {
+        self.array().map(u16::from_be_bytes)
+    }
+
+    fn number(&mut self) -> Result<u32, Unreadable> {
+        self.array().map(u32::from_be_bytes)
+    }
+
+    fn long(&mut self) -> Result<u64, Unreadable> {
+        self.array().map(u64::from_be_bytes)
+    }
+}
+
+fn text(bytes: &[u8]) -> Result<&str, Unreadable> {
+    str::from_utf8(bytes).or(Err(Unreadable("a value is not UTF-8")))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::{Config, RngSeed};
+
+    use super::Cell::{Null, Text, Unchanged};
+    use super::*;
+
+    /// Written by hand from the documentation, field by field.
+    fn golden() -> Vec<(Vec<u8>, Message<'static>)> {
+        let data = |body: &[u8]| [&b"w"[..], &[0; 24], body].concat();
+        let attribute = |name, is_identity, kind| Attribute {
+            name,
+            is_identity,
+            kind,
+        };
+        let columns = vec![attribute("id", true, (23, -1))];
+        let update = Change::Update(7, Some(vec![Text("1"), Null]), vec![Text("é"), Unchanged]);
+        vec![
+            (
+                b"k\0\0\0\x01\0\0\0\x02\0\0\0\0\0\0\0\0\x01".to_vec(),
+                Message::Keepalive {
+                    lsn: (1 << 32) + 2,
+                    wants_answer: true,
+                },
+            ),
+            (
+                data(b"B\0\0\0\0\0\0\0\x09\0\0\0\0\0\x0f\x42\x40"),
+                Message::Begin {
+                    lsn: 9,
+                    time: SystemTime::UNIX_EPOCH + Duration::from_secs(946_684_801),
+                },
+            ),
+            (
+                data(b"C\0\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\x0a"),
+                Message::Commit { lsn: 10 },
+            ),
+            (
+                data(b"R\0\0\0\x07public\0t\0d\0\x01\x01id\0\0\0\0\x17\xff\xff\xff\xff"),
+                Message::Relation(7, columns),
+            ),
+            (
+                data(b"I\0\0\0\x07N\0\x01t\0\0\0\0"),
+                Message::Change(Change::Insert(7, vec![Text("")])),
+            ),
+            (
+                data(b"U\0\0\0\x07K\0\x02t\0\0\0\x011nN\0\x02t\0\0\0\x02\xc3\xa9u"),
+                Message::Change(update),
+            ),
+            (
+                data(b"D\0\0\0\x07O\0\x01n"),
+                Message::Change(Change::Delete(7, vec![Null])),
+            ),
+            (
+                data(b"T\0\0\0\x02\x01\0\0\0\x07\0\0\0\x08"),
+                Message::Change(Change::Truncate(vec![7, 8])),
+            ),
+        ]
+    }
+
+    #[test]
+    fn each_message_is_read_and_no_beginning_of_one() {
+        for (bytes, want) in golden() {
+            assert_eq!(Message::read(&bytes), Ok(want));
+            for end in 0..bytes.len() {
+                assert!(Message::read(&bytes[..end]).is_err(), "{end} of {bytes:?}");
+            }
+        }
+    }
+
+    proptest! {
+        #![proptest_config(Config {
+            cases: 4096,
+            rng_seed: RngSeed::Fixed(20),
+            failure_persistence: None,
+            ..Config::default()
+        })]
+
+        #[test]
+        fn a_damaged_message_holds_no_more_than_its_bytes(
+            which in 0..8_usize,
+            damage in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
+        ) {
+            let (mut bytes, _) = golden().swap_remove(which);
+            for (at, byte) in damage {
+                *at.get_mut(&mut bytes) = byte;
+            }
+            if let Ok(message) = Message::read(&bytes) {
+                prop_assert!(format!("{message:?}").len() < 16 * bytes.len());
+            }
+        }
+    }
+}

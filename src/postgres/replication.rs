@@ -1,0 +1,260 @@
+//! A replication session: logging in, making a slot with its snapshot, and the change stream.
+//!
+//! Source: PostgreSQL's protocol, 'Start-up', 'SASL' and 'Streaming Replication Protocol';
+//! `tokio-postgres` speaks none of the last. In: a link. Out: the bytes of messages.
+//! Holds: reading may be dropped and begun again; a server that asked for a password by SCRAM has
+//! shown that it knows it. Elsewhere: what the messages are (`pgoutput`), TLS (`connect`).
+
+use bytes::{Buf, Bytes, BytesMut};
+use postgres_protocol::authentication::md5_hash;
+use postgres_protocol::authentication::sasl::{
+    ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256,
+};
+use postgres_protocol::escape::escape_literal;
+use postgres_protocol::message::frontend;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio_postgres::types::PgLsn;
+
+use super::connect::{Address, Link, SETTINGS, application, in_time, quoted};
+use super::halt::Halt;
+use super::pgoutput;
+
+/// Bytes that are asked of the socket at once.
+const READ_BYTES: usize = 64 << 10;
+/// PostgreSQL sends no longer message.
+const MESSAGE_BYTES_MAX: usize = 1 << 30;
+
+/// What a server asks for at the start, by the number in its message.
+const LET_IN: u32 = 0;
+const PASSWORD: u32 = 3;
+const MD5: u32 = 5;
+const SASL: u32 = 10;
+const SASL_GOES_ON: u32 = 11;
+const SASL_ENDS: u32 = 12;
+
+/// One session.
+pub(super) struct Replication {
+    link: Link,
+    read: BytesMut,
+}
+
+/// The database as it was at one place of its log, for as long as the session that made it rests.
+pub(super) struct Snapshot {
+    /// It has the transactions whose commit begins below.
+    pub(super) lsn: u64,
+    /// For `SET TRANSACTION SNAPSHOT`.
+    pub(super) name: String,
+}
+
+impl Replication {
+    pub(super) async fn open(address: &Address) -> Result<Self, Halt> {
+        in_time(address, async {
+            let (link, read) = (Link::open(address).await?, BytesMut::new());
+            let mut session = Self { link, read };
+            let parameters = [
+                ("user", &address.user[..]),
+                ("database", address.database()),
+                ("replication", "database"),
+                ("client_encoding", "UTF8"),
+                ("application_name", application(address)),
+                ("options", address.get("options").unwrap_or_default()),
+            ];
+            let start = |out: &mut _| frontend::startup_message(parameters, out);
+            session.send(start).await?;
+            session.log_in(address).await?;
+            while session.message().await?.0 != b'Z' {}
+            session.command(SETTINGS, b'Z').await?;
+            Ok(session)
+        })
+        .await
+    }
+
+    /// Makes a slot; waits for the transactions that have written something and are still open.
+    pub(super) async fn make_slot(
+        &mut self,
+        name: &str,
+        is_temporary: bool,
+    ) -> Result<Snapshot, Halt> {
+        let how = if is_temporary { "TEMPORARY" } else { "" };
+        let name = quoted(name);
+        let make = format!("CREATE_REPLICATION_SLOT {name} {how} LOGICAL pgoutput EXPORT_SNAPSHOT");
+        let row = self.command(&make, b'Z').await?;
+        let field = |place| row.as_ref().and_then(|row| field(row, place));
+        let lsn = field(1).and_then(|lsn| lsn.parse::<PgLsn>().ok());
+        let (lsn, name) = lsn.zip(field(2)).ok_or_else(|| odd("a slot"))?;
+        let (lsn, name) = (lsn.into(), name.into());
+        Ok(Snapshot { lsn, name })
+    }
+
+    /// Has the transactions sent whose commit begins at `lsn` or later.
+    pub(super) async fn start(
+        &mut self,
+        slot: &str,
+        publication: &str,
+        lsn: u64,
+    ) -> Result<(), Halt> {
+        // This grammar knows no backslashes.
+        let names = quoted(publication).replace('\'', "''");
+        let (slot, lsn, version) = (quoted(slot), PgLsn::from(lsn), escape_literal("1"));
+        let start = format!(
+            "START_REPLICATION SLOT {slot} LOGICAL {lsn} \
+             (proto_version {version}, publication_names '{names}')"
+        );
+        self.command(&start, b'W').await.map(drop)
+    }
+
+    /// The next message of the stream.
+    pub(super) async fn next(&mut self) -> Result<Bytes, Halt> {
+        loop {
+            match self.message().await? {
+                (b'd', body) => return Ok(body),
+                (b'c' | b'C', _) => return Err(Halt::passing("the database ended its stream")),
+                _ => {}
+            }
+        }
+    }
+
+    /// Tells the server that it need not keep its log below `lsn`.
+    pub(super) async fn confirm(&mut self, lsn: u64, wants_answer: bool) -> Result<(), Halt> {
+        let status = pgoutput::status(lsn, wants_answer);
+        self.send(|out| frontend::CopyData::new(&status[..]).map(|data| data.write(out)))
+            .await
+    }
+
+    async fn log_in(&mut self, address: &Address) -> Result<(), Halt> {
+        let wanted = address.get("channel_binding");
+        let end_point = self.link.end_point.clone();
+        let end_point = end_point.filter(|_| wanted != Some("disable"));
+        let (kind, body) = self.request().await?;
+        let offers_binding = body.split(|byte| *byte == 0);
+        let offers_binding = { offers_binding }.any(|name| name == SCRAM_SHA_256_PLUS.as_bytes());
+        let is_bound = kind == SASL && offers_binding && end_point.is_some();
+        let password = address.password().unwrap_or_default();
+        match (kind, end_point) {
+            _ if wanted == Some("require") && !is_bound => return Err(odd("channel binding")),
+            (LET_IN, _) => return Ok(()),
+            (PASSWORD, _) => self.answer(password.as_bytes()).await?,
+            (MD5, _) => {
+                let salt = body[..].try_into().or(Err(odd("a salt")))?;
+                let hash = md5_hash(address.user.as_bytes(), password.as_bytes(), salt);
+                self.answer(hash.as_bytes()).await?;
+            }
+            (SASL, Some(end_point)) if is_bound => {
+                let binding = ChannelBinding::tls_server_end_point(end_point);
+                self.scram(SCRAM_SHA_256_PLUS, &password, binding).await?;
+            }
+            (SASL, could) => {
+                let unbound = || ChannelBinding::unsupported();
+                let binding = could.map_or_else(unbound, |_| ChannelBinding::unrequested());
+                self.scram(SCRAM_SHA_256, &password, binding).await?;
+            }
+            _ => return Err(odd("a password, a certificate or trust")),
+        }
+        self.expect(LET_IN).await.map(drop)
+    }
+
+    async fn scram(
+        &mut self,
+        mechanism: &str,
+        password: &str,
+        binding: ChannelBinding,
+    ) -> Result<(), Halt> {
+        let mut scram = ScramSha256::new(password.as_bytes(), binding);
+        self.send(|out| frontend::sasl_initial_response(mechanism, scram.message(), out))
+            .await?;
+        scram.update(&self.expect(SASL_GOES_ON).await?)?;
+        self.send(|out| frontend::sasl_response(scram.message(), out))
+            .await?;
+        Ok(scram.finish(&self.expect(SASL_ENDS).await?)?)
+    }
+
+    async fn answer(&mut self, password: &[u8]) -> Result<(), Halt> {
+        self.send(|out| frontend::password_message(password, out))
+            .await
+    }
+
+    async fn expect(&mut self, due: u32) -> Result<Bytes, Halt> {
+        let (kind, body) = self.request().await?;
+        (kind == due).then_some(body).ok_or_else(|| odd("a login"))
+    }
+
+    async fn request(&mut self) -> Result<(u32, Bytes), Halt> {
+        match self.message().await? {
+            (b'R', mut body) if body.len() >= 4 => Ok((body.get_u32(), body)),
+            _ => Err(odd("a login")),
+        }
+    }
+
+    /// Sends `text` and reads up to a message of kind `last`; gives the last row before it.
+    async fn command(&mut self, text: &str, last: u8) -> Result<Option<Bytes>, Halt> {
+        self.send(|out| frontend::query(text, out)).await?;
+        let mut row = None;
+        loop {
+            match self.message().await? {
+                (kind, _) if kind == last => return Ok(row),
+                (b'D', body) => row = Some(body),
+                _ => {}
+            }
+        }
+    }
+
+    async fn send(
+        &mut self,
+        write: impl FnOnce(&mut BytesMut) -> std::io::Result<()>,
+    ) -> Result<(), Halt> {
+        let mut out = BytesMut::new();
+        write(&mut out)?;
+        self.link.write_all(&out).await?;
+        Ok(self.link.flush().await?)
+    }
+
+    /// The kind and the body of the next message, unless that is an error.
+    async fn message(&mut self) -> Result<(u8, Bytes), Halt> {
+        loop {
+            if let Some([kind, length @ ..]) = self.read.first_chunk::<5>().copied() {
+                let length = u32::from_be_bytes(length) as usize;
+                if !(4..=MESSAGE_BYTES_MAX).contains(&length) {
+                    return Err(odd("a message"));
+                }
+                if self.read.len() > length {
+                    let body = self.read.split_to(length + 1).freeze().slice(5..);
+                    return match kind {
+                        b'E' => Err(refusal(&body)),
+                        _ => Ok((kind, body)),
+                    };
+                }
+            }
+            self.read.reserve(READ_BYTES);
+            if self.link.read_buf(&mut self.read).await? == 0 {
+                return Err(Halt::passing("the database closed its stream"));
+            }
+        }
+    }
+}
+
+/// The text at `place` of a DataRow.
+fn field(row: &[u8], place: usize) -> Option<&str> {
+    let (mut rest, mut field) = (row.get(2..)?, &[][..]);
+    for _ in 0..=place {
+        let (length, after) = rest.split_first_chunk()?;
+        (field, rest) = after.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+    }
+    str::from_utf8(field).ok()
+}
+
+/// What an ErrorResponse says.
+fn refusal(body: &[u8]) -> Halt {
+    let field = |kind: u8| {
+        let mut fields = body.split(|byte| *byte == 0);
+        let found = fields.find_map(|field| field.strip_prefix(&[kind]));
+        String::from_utf8_lossy(found.unwrap_or_default())
+    };
+    Halt::of_server(&field(b'C'), &field(b'M'))
+}
+
+fn odd(wanted: &str) -> Halt {
+    Halt::stop(
+        format!("the database answers otherwise than with {wanted}"),
+        "name the server itself, not a pooler before it; it is PostgreSQL 13 or later",
+    )
+}

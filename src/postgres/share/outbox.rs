@@ -1,0 +1,357 @@
+//! Changes of rows become operations: one for a transaction, or as many as its size needs.
+//!
+//! Source: `docs/reference/tables.md`. In: rows, schemas, the end of a transaction.
+//! Out: operations, and how far they are durable. Holds: each operation demands the position that
+//! the one before wrote, so after one fails all later ones do; what waits is bounded.
+//! Elsewhere: where the changes come from (`follow`, `copy`), groups and signatures (`client`).
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, VecDeque};
+use std::mem;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use rand::TryRng;
+use rand::rngs::SysRng;
+use tokio::sync::oneshot;
+
+use super::super::Halt;
+use super::super::catalog::Table;
+use super::super::compare::{Listing, State};
+use super::super::halt::plain;
+use super::Plan;
+use crate::api::{Submitted, Wait};
+use crate::application::map::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::application::records::{Code, Condition, Operation, Rules, Transaction, Who, code_name};
+use crate::client::ClientError;
+use crate::tables::{Place, Position, Row, Schema, TABLES_MAX, space_of};
+
+/// Operations that wait for their answer, and their bytes, at most. They may all come into one
+/// block: members execute so many rows well within the time that they give a leader.
+const UNDER_WAY_MAX: usize = 512;
+const UNDER_WAY_BYTES_MAX: usize = 256 << 10;
+/// Of an operation, for two positions with their keys.
+const POSITIONS_BYTES: usize = 1024;
+/// Of an operation, for each change beside its key and value.
+const CHANGE_BYTES: usize = 9;
+
+/// What was read from the database and is not durable on the ledger.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Backlog {
+    pub(super) rows: u64,
+    /// When the oldest of it was committed.
+    pub(super) since: Option<SystemTime>,
+}
+
+/// One operation that waits for its answer.
+struct Sent {
+    told: oneshot::Receiver<Result<Box<Submitted>, ClientError>>,
+    bytes: usize,
+    lsn: u64,
+    rows: u64,
+    committed: SystemTime,
+}
+
+/// Everything between the database and the ledger.
+pub(super) struct Outbox<'a> {
+    plan: &'a Plan<'a>,
+    backlog: &'a Cell<Backlog>,
+    /// What the next operation writes.
+    pub(super) position: Position,
+    /// When the transaction at hand was committed.
+    pub(super) committed: SystemTime,
+    /// Those of the ledger, once everything here is on it.
+    pub(super) schemas: BTreeMap<String, Schema>,
+    /// The position that the last operation wrote, and whether readers wait for more.
+    written: Option<Bytes>,
+    is_open: bool,
+    draft: BTreeMap<String, Option<Bytes>>,
+    draft_bytes: usize,
+    under_way: VecDeque<Sent>,
+    under_way_bytes: usize,
+    /// Of the last operation that is durable.
+    pub(super) durable_lsn: u64,
+    durable_rows: u64,
+    height: u64,
+}
+
+impl<'a> Outbox<'a> {
+    /// The owner's position on the ledger, and its bytes.
+    pub(super) async fn position_of(plan: &Plan<'_>) -> Result<Option<(Position, Bytes)>, Halt> {
+        let key = Place::Position.key(&plan.owner);
+        let held = plan.ledger.get(key, State::Since(0)).await?;
+        let read = |held: Bytes| (serde_json::from_slice(&held).unwrap_or_default(), held);
+        Ok(held.map(read))
+    }
+
+    /// Takes over from whoever wrote the position `before`, for the database `source`.
+    pub(super) async fn claim(
+        plan: &'a Plan<'a>,
+        (source, before): (&str, Option<(Position, Bytes)>),
+        backlog: &'a Cell<Backlog>,
+    ) -> Result<Self, Halt> {
+        if before.is_none() {
+            make_space(plan).await?;
+        }
+        let (position, written) = before.unzip();
+        let mut position = position.unwrap_or_default();
+        position.source = source.into();
+        position.run = SysRng.try_next_u32().map_err(Halt::passing)?;
+        if plan.is_again.get() || position.lsn == 0 {
+            (position.lsn, position.unfinished, position.copying) = (0, None, true);
+        }
+        let mut outbox = Self {
+            plan,
+            backlog,
+            durable_rows: position.totals.rows,
+            position,
+            committed: backlog.get().since.unwrap_or_else(SystemTime::now),
+            schemas: BTreeMap::new(),
+            written,
+            is_open: false,
+            draft: BTreeMap::new(),
+            draft_bytes: 0,
+            under_way: VecDeque::new(),
+            under_way_bytes: 0,
+            durable_lsn: 0,
+            height: 0,
+        };
+        outbox.send().await?;
+        let mut listed = outbox.list(Place::Schema("")).await?;
+        while let Some((table, json)) = listed.next().await? {
+            let schema = Schema::read(&json).ok();
+            outbox.schemas.extend(schema.map(|schema| (table, schema)));
+        }
+        Ok(outbox)
+    }
+
+    /// Whether `table` was compared under its present definition.
+    pub(super) fn has(&self, table: &Table) -> bool {
+        self.schemas.get(&table.name) == Some(&table.schema)
+    }
+
+    /// Stops where the owner would have more tables than copies take.
+    pub(super) fn demand_room(&self, tables: &[Table]) -> Result<(), Halt> {
+        let new = tables
+            .iter()
+            .filter(|it| !self.schemas.contains_key(&it.name));
+        let what = format!("a member shares at most {TABLES_MAX} tables, earlier ones counted");
+        match self.schemas.len() + new.count() > TABLES_MAX {
+            true => Err(Halt::stop(what, "name fewer")),
+            false => Ok(()),
+        }
+    }
+
+    /// What the ledger holds below `place`, once all that was sent is on it.
+    pub(super) async fn list(&mut self, place: Place<'_>) -> Result<Listing, Halt> {
+        self.drain().await?;
+        let prefix = place.key(&self.plan.owner);
+        Ok(self.plan.ledger.list(prefix, State::Since(self.height)))
+    }
+
+    /// The row as the last change left it.
+    pub(super) async fn row(&mut self, table: &str, key: &str) -> Result<Option<Bytes>, Halt> {
+        let key = Place::Row(table, key).key(&self.plan.owner);
+        if let Some(drafted) = self.draft.get(&key) {
+            return Ok(drafted.clone());
+        }
+        self.drain().await?;
+        self.plan.ledger.get(key, State::Since(self.height)).await
+    }
+
+    /// The keys of `table` that are in the next operation.
+    pub(super) fn drafted(&self, table: &str) -> Vec<String> {
+        let prefix = Place::Row(table, "").key(&self.plan.owner);
+        let keys = self
+            .draft
+            .keys()
+            .filter_map(|key| key.strip_prefix(&prefix));
+        keys.map(str::to_owned).collect()
+    }
+
+    /// The bytes of `row`, within the bound.
+    pub(super) fn fitted(&self, table: &str, key: &str, mut row: Row<'_>) -> Result<Bytes, Halt> {
+        let key_bytes = Place::Row(table, "").key(&self.plan.owner).len() + key.len();
+        let named = || format!("the row {} of {table}", plain(key));
+        if key_bytes > KEY_BYTES_MAX {
+            let what = format!("{} has a key above {KEY_BYTES_MAX} bytes", named());
+            return Err(Halt::stop(
+                what,
+                "give it a shorter one, then share --again",
+            ));
+        }
+        let most = self.room().saturating_sub(key_bytes + CHANGE_BYTES);
+        loop {
+            let (json, most) = (row.to_json(), most.min(VALUE_BYTES_MAX));
+            if json.len() <= most {
+                return Ok(json.into());
+            }
+            if !self.plan.leaves_out || !row.leave_out_longest() {
+                return Err(Halt::stop(
+                    format!(
+                        "{} has {} bytes; the ledger takes {most}",
+                        named(),
+                        json.len()
+                    ),
+                    "add --leave-out: such a row is shared without its longest values, and says \
+                     so. Or shorten it, then share --again",
+                ));
+            }
+        }
+    }
+
+    /// Sets a row, which `existed` or not, to what was [fitted](Self::fitted), or deletes it.
+    pub(super) async fn set_row(
+        &mut self,
+        (table, key): (&str, &str),
+        existed: bool,
+        row: Option<Bytes>,
+    ) -> Result<(), Halt> {
+        let (exists, bytes) = (
+            row.is_some(),
+            key.len() + row.as_ref().map_or(0, Bytes::len),
+        );
+        self.set(Place::Row(table, key), row).await?;
+        let totals = &mut self.position.totals;
+        totals.rows += 1;
+        totals.bytes += bytes as u64;
+        totals.held = (totals.held + u64::from(exists)).saturating_sub(existed.into());
+        Ok(())
+    }
+
+    pub(super) async fn set_schema(&mut self, table: &str, schema: Schema) -> Result<(), Halt> {
+        let json = serde_json::to_vec(&schema).expect("names have a JSON form");
+        if json.len() + KEY_BYTES_MAX > self.room().min(VALUE_BYTES_MAX) {
+            let what = format!("the columns of {table} do not fit into one operation");
+            return Err(Halt::stop(what, "share fewer of them, by --publication"));
+        }
+        self.schemas.insert(table.into(), schema);
+        self.set(Place::Schema(table), Some(json.into())).await
+    }
+
+    /// Ends a transaction, or a copy, at `lsn`.
+    pub(super) async fn finish(&mut self, lsn: u64) -> Result<(), Halt> {
+        (self.position.lsn, self.position.unfinished) = (lsn, None);
+        match self.draft.is_empty() && self.is_open == self.position.is_open() {
+            true => Ok(()),
+            false => self.send().await,
+        }
+    }
+
+    /// Whether everything that was given is durable.
+    pub(super) fn is_idle(&self) -> bool {
+        self.under_way.is_empty() && self.draft.is_empty()
+    }
+
+    /// Waits for the answer to the oldest operation, if there is one; may be dropped.
+    pub(super) async fn settle(&mut self) -> Result<(), Halt> {
+        let Some(oldest) = self.under_way.front_mut() else {
+            return std::future::pending().await;
+        };
+        let told = (&mut oldest.told).await.or(Err(ClientError::Closed))??;
+        judge(&told)?;
+        self.under_way_bytes -= oldest.bytes;
+        (self.durable_lsn, self.durable_rows) = (oldest.lsn, oldest.rows);
+        self.height = told.height.0;
+        self.under_way.pop_front();
+        self.note_backlog();
+        Ok(())
+    }
+
+    /// Waits until all that was sent is durable.
+    pub(super) async fn drain(&mut self) -> Result<(), Halt> {
+        while !self.under_way.is_empty() {
+            self.settle().await?;
+        }
+        Ok(())
+    }
+
+    fn room(&self) -> usize {
+        let most = self.plan.operation_bytes_max;
+        most.saturating_sub(POSITIONS_BYTES)
+    }
+
+    async fn set(&mut self, place: Place<'_>, value: Option<Bytes>) -> Result<(), Halt> {
+        let key = place.key(&self.plan.owner);
+        let bytes = CHANGE_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len);
+        if self.draft_bytes + bytes > self.room() {
+            self.send().await?;
+        }
+        self.draft_bytes += bytes;
+        self.draft.insert(key, value);
+        Ok(())
+    }
+
+    /// Makes an operation of the draft and the position.
+    async fn send(&mut self) -> Result<(), Halt> {
+        while self.under_way.len() >= UNDER_WAY_MAX || self.under_way_bytes > UNDER_WAY_BYTES_MAX {
+            self.settle().await?;
+        }
+        self.position.step += 1;
+        let position = serde_json::to_vec(&self.position).expect("numbers have a JSON form");
+        let (key, position) = (Place::Position.key(&self.plan.owner), Bytes::from(position));
+        let before = self.written.replace(position.clone());
+        let mut all = Transaction::default()
+            .only_if(
+                key.clone(),
+                before.map_or(Condition::Absent, Condition::Value),
+            )
+            .put(key, position);
+        let changes = mem::take(&mut self.draft).into_iter();
+        all.changes
+            .extend(changes.map(|(key, row)| (key.into(), row)));
+        (self.draft_bytes, self.is_open) = (0, self.position.is_open());
+        let operation = bytes_of(&Operation::Transact(all))?;
+        self.under_way_bytes += operation.len();
+        self.under_way.push_back(Sent {
+            bytes: operation.len(),
+            lsn: self.position.lsn,
+            rows: self.position.totals.rows,
+            committed: self.committed,
+            told: self.plan.client.enqueue(operation, Wait::Durable).await?,
+        });
+        self.note_backlog();
+        Ok(())
+    }
+
+    fn note_backlog(&self) {
+        self.backlog.set(Backlog {
+            rows: self.position.totals.rows - self.durable_rows,
+            since: self.under_way.front().map(|oldest| oldest.committed),
+        });
+    }
+}
+
+/// Makes the owner's space, unless it is there.
+async fn make_space(plan: &Plan<'_>) -> Result<(), Halt> {
+    let rules = Rules {
+        writers: [Who::Member(plan.owner.clone())].into(),
+        ..Rules::default()
+    };
+    let make = bytes_of(&Operation::CreateSpace(space_of(&plan.owner).into(), rules))?;
+    let told = plan.client.submit(make, Wait::Durable).await?;
+    match told.result.as_ref().map(|result| result.code) == Some(Code::Occupied as u16) {
+        true => Ok(()),
+        false => judge(&told),
+    }
+}
+
+fn bytes_of(operation: &Operation) -> Result<Bytes, Halt> {
+    let wrong = |why| Halt::stop(why, "choose a member and tables with shorter names");
+    operation.to_bytes().map(Bytes::from).map_err(wrong)
+}
+
+fn judge(told: &Submitted) -> Result<(), Halt> {
+    match &told.result {
+        Some(result) if result.code == 0 => Ok(()),
+        Some(result) if result.code != Code::Unmet as u16 => Err(Halt::stop(
+            format!(
+                "the ledger refuses: {} {}",
+                code_name(result.code).unwrap_or_default(),
+                plain(&result.value)
+            ),
+            "consortium space show _tables/ says who may write; docs/use/records.md has the limits",
+        )),
+        Some(_) | None => Err(Halt::passing("the position on the ledger has moved")),
+    }
+}

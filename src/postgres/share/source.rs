@@ -1,0 +1,289 @@
+//! The database that is shared: its settings, and the slot and the publication that are made there.
+//!
+//! Source: PostgreSQL's 'Logical Replication' and `pg_replication_slots`. In: a session.
+//! Out: statements. Holds: no table with a flaw is published; a stream is taken up only from the
+//! slot that the ledger's position came from. Elsewhere: what a flaw is (`catalog`).
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tokio_postgres::Client;
+use tokio_postgres::types::{PgLsn, Type};
+
+use super::super::catalog::{self, Table, demand_fit};
+use super::super::connect::{alone, quoted, session};
+use super::super::halt::plain;
+use super::super::{Address, Halt};
+use super::Choice;
+use crate::crypto::Digest;
+use crate::tables::Position;
+
+/// The oldest server that tells whether a slot is lost.
+const VERSION_LEAST: i32 = 130_000;
+/// Between two looks whether the last reader of the slot is gone.
+const AGAIN: Duration = Duration::from_millis(20);
+const BOUND: &str = "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB';";
+pub(super) const COMPARE_AGAIN: &str = "add --again: it compares the tables with the ledger, \
+    shares the difference as one transaction, and goes on from there";
+
+/// A session with the database.
+pub(super) struct Source {
+    pub(super) client: Client,
+    /// Of this server, its timeline and this database, however they are reached.
+    pub(super) identity: String,
+    /// The name of the slot, and of the publication unless another one is chosen.
+    pub(super) slot: String,
+    pub(super) publication: String,
+}
+
+impl Source {
+    pub(super) async fn open(address: &Address, chain: &Digest, owner: &str) -> Result<Self, Halt> {
+        let client = session(address).await?;
+        // Behind an ALTER that waits for our own snapshot, a look at the catalog would never end.
+        client.batch_execute("SET lock_timeout = '10s'").await?;
+        let who = "SELECT system_identifier || left(pg_walfile_name(pg_current_wal_lsn()), 8), \
+            oid::text FROM pg_control_system(), pg_database WHERE datname = current_database()";
+        let row = client.query_typed_one(who, &[]).await?;
+        let (system, database): (&str, &str) = (row.get(0), row.get(1));
+        let short = |text: String| blake3::hash(text.as_bytes()).to_hex()[..16].to_owned();
+        let slot = format!(
+            "consortium_{}",
+            short(format!("{chain} {database} {owner}"))
+        );
+        Ok(Self {
+            identity: short(format!("{system} {database}")),
+            publication: slot.clone(),
+            slot,
+            client,
+        })
+    }
+
+    /// Makes this session the only one that uses the slot.
+    pub(super) async fn claim(&self) -> Result<(), Halt> {
+        alone(&self.client, &format!("share {}", self.slot)).await
+    }
+
+    /// Stops where the server cannot stream changes; gives what else it should be told.
+    pub(super) async fn check_server(&self) -> Result<Vec<String>, Halt> {
+        let ask = "SELECT current_setting('server_version_num')::int4, \
+            current_setting('wal_level') = 'logical', \
+            current_setting('max_slot_wal_keep_size', true) = '-1'";
+        let row = self.client.query_typed_one(ask, &[]).await?;
+        if row.get::<_, i32>(0) < VERSION_LEAST {
+            return Err(Halt::stop(
+                "the server is too old",
+                "use PostgreSQL 13 or later",
+            ));
+        }
+        let is_unbounded: bool = row.get(2);
+        if !row.get::<_, bool>(1) {
+            let bound = if is_unbounded { BOUND } else { "" };
+            return Err(Halt::stop(
+                "the server's log does not say which rows change",
+                format!(
+                    "run this as a superuser, start the server again (on Debian: sudo service \
+                     postgresql restart), and share again:\n    \
+                     ALTER SYSTEM SET wal_level = logical;\n    {bound}"
+                )
+                .trim_end(),
+            ));
+        }
+        let unbounded = is_unbounded.then(|| {
+            format!(
+                "while share does not run, its slot keeps the server's log without a bound and \
+                 can fill the disk; run this as a superuser: {BOUND} SELECT pg_reload_conf();"
+            )
+        });
+        Ok(unbounded
+            .into_iter()
+            .chain(self.other_slots().await?)
+            .collect())
+    }
+
+    /// Advice on each slot that was made here for another ledger or member, and that nobody reads.
+    pub(super) async fn other_slots(&self) -> Result<Vec<String>, Halt> {
+        let ask = "SELECT slot_name::text FROM pg_replication_slots WHERE NOT active \
+            AND database = current_database() AND slot_name ~ '^consortium_' AND slot_name <> $1";
+        let rows = self
+            .client
+            .query_typed(ask, &[(&self.slot, Type::TEXT)])
+            .await?;
+        let advice = |slot: &str| {
+            format!(
+                "a slot of another ledger or member keeps the log too; if that is over: \
+             SELECT pg_drop_replication_slot('{slot}'); DROP PUBLICATION IF EXISTS {slot};"
+            )
+        };
+        Ok(rows.iter().map(|row| advice(row.get(0))).collect())
+    }
+
+    /// Stops unless every change after `position` is still to be had here.
+    pub(super) async fn check_continues(
+        &self,
+        position: &Position,
+        choice: &Choice,
+    ) -> Result<(), Halt> {
+        if position.source != self.identity {
+            let what = "this member's tables came from another database, or from before a restore";
+            let next = format!("a member shares one database; if it is now this, {COMPARE_AGAIN}");
+            return Err(Halt::stop(what, next));
+        }
+        let ask = "SELECT EXISTS (SELECT FROM pg_replication_slots \
+                WHERE slot_name = $1 AND wal_status <> 'lost' AND pg_current_wal_lsn() >= $3), \
+            EXISTS (SELECT FROM pg_publication WHERE pubname = $2)";
+        let (slot, publication) = (&self.slot, self.publication_of(choice));
+        let lsn = (&PgLsn::from(position.lsn) as _, Type::PG_LSN);
+        let names = [
+            (slot as _, Type::TEXT),
+            (&publication as _, Type::TEXT),
+            lsn,
+        ];
+        let row = self.client.query_typed_one(ask, &names).await?;
+        match position.lsn == 0 || row.get(0) && row.get(1) {
+            true => Ok(()),
+            false => Err(Halt::stop(
+                "the changes since the last shared one are to be had no more: the slot or the \
+                 publication was removed, the slot passed its bound, or the database was restored",
+                COMPARE_AGAIN,
+            )),
+        }
+    }
+
+    fn publication_of<'a>(&'a self, choice: &'a Choice) -> &'a str {
+        match choice {
+            Choice::Tables(_) => &self.slot,
+            Choice::Publication(name) => name,
+        }
+    }
+
+    /// Has the publication hold what was chosen. While a transaction `is_open` on the ledger no
+    /// table leaves it, since copies would show half of that.
+    pub(super) async fn publish(&mut self, choice: &Choice, is_open: bool) -> Result<(), Halt> {
+        self.publication = self.publication_of(choice).into();
+        let ask = "SELECT pubinsert AND pubupdate AND pubdelete AND pubtruncate \
+                AND coalesce(to_jsonb(p) ->> 'pubgencols', 'n') = 'n' \
+            FROM pg_publication p WHERE pubname = $1";
+        let named = [(&self.publication as _, Type::TEXT)];
+        let is_whole = self.client.query_typed_opt(ask, &named).await?;
+        match (choice, is_whole.map(|row| row.get(0))) {
+            (Choice::Tables(names), there) => {
+                self.publish_own(names, there.is_some(), is_open).await
+            }
+            (Choice::Publication(name), Some(true)) if *name == self.slot => Ok(()),
+            (Choice::Publication(_), Some(true)) => self.drop_publication().await.map(drop),
+            (Choice::Publication(name), Some(false) | None) => Err(Halt::stop(
+                format!(
+                    "no publication {name:?} has every kind of change, and no generated column"
+                ),
+                "make it: CREATE PUBLICATION name FOR TABLE …; or give --tables instead",
+            )),
+        }
+    }
+
+    async fn publish_own(
+        &self,
+        names: &[String],
+        is_there: bool,
+        is_open: bool,
+    ) -> Result<(), Halt> {
+        let published = self.published().await?;
+        let wanted = catalog::tables(&self.client, &self.find(names).await?, "").await?;
+        demand_fit(&wanted)?;
+        let same = |(one, other): (&Table, &Table)| one.number == other.number;
+        if published.len() == wanted.len() && published.iter().zip(&wanted).all(same) {
+            return Ok(());
+        }
+        let leaves = |old: &&Table| wanted.iter().all(|new| new.number != old.number);
+        if let Some(table) = published.iter().find(leaves).filter(|_| is_open) {
+            return Err(Halt::stop(
+                format!("{} may be on the ledger by half", plain(&table.name)),
+                "name it once more, with --leave-out if a row is too large; or add --again, and \
+                 it stays as far as it came",
+            ));
+        }
+        let targets: Vec<&str> = wanted.iter().map(|table| &table.target[..]).collect();
+        let (name, targets) = (quoted(&self.publication), targets.join(", "));
+        let statement = match is_there {
+            true => format!("ALTER PUBLICATION {name} SET TABLE {targets}"),
+            false => format!(
+                "CREATE PUBLICATION {name} FOR TABLE {targets} WITH (publish_via_partition_root)"
+            ),
+        };
+        Ok(self.client.batch_execute(&statement).await?)
+    }
+
+    /// The numbers of the tables that the role's own search path finds under these names.
+    async fn find(&self, names: &[String]) -> Result<Vec<u32>, Halt> {
+        let ask = "SELECT c.oid FROM pg_catalog.pg_class c \
+            WHERE c.oid = pg_catalog.to_regclass($1) AND relkind IN ('r', 'p') \
+                AND relpersistence = 'p' AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger \
+                    WHERE tgrelid = c.oid AND tgname = 'consortium_copy')";
+        let begin = "BEGIN; SET LOCAL search_path TO DEFAULT";
+        self.client.batch_execute(begin).await?;
+        let mut numbers = Vec::new();
+        for name in names {
+            let found = self
+                .client
+                .query_typed_opt(ask, &[(name, Type::TEXT)])
+                .await?;
+            let lacking = || {
+                let what = format!("this database has no table {} of its own", plain(name));
+                let next = "name it as psql does; views, unlogged tables and the copies of \
+                            others' tables cannot be shared";
+                Halt::stop(what, next)
+            };
+            numbers.push(found.ok_or_else(lacking)?.get(0));
+        }
+        self.client.batch_execute("COMMIT").await?;
+        Ok(numbers)
+    }
+
+    /// The published tables, all of them fit.
+    pub(super) async fn tables(&self) -> Result<Vec<Table>, Halt> {
+        let tables = self.published().await?;
+        demand_fit(&tables).map(|()| tables)
+    }
+
+    /// The published tables. One that has lost its key leaves our own publication, in which its
+    /// owner could neither update nor delete.
+    async fn published(&self) -> Result<Vec<Table>, Halt> {
+        let tables = catalog::tables(&self.client, &[], &self.publication).await?;
+        let is_harmed = |table: &&Table| table.flaws.iter().any(|flaw| flaw.breaks_writes);
+        let own = tables.iter().filter(|_| self.publication == self.slot);
+        for Table { target, .. } in own.filter(is_harmed) {
+            let leave = format!("ALTER PUBLICATION {} DROP TABLE {target}", self.slot);
+            self.client.batch_execute(&leave).await?;
+        }
+        Ok(tables)
+    }
+
+    /// Ends whoever still reads the slot: a session of ours that has not noticed its client's end.
+    pub(super) async fn free_slot(&self) -> Result<(), Halt> {
+        let end = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots \
+                   WHERE slot_name = $1 AND active";
+        let named = [(&self.slot as _, Type::TEXT)];
+        while self.client.execute_typed(end, &named).await? > 0 {
+            sleep(AGAIN).await;
+        }
+        Ok(())
+    }
+
+    /// Gives whether it was there.
+    pub(super) async fn drop_slot(&self) -> Result<bool, Halt> {
+        self.free_slot().await?;
+        let drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
+                    WHERE slot_name = $1";
+        let named = [(&self.slot as _, Type::TEXT)];
+        Ok(self.client.execute_typed(drop, &named).await? > 0)
+    }
+
+    /// Removes our own publication; gives whether it was there.
+    pub(super) async fn drop_publication(&self) -> Result<bool, Halt> {
+        let ask = "SELECT FROM pg_publication WHERE pubname = $1";
+        let named = [(&self.slot as _, Type::TEXT)];
+        let was_there = self.client.execute_typed(ask, &named).await? > 0;
+        let drop = format!("DROP PUBLICATION IF EXISTS {}", self.slot);
+        self.client.batch_execute(&drop).await?;
+        Ok(was_there)
+    }
+}

@@ -1,0 +1,118 @@
+//! The rows that an event changed, each as a CloudEvent with what it was before and is after.
+//!
+//! Source: CloudEvents 1.0; `data` has the fields of Debezium's envelope. In: an event, members.
+//! Out: JSON. Holds: `before` is the ledger's own earlier version, proved; `source` and `id` name
+//! one change, whichever member gives it. Elsewhere: whole transactions as CloudEvents (`api`).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::part::{Change, Part, Stamp};
+use super::place::Place;
+use crate::api::DetailedEvent;
+use crate::application::records::Query;
+use crate::client::{AskError, Members, Rules};
+
+/// Earlier versions that are asked for at once.
+const UNDER_WAY_MAX: usize = 16;
+/// An event leaves before its block is certified: so often, and so long, that is waited for.
+const AGAIN: Duration = Duration::from_millis(10);
+const CERTIFIED_WITHIN: Duration = Duration::from_secs(30);
+
+/// A CloudEvent for each row in the [`parts`](Part::of_event) of `event` whose key begins with
+/// `prefix`. Where the earlier version is kept no longer, `before` is null.
+///
+/// Errors: those of [`Members::query`].
+pub async fn row_events(
+    (event, parts): (&DetailedEvent, &BTreeMap<String, Part>),
+    prefix: &[u8],
+    (members, rules): (&Members, &Rules),
+) -> Result<Vec<Value>, AskError> {
+    let changes = parts.iter().flat_map(|(owner, part)| {
+        let changes = part.changes.iter().enumerate();
+        changes.map(move |(index, change)| (owner, part, index, change))
+    });
+    let changes = changes.filter_map(|(owner, part, index, change)| {
+        let key = Place::Row(&change.table, &change.key).key(owner);
+        key.as_bytes().starts_with(prefix).then_some(async move {
+            let before = before((key, change), event, (members, rules)).await?;
+            let mut written = envelope(event, (owner, part, change), before);
+            written["id"] = format!("{}.{owner}.{index}", event.event.sequence).into();
+            written["source"] = format!("urn:consortium:{}", rules.chain()).into();
+            Ok(written)
+        })
+    });
+    stream::iter(changes)
+        .buffered(UNDER_WAY_MAX)
+        .try_collect()
+        .await
+}
+
+async fn before(
+    (key, change): (String, &Change),
+    event: &DetailedEvent,
+    (members, rules): (&Members, &Rules),
+) -> Result<Value, AskError> {
+    if !change.existed {
+        return Ok(Value::Null);
+    }
+    let (key, from, limit) = (key.into(), change.version.checked_sub(1), 1);
+    let (query, start) = (Query::History { key, from, limit }, Instant::now());
+    while start.elapsed() < CERTIFIED_WITHIN {
+        let page = members.query(query.clone(), rules).await?;
+        if page.height >= event.event.height {
+            let version = page.answer.entries.first();
+            let value = version.and_then(|it| it.version.as_ref()?.value.as_deref());
+            return Ok(object(value));
+        }
+        sleep(AGAIN).await;
+    }
+    Err(AskError::Silent)
+}
+
+/// A row as JSON; null where there is none.
+fn object(row: Option<&[u8]>) -> Value {
+    let read = |row| serde_json::from_slice(row).ok().map(Value::Object);
+    row.and_then(read).unwrap_or_default()
+}
+
+fn envelope(
+    event: &DetailedEvent,
+    (owner, part, change): (&str, &Part, &Change),
+    before: Value,
+) -> Value {
+    let (stamp, sequence) = (Stamp::of(event), event.event.sequence);
+    let op = match (change.existed, &change.row) {
+        (false, _) => "c",
+        (true, Some(_)) => "u",
+        (true, None) => "d",
+    };
+    let is_last = !part.position.as_ref().is_some_and(|it| it.is_open());
+    json!({
+        "specversion": "1.0",
+        "type": "consortium.row.changed",
+        "time": event.time,
+        "subject": format!("{owner}.{}", change.table),
+        "sequence": format!("{sequence:020}"),
+        "signer": stamp.signer,
+        "datacontenttype": "application/json",
+        "data": {
+            "op": op,
+            "before": before,
+            "after": object(change.row.as_deref().map(str::as_bytes)),
+            "ts_ms": stamp.time_us / 1000,
+            "source": {
+                "schema": owner,
+                "table": change.table,
+                "key": super::split_key(&change.key),
+                "version": change.version,
+                "height": stamp.height,
+                "last_part": is_last,
+            },
+        },
+    })
+}

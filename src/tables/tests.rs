@@ -1,0 +1,138 @@
+//! Keys, rows and schemas there and back, and what another member must not get past them.
+
+use proptest::prelude::*;
+use proptest::test_runner::{Config, RngSeed};
+use serde_json::{Value, json};
+
+use super::*;
+use crate::api::DetailedEvent;
+
+fn schema(columns: &[(&str, &str)], key: &[&str]) -> Result<Schema, String> {
+    let column = |(name, kind): &(&str, &str)| json!({"name": name, "type": kind});
+    let columns: Vec<Value> = columns.iter().map(column).collect();
+    Schema::read(
+        json!({"columns": columns, "key": key})
+            .to_string()
+            .as_bytes(),
+    )
+}
+
+fn event(changes: Value, code: u16, effects: &str) -> DetailedEvent {
+    let event = json!({
+        "sequence": 7, "height": 3, "index": 0, "client": "11".repeat(32), "client_sequence": 1,
+        "operation": {"transact": {"do": changes}},
+        "result": {"code": code, "value": effects, "encoding": "utf8"},
+        "time": "1970-01-01T00:00:02Z", "signer": "alice", "subject": null,
+    });
+    serde_json::from_value(event).expect("an event")
+}
+
+#[test]
+fn a_type_is_a_known_name_and_numbers() {
+    for kind in [
+        "integer",
+        "numeric(12,2)",
+        "numeric(5,-2)[]",
+        "timestamp(3) with time zone",
+        "interval day to second(2)",
+    ] {
+        assert!(is_portable(kind), "{kind}");
+    }
+    for kind in [
+        "",
+        "oid",
+        "money[]",
+        "public.text",
+        "text[][]",
+        "character(256)",
+        "character(3)[]",
+        "\"bit\"(9999)",
+        "te(1)xt",
+        "numeric()",
+        "numeric(1--\n)",
+        "text); drop table x; --",
+        "integer default pg_sleep(9)",
+    ] {
+        assert!(!is_portable(kind), "{kind}");
+    }
+}
+
+#[test]
+fn a_schema_of_which_no_table_can_be_made_is_refused() {
+    assert!(schema(&[("a\"; --", "text")], &["a\"; --"]).is_ok());
+    let long = "x".repeat(64);
+    for (columns, key) in [
+        (&[("a", "text")][..], &[][..]),
+        (&[("a", "text")], &["b"]),
+        (&[("a", "text")], &["a", "a"]),
+        (&[("a", "text"), ("a", "text")], &["a"]),
+        (&[("a", "text"), ("", "text")], &["a"]),
+        (&[("a", "text"), ("\0", "text")], &["a"]),
+        (&[("a", "text"), (&long, "text")], &["a"]),
+        (&[("a", "regclass")], &["a"]),
+    ] {
+        assert!(schema(columns, key).is_err(), "{columns:?} {key:?}");
+    }
+}
+
+#[test]
+fn a_row_has_no_nulls_and_names_what_is_left_out() {
+    let columns = [("id", "text"), ("note", "text"), ("body", "text")];
+    let schema = schema(&columns, &["id"]).expect("a schema");
+    let mut row = Row::new(&schema, [Some("a long key"), None, Some("é\n")]);
+    let json = |row: &Row<'_>| String::from_utf8(row.to_json()).expect("text");
+    assert_eq!(json(&row), r#"{"id":"a long key","body":"é\n"}"#);
+    assert!(row.leave_out_longest() && !row.leave_out_longest());
+    assert_eq!(json(&row), r#"{"id":"a long key","":["body"]}"#);
+    assert_eq!(Row::read(&schema, &row.to_json()), Some(row));
+    assert_eq!(Row::read(&schema, br#"{"id":17}"#), None);
+}
+
+#[test]
+fn an_event_tells_which_rows_were_there() {
+    let put = |key: &str, value: &str| json!({"put": {"key": key, "value": value}});
+    let del = |key: &str| json!({"del": {"key": key}});
+    let changes = json!([
+        put("_tables/alice/table/t/1", "{}"),
+        put("elsewhere", "x"),
+        del("_tables/alice/table/t/2"),
+        del("_tables/alice/table/t/3"),
+        put("_tables/bob/schema/t", "nonsense"),
+    ]);
+    let done = event(changes.clone(), 0, "c4 c1 d2 - c1");
+    let parts = Part::of_event(&done, |owner| owner == "alice").expect("parts");
+    let changed = parts["alice"].changes.iter();
+    let changed = changed.map(|it| (&it.key[..], it.existed, it.version, it.row.is_some()));
+    let want = [("1", false, 4, true), ("2", true, 2, false)];
+    assert_eq!(changed.collect::<Vec<_>>(), want);
+    assert_eq!(Stamp::of(&done).time_us, 2_000_000);
+    let wrong = Part::of_event(&done, |_| true).expect_err("no schema");
+    assert_eq!(wrong.owner, "bob");
+    let refused = Part::of_event(&event(changes, 8, "unmet"), |_| true);
+    assert_eq!(refused.map(|parts| parts.len()), Ok(0));
+}
+
+proptest! {
+    #![proptest_config(Config {
+        rng_seed: RngSeed::Fixed(20),
+        failure_persistence: None,
+        ..Config::default()
+    })]
+
+    #[test]
+    fn a_key_gives_its_values_back(values in prop::collection::vec("[%/25Fé ]{0,6}", 1..4)) {
+        let joined = join_key(values.iter().map(String::as_str));
+        let key = Place::Row("t", &joined).key("alice");
+        prop_assert_eq!(Place::of(key.as_bytes()), Some(("alice", Place::Row("t", &joined))));
+        prop_assert_eq!(split_key(&joined), values);
+    }
+
+    #[test]
+    fn a_portable_type_has_nothing_that_ends_a_statement(
+        kind in "(text|numeric|time)[-(),;'1 \\[\\]]{0,7}( with time zone)?",
+    ) {
+        let is_plain = !kind.contains([';', '\'']) && !kind.contains("--");
+        let is_closed = kind.matches('(').count() == kind.matches(')').count();
+        prop_assert!(!is_portable(&kind) || is_plain && is_closed);
+    }
+}
