@@ -22,6 +22,8 @@
 //! cargo run --release --example campaign -- pieces
 //! cargo run --release --example campaign -- growth --transactions 10000000
 //! cargo run --release --example campaign -- records
+//! cargo run --release --example campaign -- tables                     # PostgreSQL
+//! cargo run --release --example campaign -- table-kills --minutes 30   # PostgreSQL
 //! ```
 
 use std::num::NonZeroU32;
@@ -49,6 +51,7 @@ mod records;
 mod restart;
 mod steady;
 mod syncs;
+mod tables;
 mod views;
 
 #[path = "../../tests/support/history.rs"]
@@ -60,6 +63,11 @@ mod load;
 #[expect(dead_code, reason = "the tests use the rest")]
 #[path = "../../tests/support/members.rs"]
 mod members;
+#[path = "../../tests/support/postgres.rs"]
+mod postgres;
+#[expect(dead_code, reason = "the tests use the rest")]
+#[path = "../../tests/support/tables.rs"]
+mod rig;
 
 /// Length of a member's log file in MiB: the program's own default.
 const LOG_FILE_MIB: u32 = 64;
@@ -124,6 +132,10 @@ enum Campaign {
     Growth(growth::Words),
     /// Measures `records` beside `kv`, and reads and memory of a million entries.
     Records(records::Words),
+    /// Measures `share` and `apply` beside PostgreSQL's own replication and `pg_dump`.
+    Tables(tables::Words),
+    /// Kills `share`, `apply`, members and both databases at random under load.
+    TableKills(tables::KillWords),
 }
 
 fn main() -> ExitCode {
@@ -156,6 +168,8 @@ fn main() -> ExitCode {
         Campaign::Pieces => Ok(pieces::run().into()),
         Campaign::Growth(words) => growth::run(&plan, &words),
         Campaign::Records(words) => Ok(records::run(&plan, &words)),
+        Campaign::Tables(words) => tables::figures(&plan, &words),
+        Campaign::TableKills(words) => tables::kills(&plan, &words),
     };
     match report {
         Ok(Value::String(text)) => {

@@ -1,0 +1,266 @@
+//! Shared tables: faults for a long time, and what a row costs beside PostgreSQL's own replication.
+//!
+//! In: sizes. Out: counts and figures. Holds: both ways carry the same rows between the same two
+//! servers in one run, and the owner's writing is counted for neither.
+//! Elsewhere: the programs and the faults (`tests/support/tables.rs`).
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use rand::SeedableRng;
+use rand::rngs::ChaCha8Rng;
+use serde_json::{Value, json};
+
+use super::postgres::{Server, run};
+use super::rig::{MEMBERS, Rig};
+use super::{Lacking, Plan};
+
+/// About 100 bytes a row.
+const COLUMNS: &str = "(id bigint PRIMARY KEY, customer int, amount numeric(12,2), state text, \
+    sent timestamptz)";
+const ROW: &str = "id, id % 1000, id / 100.0, md5(id::text), clock_timestamp()";
+/// Lone rows of which the delay is taken.
+const LONE_ROWS: u64 = 200;
+/// No act takes longer.
+const SECONDS_MAX: u64 = 1800;
+
+#[derive(Args)]
+pub(crate) struct KillWords {
+    /// How long.
+    #[arg(long, default_value_t = 30.0)]
+    minutes: f64,
+    /// Decides the faults.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+}
+
+#[derive(Args)]
+pub(crate) struct Words {
+    /// Rows that are streamed in transactions of 10, and again of 1,000.
+    #[arg(long, default_value_t = 100_000)]
+    rows: u64,
+    /// Rows of the first copy; a tenth of them is copied before, to compare memory.
+    #[arg(long, default_value_t = 1_000_000)]
+    copy_rows: u64,
+}
+
+fn rig(plan: &Plan) -> Result<Rig, Lacking> {
+    let program = plan.program.canonicalize().expect("the program is there");
+    Rig::new(&program, &[]).ok_or_else(|| Lacking("PostgreSQL".into()))
+}
+
+pub(crate) fn kills(plan: &Plan, words: &KillWords) -> Result<Value, Lacking> {
+    let end = Instant::now() + Duration::from_secs_f64(words.minutes * 60.0);
+    let per_second = plan.size.per_second.map_or(200, Into::into);
+    let dice = &mut ChaCha8Rng::seed_from_u64(words.seed);
+    let (faults, count) = rig(plan)?.storm((dice, per_second), |_| Instant::now() < end);
+    let facts = json!({ "minutes": words.minutes, "killed": faults, "transactions": count });
+    Ok(json!({ "campaign": "table-kills", "facts": facts, "violations": [] }))
+}
+
+pub(crate) fn figures(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
+    let mut facts = streamed(&mut rig(plan)?, words.rows);
+    for rows in [words.copy_rows / 10, words.copy_rows] {
+        facts[format!("copy of {rows}")] = copied(&mut rig(plan)?, rows);
+    }
+    Ok(json!({ "campaign": "tables", "facts": facts, "violations": [] }))
+}
+
+/// One of the two ways from alice's table to bob's.
+#[derive(Clone, Copy)]
+enum Way {
+    Ledger,
+    Subscription,
+}
+
+impl Way {
+    /// Its table at alice's, and at bob's.
+    fn tables(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Ledger => ("ours", "alice.ours"),
+            Self::Subscription => ("theirs", "theirs"),
+        }
+    }
+
+    fn turn(self, rig: &mut Rig, is_on: bool) {
+        match (self, is_on) {
+            (Self::Ledger, true) => {
+                rig.share(&["--tables", "ours"]);
+                rig.apply(&[]);
+            }
+            (Self::Ledger, false) => drop(["share", "apply"].map(|name| rig.kill(name))),
+            (Self::Subscription, _) => {
+                let how = if is_on { "ENABLE" } else { "DISABLE" };
+                rig.bob.sql("bob", &format!("ALTER SUBSCRIPTION s {how}"));
+                let is_so = format!(
+                    "(SELECT active FROM pg_replication_slots WHERE slot_name = 's') = {is_on}"
+                );
+                wait(&rig.alice, "alice", &is_so);
+            }
+        }
+    }
+
+    /// Writes the rows from `first` on in transactions of `size`, with a pause after each.
+    fn write(self, rig: &Rig, (first, rows): (u64, u64), size: u64, pause: f64) -> String {
+        let ((table, copy), last) = (self.tables(), first + rows - 1);
+        rig.alice.sql(
+            "alice",
+            &format!(
+                "DO $$ BEGIN FOR n IN {first}..{last} BY {size} LOOP
+                INSERT INTO {table} SELECT {ROW} FROM generate_series(n, n + {size} - 1) id;
+                COMMIT; PERFORM pg_sleep({pause});
+            END LOOP; END $$; INSERT INTO beside VALUES (1)"
+            ),
+        );
+        format!("EXISTS (SELECT FROM {copy} WHERE id = {last})")
+    }
+}
+
+fn streamed(rig: &mut Rig, rows: u64) -> Value {
+    let theirs = format!("CREATE TABLE theirs {COLUMNS};");
+    rig.alice.sql(
+        "alice",
+        &format!(
+            "{theirs} CREATE TABLE ours {COLUMNS}; CREATE TABLE beside (n int);
+        CREATE PUBLICATION p FOR TABLE theirs"
+        ),
+    );
+    let url = rig.alice.url("alice");
+    rig.bob.sql(
+        "bob",
+        &format!(
+            "{theirs} ALTER SYSTEM SET wal_retrieve_retry_interval = 10; SELECT pg_reload_conf();
+        CREATE SUBSCRIPTION s CONNECTION '{url}' PUBLICATION p WITH (copy_data = false)"
+        ),
+    );
+    let mut facts = json!({});
+    for (name, way) in [("subscription", Way::Subscription), ("ledger", Way::Ledger)] {
+        let (_, copy) = way.tables();
+        way.turn(rig, true);
+        wait(&rig.bob, "bob", &format!("NOT EXISTS (SELECT FROM {copy})"));
+        let arrived = "ADD arrived timestamptz DEFAULT clock_timestamp()";
+        rig.bob.sql("bob", &format!("ALTER TABLE {copy} {arrived}"));
+        wait(&rig.bob, "bob", &way.write(rig, (1, LONE_ROWS), 1, 0.05));
+        let delay = rig.bob.sql(
+            "bob",
+            &format!(
+                "SELECT 1000 * extract(epoch FROM percentile_disc(0.5) WITHIN GROUP \
+             (ORDER BY arrived - sent)) FROM {copy}; ALTER TABLE {copy} DROP arrived"
+            ),
+        );
+        facts["lone row, p50 ms"][name] = json!(delay.parse::<f64>().expect("a number"));
+        for (size, first) in [(10, LONE_ROWS + 1), (1000, LONE_ROWS + 1 + rows)] {
+            way.turn(rig, false);
+            let all_there = way.write(rig, (first, rows), size, 0.0);
+            let (before, start) = (processor_seconds(rig, &[]), Instant::now());
+            way.turn(rig, true);
+            wait(&rig.bob, "bob", &all_there);
+            let seconds = start.elapsed().as_secs_f64();
+            let mut spent = match way {
+                Way::Ledger => processor_seconds(rig, &["share", "apply"]),
+                Way::Subscription => processor_seconds(rig, &[]),
+            };
+            for (who, spent) in &mut spent {
+                *spent =
+                    ((*spent - before.get(who).unwrap_or(&0.0)) * 1e7 / rows as f64).round() / 10.0;
+            }
+            spent.retain(|who, _| matches!(way, Way::Ledger) || *who != "members");
+            facts[format!("transactions of {size}")][name] = json!({
+                "processor µs a row": spent.values().sum::<f64>().round(),
+                "of which": spent,
+                "rows a second": (rows as f64 / seconds).round(),
+            });
+        }
+        way.turn(rig, false);
+    }
+    facts
+}
+
+fn copied(rig: &mut Rig, rows: u64) -> Value {
+    rig.alice.sql(
+        "alice",
+        &format!(
+            "CREATE TABLE ours {COLUMNS};
+        INSERT INTO ours SELECT {ROW} FROM generate_series(1, {rows}) id; VACUUM ANALYZE"
+        ),
+    );
+    let start = Instant::now();
+    let dump = rig
+        .alice
+        .tool("pg_dump")
+        .arg("alice")
+        .stdout(Stdio::piped())
+        .spawn();
+    let mut dump = dump.expect("it starts");
+    let dumped = dump.stdout.take().expect("piped");
+    run(rig.bob.tool("psql").args(["-Xq", "bob"]).stdin(dumped)).expect("it is restored");
+    assert!(dump.wait().expect("it ends").success());
+    let theirs = start.elapsed().as_secs_f64();
+    rig.apply(&[]);
+    rig.hear("apply", "applies the shared tables");
+    let start = Instant::now();
+    rig.share(&["--tables", "ours"]);
+    wait(
+        &rig.bob,
+        "bob",
+        &format!("EXISTS (SELECT FROM alice.ours WHERE id = {rows})"),
+    );
+    let ours = start.elapsed().as_secs_f64();
+    assert_eq!(
+        rig.bob.sql("bob", "SELECT count(*) FROM alice.ours"),
+        rows.to_string()
+    );
+    let start = Instant::now();
+    assert_eq!(rig.check().1, Some(0));
+    let check = start.elapsed().as_secs_f64();
+    json!({
+        "seconds": { "pg_dump | psql": theirs, "ledger": ours, "check": check },
+        "peak MiB": BTreeMap::from(["share", "apply", "bob"].map(|it| (it, peak_mib(rig.id(it))))),
+    })
+}
+
+fn wait(server: &Server, database: &str, condition: &str) {
+    assert!(
+        server.comes_true(database, condition, SECONDS_MAX),
+        "{condition}"
+    );
+}
+
+/// What both servers, all members and each of `programs` have spent so far.
+fn processor_seconds(rig: &Rig, programs: &[&'static str]) -> BTreeMap<&'static str, f64> {
+    let members = MEMBERS.iter().map(|name| with_children(rig.id(name)));
+    let databases = with_children(rig.alice.id()) + with_children(rig.bob.id());
+    let programs = programs
+        .iter()
+        .map(|name| (*name, with_children(rig.id(name))));
+    let rest = [("members", members.sum()), ("databases", databases)];
+    programs.chain(rest).collect()
+}
+
+/// Seconds of a process and its children, those that ended too, by proc(5).
+fn with_children(id: u32) -> f64 {
+    let all = fs::read_dir("/proc").expect("Linux has it").flatten();
+    let ticks = all.filter_map(|process| {
+        let stat = fs::read_to_string(process.path().join("stat")).ok()?;
+        let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
+        let is_ours = [stat.split(' ').next()?, fields[1]].contains(&&id.to_string()[..]);
+        is_ours.then(|| {
+            fields[11..15]
+                .iter()
+                .flat_map(|it| it.parse::<f64>())
+                .sum::<f64>()
+        })
+    });
+    ticks.sum::<f64>() / 100.0
+}
+
+fn peak_mib(id: u32) -> Option<u64> {
+    let status = fs::read_to_string(format!("/proc/{id}/status")).ok()?;
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmHWM:"))?;
+    Some(line.split_whitespace().next()?.parse::<u64>().ok()? >> 10)
+}

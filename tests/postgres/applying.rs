@@ -1,0 +1,339 @@
+//! What becomes of the copies: altered tables, divergence, history, coming late, bad neighbours.
+
+use serde_json::json;
+
+use super::{assert_says, rig, statements};
+
+#[test]
+fn columns_are_added_and_any_other_alteration_waits_for_its_statement() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alice.sql(
+        "alice",
+        "CREATE TABLE t (id int PRIMARY KEY, a int, b text);
+        INSERT INTO t VALUES (1, 10, 'one'), (2, 20, 'two')",
+    );
+    rig.share(&["--tables", "t"]);
+    rig.apply(&[]);
+    rig.equal("t");
+    for change in [
+        "BEGIN; INSERT INTO t VALUES (3); ALTER TABLE t ADD c date;
+            INSERT INTO t VALUES (4, 40, 'four', '2026-12-25'); COMMIT",
+        // Of these two the stream says nothing.
+        "ALTER TABLE t ADD d text NOT NULL DEFAULT 'filled'",
+        "ALTER TABLE t ALTER a TYPE int USING a + 1",
+    ] {
+        rig.alice.sql("alice", change);
+        rig.equal("t");
+    }
+    for (change, more) in [
+        (
+            "UPDATE t SET b = 'before'; ALTER TABLE t DROP b; INSERT INTO t VALUES (5)",
+            None,
+        ),
+        (
+            "ALTER TABLE t ALTER a TYPE numeric(6,2); UPDATE t SET a = 0.5 WHERE id = 1",
+            None,
+        ),
+        ("ALTER TABLE t RENAME c TO day", None),
+        (
+            "ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (d, id)",
+            Some("--again"),
+        ),
+    ] {
+        rig.alice.sql("alice", change);
+        let said = rig.stopped("apply");
+        rig.bob.sql("bob", &statements(&said));
+        rig.apply(more.as_slice());
+        // A column that comes anew stands last in the copy.
+        let all = "SELECT jsonb_agg(t ORDER BY id) FROM";
+        let want = rig.alice.sql("alice", &format!("{all} t"));
+        rig.arrives(&format!("({all} alice.t t)::text = '{want}'"));
+    }
+    assert_eq!(rig.check().1, Some(0));
+}
+
+#[test]
+fn a_copy_is_read_only_and_one_that_was_changed_is_found_named_and_filled_again() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alice.sql(
+        "alice",
+        "CREATE TABLE t (id int PRIMARY KEY, a text);
+        INSERT INTO t SELECT id, 'first' FROM generate_series(1, 2500) id",
+    );
+    rig.share(&["--tables", "t", "--progress", "json"]);
+    rig.hear("share", "alice shares");
+    rig.apply(&["--progress", "json"]);
+    rig.equal("t");
+    assert_says(&rig.said("share"), r#""progress":"copy""#);
+    assert_says(&rig.said("apply"), r#""progress":"fill""#);
+    for change in [
+        "DELETE FROM alice.t",
+        "TRUNCATE alice.t",
+        "INSERT INTO alice.t VALUES (0)",
+    ] {
+        let refused = rig.bob.try_sql("bob", change).expect_err("it is a copy");
+        assert_says(&refused, "alice.t is kept by consortium apply");
+    }
+    let past_the_guard = "SET consortium.applies = on;";
+    rig.bob.sql(
+        "bob",
+        &format!(
+            "{past_the_guard} DELETE FROM alice.t WHERE id = 17;
+        UPDATE alice.t SET a = 'forged' WHERE id = 2000; INSERT INTO alice.t VALUES (9999)"
+        ),
+    );
+    let (checked, code) = rig.check();
+    let want = json!({"17": "missing", "2000": "changed", "9999": "not on the ledger"});
+    assert_eq!((&checked[0]["differences"], code), (&want, Some(4)));
+
+    rig.alice.sql(
+        "alice",
+        "UPDATE t SET a = 'second' WHERE id IN (16, 17, 18)",
+    );
+    assert_says(
+        &rig.stopped("apply"),
+        "alice.t has diverged: it lacks the row 17",
+    );
+    assert_eq!(
+        rig.bob.sql("bob", "SELECT a FROM alice.t WHERE id = 16"),
+        "first"
+    );
+    rig.apply(&["--again"]);
+    rig.equal("t");
+    rig.bob.sql(
+        "bob",
+        &format!("{past_the_guard} INSERT INTO alice.t VALUES (3000)"),
+    );
+    rig.alice.sql("alice", "INSERT INTO t VALUES (3000)");
+    assert_says(&rig.stopped("apply"), "Key (id)=(3000) already exists");
+}
+
+#[test]
+fn history_reads_a_table_as_it_was_and_knows_where_it_has_a_gap() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alice
+        .sql("alice", "CREATE TABLE t (id int PRIMARY KEY, a text)");
+    rig.share(&["--tables", "t"]);
+    rig.apply(&["--history"]);
+    let mut heights = Vec::new();
+    for change in [
+        "INSERT INTO t VALUES (1, 'due'), (2, 'due'), (3, 'due')",
+        "UPDATE t SET a = 'paid' WHERE id = 1",
+        "DELETE FROM t WHERE id = 2",
+        "UPDATE t SET a = 'late' WHERE id = 3",
+    ] {
+        rig.hear("share", "alice shares");
+        rig.alice.sql("alice", change);
+        rig.equal("t");
+        heights.push(
+            rig.bob
+                .sql("bob", "SELECT max(height) FROM consortium.history"),
+        );
+    }
+    rig.kill("apply");
+    rig.alice.sql(
+        "alice",
+        "UPDATE t SET a = 'missed' WHERE id = 1; DELETE FROM t WHERE id = 3;
+        UPDATE t SET a = 'last' WHERE id = 1",
+    );
+    let row = ["row", "alice.t", "1", "--dir", "bob"];
+    rig.until("the last change", |rig| rig.done(&row).contains("last"));
+    rig.apply(&[]);
+    assert_says(&rig.stopped("apply"), "add --history");
+    rig.apply(&["--history", "--again"]);
+    rig.equal("t");
+
+    let as_of = |moment: &str| {
+        let table = format!("consortium.as_of(null::alice.t, {moment})");
+        rig.bob.try_sql(
+            "bob",
+            &format!("SELECT string_agg(t::text, '' ORDER BY id) FROM {table} t"),
+        )
+    };
+    let wants = [
+        "(1,due)(2,due)(3,due)",
+        "(1,paid)(2,due)(3,due)",
+        "(1,paid)(3,due)",
+    ];
+    for (height, want) in heights.iter().zip(wants) {
+        let time = format!("(SELECT max(time) FROM consortium.history WHERE height = {height})");
+        assert_eq!(
+            [as_of(height), as_of(&time)],
+            [Ok(want.into()), Ok(want.into())]
+        );
+    }
+    assert_eq!(as_of("now()"), Ok("(1,last)".into()));
+    assert_says(
+        &as_of(&heights[3]).expect_err("versions were missed"),
+        "has a gap",
+    );
+    let versions = "SELECT version, signer, value ->> 'a' FROM consortium.history \
+        WHERE key = '1' ORDER BY version";
+    assert_eq!(
+        rig.bob.sql("bob", versions),
+        "1|alice|due\n2|alice|paid\n4|alice|last"
+    );
+}
+
+#[test]
+fn two_share_both_ways_and_nothing_comes_back_nor_what_is_not_published() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alice.sql(
+        "alice",
+        "CREATE TABLE t (id int PRIMARY KEY, a text, secret text);
+        ALTER TABLE t ALTER a SET STORAGE EXTERNAL;
+        INSERT INTO t VALUES (1, 'one', 'hidden'), (-1, 'hidden', 'hidden'),
+            (-3, repeat('long', 3000), 'hidden');
+        CREATE PUBLICATION chosen FOR TABLE t (id, a) WHERE (id > 0)",
+    );
+    rig.bob.sql(
+        "bob",
+        "CREATE TABLE t (id int PRIMARY KEY); CREATE PUBLICATION whole FOR ALL TABLES",
+    );
+    let (alice, bob) = (rig.alice.url("alice"), rig.bob.url("bob"));
+    rig.done(&["client", "add", "erp", "--dir", "bob"]);
+    let as_client = [
+        "share",
+        &bob,
+        "--publication",
+        "whole",
+        "--key",
+        "erp",
+        "--dir",
+        "bob",
+    ];
+    rig.start("back", &as_client);
+    rig.start("forth", &["apply", &alice, "--dir", "alice", "--history"]);
+    rig.share(&["--publication", "chosen"]);
+    rig.apply(&["--history"]);
+    rig.arrives("EXISTS (SELECT FROM alice.t)");
+    rig.alice.sql(
+        "alice",
+        "INSERT INTO t VALUES (-2, 'hidden', ''), (2, 'two', 'hidden')",
+    );
+    rig.arrives("(SELECT string_agg(t::text, '' ORDER BY id) FROM alice.t t) = '(1,one)(2,two)'");
+    // The log does not repeat a long value for a row that comes into the filter.
+    rig.alice.sql("alice", "UPDATE t SET id = 3 WHERE id = -3");
+    rig.arrives("(SELECT length(a) FROM alice.t WHERE id = 3) = 12000");
+    rig.bob.sql("bob", "INSERT INTO t VALUES (7)");
+    rig.until("bob's row", |rig| {
+        rig.alice
+            .comes_true("alice", "EXISTS (SELECT FROM bob.t)", 1)
+    });
+    let all = "SELECT owner, key, signer FROM consortium.history";
+    assert_eq!(rig.alice.sql("alice", all), "bob|7|bob/erp");
+    let events = rig.done(&["tail", "--from", "0", "--dir", "alice"]);
+    assert!(
+        !events.contains("hidden") && !events.contains("consortium"),
+        "{events}"
+    );
+    rig.start(
+        "loop",
+        &["share", &bob, "--tables", "alice.t", "--dir", "carol"],
+    );
+    assert_says(&rig.stopped("loop"), "no table alice.t of its own");
+}
+
+#[test]
+fn what_a_member_makes_up_changes_nothing_and_the_others_go_on_without_it() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alice.sql(
+        "alice",
+        "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)",
+    );
+    rig.bob
+        .sql("bob", "CREATE SCHEMA dave; CREATE TABLE dave.t (id int)");
+    rig.share(&["--tables", "t"]);
+    rig.apply(&[]);
+    rig.equal("t");
+    let writes = |rig: &super::Rig, who: &str, key: &str, value: serde_json::Value| {
+        let put = json!({"put": {"key": format!("_tables/{key}"), "value": value.to_string()}});
+        let all = json!({"transact": {"do": [put]}}).to_string();
+        let told = rig
+            .command(&["submit", "--dir", who, "--as", who, &all])
+            .output();
+        told.expect("it runs").status.success()
+    };
+    assert!(!writes(
+        &rig,
+        "carol",
+        "alice/table/t/2",
+        json!({"id": "2"})
+    ));
+    let schema = |kind| json!({"columns": [{"name": "id", "type": kind}], "key": ["id"]});
+    for who in ["carol", "dave"] {
+        rig.done(&[
+            "space",
+            "create",
+            &format!("_tables/{who}/"),
+            "--writers",
+            who,
+            "--dir",
+            who,
+        ]);
+    }
+    assert!(writes(
+        &rig,
+        "carol",
+        "carol/schema/t",
+        schema("integer); DROP TABLE dave.t; --")
+    ));
+    assert_says(&rig.stopped("apply"), "add --except carol");
+    assert!(writes(&rig, "dave", "dave/schema/t", schema("integer")));
+    rig.apply(&["--except", "carol"]);
+    assert_says(&rig.stopped("apply"), "add --except dave");
+    rig.apply(&["--except", "carol,dave"]);
+    rig.alice.sql("alice", "INSERT INTO t VALUES (3)");
+    rig.equal("t");
+    assert_eq!(
+        rig.bob
+            .sql("bob", "INSERT INTO dave.t VALUES (1) RETURNING id"),
+        "1"
+    );
+
+    // The owner's own key can put a wrong value, and a copy does not take it.
+    assert!(writes(&rig, "alice", "alice/table/t/4", json!({"id": "3"})));
+    assert_says(&rig.stopped("apply"), "as the row 4 of t is not that");
+    let rows = [
+        "tail",
+        "--from",
+        "0",
+        "--format",
+        "cloudevents",
+        "--rows",
+        "--dir",
+        "bob",
+    ];
+    assert_eq!(
+        rig.done(&rows).lines().count(),
+        3,
+        "carol's schema ends no feed"
+    );
+}
+
+#[test]
+fn who_was_away_while_its_events_were_pruned_is_filled_from_the_state() {
+    let Some(mut rig) = rig(&["--checkpoint-blocks", "8"]) else {
+        return;
+    };
+    rig.alice.sql(
+        "alice",
+        "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2)",
+    );
+    rig.share(&["--tables", "t"]);
+    rig.apply(&[]);
+    rig.equal("t");
+    rig.kill("apply");
+    let next = rig.bob.sql("bob", "SELECT next FROM consortium.position");
+    rig.alice.sql("alice", "UPDATE t SET id = 3 WHERE id = 1");
+    let padding = "x".repeat(100_000);
+    rig.until("pruned events", |rig| {
+        rig.done(&["submit", "--dir", "bob", "put", "padding", &padding]);
+        let asked = rig
+            .command(&["tail", "--from", &next, "--dir", "bob"])
+            .output();
+        String::from_utf8_lossy(&asked.expect("it runs").stderr).contains("pruned")
+    });
+    rig.apply(&[]);
+    rig.equal("t");
+}

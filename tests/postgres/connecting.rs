@@ -1,0 +1,145 @@
+//! TCP, passwords and TLS, for SQL and for the change stream, with roles that are no superusers.
+
+use std::fs;
+use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use super::postgres::run;
+use super::tables::Rig;
+use super::{assert_says, rig};
+
+/// Who is let in how; nobody without TLS but `hashed`.
+const RULES: &str = "local all postgres trust
+    hostssl all salted 127.0.0.1/32 scram-sha-256
+    hostssl all plain 127.0.0.1/32 password
+    hostssl all shown 127.0.0.1/32 cert
+    hostnossl all hashed 127.0.0.1/32 md5";
+
+/// Makes `NAME.crt` and `NAME.key`, signed by `ca` unless it is that or `other`.
+fn certify(rig: &Rig, name: &str) {
+    let mut command = Command::new("openssl");
+    let words = format!(
+        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN={name} \
+         -keyout {name}.key -out {name}.crt"
+    );
+    command.current_dir(rig.path("")).args(words.split(' '));
+    if !["ca", "other"].contains(&name) {
+        let words = "-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE \
+                     -addext subjectAltName=IP:127.0.0.1";
+        command.args(words.split(' '));
+    }
+    run(&mut command).expect("openssl, which PostgreSQL's package brings, makes a certificate");
+}
+
+/// Has alice's server listen on loopback, with TLS.
+fn listen(rig: &mut Rig) -> u16 {
+    for name in ["ca", "other", "server", "shown"] {
+        certify(rig, name);
+    }
+    for file in ["ca.crt", "server.crt", "server.key"] {
+        rig.alice.put(
+            file,
+            &fs::read_to_string(rig.path(file)).expect("it was made"),
+        );
+    }
+    rig.alice.put("pg_hba.conf", RULES);
+    rig.alice.add(
+        "postgresql.conf",
+        "listen_addresses = '127.0.0.1'\nssl = on\nssl_ca_file = 'ca.crt'",
+    );
+    rig.alice.stop("INT");
+    let free = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
+    rig.alice.port = free.expect("a port").port();
+    rig.alice
+        .add("postgresql.conf", &format!("port = {}", rig.alice.port));
+    rig.alice.start();
+    rig.alice.port
+}
+
+#[test]
+fn every_way_to_be_let_in_carries_the_stream_and_a_wrong_server_is_refused() {
+    let Some(mut rig) = rig(&[]) else { return };
+    let port = listen(&mut rig);
+    rig.alice.sql(
+        "alice",
+        "
+        CREATE ROLE keeper; GRANT CREATE ON DATABASE alice TO keeper;
+        CREATE TABLE t (way text PRIMARY KEY); ALTER TABLE t OWNER TO keeper;
+        SET password_encryption = 'scram-sha-256';
+        CREATE ROLE salted LOGIN REPLICATION PASSWORD 'p@ss wörd' IN ROLE keeper;
+        CREATE ROLE plain LOGIN REPLICATION PASSWORD 'secret' IN ROLE keeper;
+        CREATE ROLE shown LOGIN REPLICATION IN ROLE keeper;
+        SET password_encryption = md5;
+        CREATE ROLE hashed LOGIN REPLICATION PASSWORD 'secret' IN ROLE keeper;",
+    );
+    rig.bob.sql(
+        "bob",
+        "CREATE ROLE copier LOGIN; GRANT CREATE ON DATABASE bob TO copier",
+    );
+    rig.start(
+        "apply",
+        &[
+            "apply",
+            &(rig.bob.url("bob") + "&user=copier"),
+            "--dir",
+            "bob",
+        ],
+    );
+    fs::write(rig.path(".pgpass"), "*:*:alice:plain:secret").expect("written");
+    fs::set_permissions(rig.path(".pgpass"), fs::Permissions::from_mode(0o600)).expect("ours");
+    let pairs = format!("host=127.0.0.1 port={port} dbname=alice");
+    let salted = format!("{pairs} user=salted password='p@ss wörd'");
+    let ways = [
+        format!("postgres://salted:p%40ss%20w%C3%B6rd@127.0.0.1:{port}/alice"),
+        format!("{salted} sslmode=verify-full sslrootcert=ca.crt channel_binding=require"),
+        format!("{salted} sslmode=verify-full sslrootcert=server.crt channel_binding=disable"),
+        format!("{salted} host=elsewhere hostaddr=127.0.0.1 sslmode=verify-ca sslrootcert=ca.crt"),
+        format!("{pairs} user=plain sslmode=require"),
+        format!("{pairs} user=shown sslcert=shown.crt sslkey=shown.key"),
+        format!("{pairs} user=hashed password=secret sslmode=disable"),
+    ];
+    for (number, address) in ways.iter().enumerate() {
+        rig.start(
+            "share",
+            &["share", address, "--tables", "t", "--dir", "alice"],
+        );
+        rig.hear("share", "alice shares");
+        rig.alice
+            .sql("alice", &format!("INSERT INTO t VALUES ('{number}')"));
+        rig.equal("t");
+    }
+    for (address, what) in [
+        (
+            format!("{pairs} user=salted password=mistaken"),
+            "password authentication failed",
+        ),
+        (format!("{pairs} user=salted"), "PGPASSWORD"),
+        (format!("{salted} sslmode=verify-ca"), "sslrootcert=FILE"),
+        (
+            format!("{salted} sslmode=require sslrootcert=other.crt"),
+            "UnknownIssuer",
+        ),
+        (
+            format!(
+                "{salted} host=elsewhere hostaddr=127.0.0.1 sslmode=verify-full sslrootcert=ca.crt"
+            ),
+            "not valid for name",
+        ),
+        (
+            format!("{pairs} user=plain channel_binding=require"),
+            "channel binding",
+        ),
+    ] {
+        rig.start(
+            "share",
+            &["share", &address, "--tables", "t", "--dir", "alice"],
+        );
+        let said = rig.stopped("share");
+        assert_says(&said, what);
+        assert!(
+            !said.contains("mistaken") && !said.contains("wörd"),
+            "{said}"
+        );
+    }
+}

@@ -1,0 +1,49 @@
+//! `share`, `apply` and `row` with real servers and real members, as their users meet them.
+//!
+//! Source: `docs/use/postgres.md`. In: SQL, words. Out: what stands in the copies, what is said.
+//! Elsewhere: half an hour of faults, and figures (`examples/campaign`); the README's walk
+//! (`tests/docs.rs`).
+#![cfg(feature = "postgres")]
+
+use std::path::Path;
+
+use rand::SeedableRng;
+use rand::rngs::ChaCha8Rng;
+
+use tables::Rig;
+
+mod applying;
+mod connecting;
+#[expect(dead_code, reason = "campaigns use the rest")]
+#[path = "../support/postgres.rs"]
+mod postgres;
+mod sharing;
+#[expect(dead_code, reason = "campaigns use the rest")]
+#[path = "../support/tables.rs"]
+mod tables;
+
+fn rig(init: &[&str]) -> Option<Rig> {
+    Rig::new(Path::new(env!("CARGO_BIN_EXE_consortium")), init)
+}
+
+/// The statements that a message gives to run: its lines that are set in furthest.
+fn statements(said: &str) -> String {
+    let lines = said.lines().filter_map(|line| line.strip_prefix("    "));
+    let statements = lines.collect::<Vec<_>>().join("\n");
+    assert!(!statements.is_empty(), "nothing to run in: {said}");
+    statements
+}
+
+#[track_caller]
+fn assert_says(said: &str, what: &str) {
+    assert!(said.contains(what), "{what:?} is not in: {said}");
+}
+
+#[test]
+fn whatever_is_killed_under_load_each_transaction_is_applied_once() {
+    let Some(mut rig) = rig(&[]) else { return };
+    let dice = &mut ChaCha8Rng::seed_from_u64(1);
+    let (faults, transactions) = rig.storm((dice, 60), |round| round < 10);
+    assert_eq!(faults.len(), 6, "every kind of fault");
+    assert!(transactions > 10);
+}

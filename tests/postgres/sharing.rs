@@ -1,0 +1,423 @@
+//! What goes on the ledger: types, kinds of change, sizes, and what `share` refuses.
+
+use serde_json::{Value, json};
+
+use super::postgres::run;
+use super::{assert_says, rig, statements};
+
+/// A type, and values at its edges.
+const TYPES: [(&str, [&str; 3]); 30] = [
+    (
+        "bigint",
+        ["9223372036854775807", "-9223372036854775808", "0"],
+    ),
+    ("numeric(12,2)", ["1.10", "-0.01", "NaN"]),
+    ("numeric", ["123456789012345678901.5", "1.000", "1e-30"]),
+    ("float8", ["0.30000000000000004", "-0", "Infinity"]),
+    ("real", ["1.1754944e-38", "NaN", "-Infinity"]),
+    ("boolean", ["t", "f", "t"]),
+    ("text", ["", "''\"\\\t\n\\N é😀", "null"]),
+    ("varchar(3)", ["a", "   ", "%2F"]),
+    ("char(3)", ["a", "", "abc"]),
+    ("bytea", ["\\x00ff5c", "", "\\x27"]),
+    (
+        "timestamptz",
+        ["2026-12-25 01:02:03.456789+05:30", "infinity", "-infinity"],
+    ),
+    (
+        "timestamp(3)",
+        ["2026-02-01 01:02:03.456", "0044-03-15 BC", "epoch"],
+    ),
+    ("date", ["0044-03-15 BC", "2026-02-01", "infinity"]),
+    ("timetz", ["01:02:03+04", "24:00:00-12", "00:00Z"]),
+    (
+        "interval",
+        ["-1 year 2 days -03:04:05.6", "0", "1 mon -1 day"],
+    ),
+    (
+        "interval day to second(2)",
+        ["1 02:03:04.56", "0", "-1 day"],
+    ),
+    ("uuid", ["a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"; 3]),
+    ("json", ["{\"b\": 1,  \"a\": 1.0}", "\"text\"", "null"]),
+    ("jsonb", ["{\"a\": [1, null]}", "\"\\\\u0000\"", "null"]),
+    (
+        "text[]",
+        ["{a,NULL,\"NULL\",\"b \\\"c\"}", "{}", "[0:0]={x}"],
+    ),
+    ("int4[]", ["{{1,2},{3,4}}", "{}", "{NULL}"]),
+    ("int4range", ["[1,5)", "empty", "(,)"]),
+    ("inet", ["10.0.0.1", "::1/64", "10.0.0.0/8"]),
+    ("macaddr", ["08:00:2b:01:02:03"; 3]),
+    ("bit(3)", ["101", "000", "111"]),
+    ("varbit", ["", "1", "0101"]),
+    ("point", ["(1.5,-2)", "(0,0)", "(1e300,0)"]),
+    ("tsvector", ["a:1 b:2A", "", "''x y''"]),
+    ("mood", ["calm", "a, b", "calm"]),
+    ("code", ["ab", "", "x"]),
+];
+
+#[test]
+fn each_type_comes_back_the_same_by_copy_and_by_stream_whatever_the_servers_settings() {
+    let Some(mut rig) = rig(&[]) else { return };
+    let columns = TYPES
+        .iter()
+        .enumerate()
+        .map(|(n, (kind, _))| format!("c{n} {kind}"));
+    let insert = |first: usize| -> String {
+        let row = |n: usize| {
+            TYPES
+                .map(|(_, values)| format!("'{}'", values[n]))
+                .join(", ")
+        };
+        let row = |n| format!("INSERT INTO kinds VALUES ({}, {});", first + n, row(n));
+        (0..3).map(row).collect::<String>() + &format!("INSERT INTO kinds VALUES ({first} + 3);")
+    };
+    rig.alice.sql(
+        "alice",
+        &format!(
+            r#"CREATE TYPE mood AS ENUM ('calm', 'a, b'); CREATE DOMAIN code AS varchar(2);
+        CREATE TABLE kinds (id int PRIMARY KEY, {}); {}
+        CREATE TABLE "Odd ""name""; --" ("k'\" text, at timestamptz, b bool, r int,
+            twice int GENERATED ALWAYS AS (2 * r) STORED, PRIMARY KEY (b, "k'\", at));
+        INSERT INTO "Odd ""name""; --" SELECT k, '2026-12-25 12:00Z', true, 1
+            FROM unnest('{{a/b,a%2Fb,a,a.,B,é,""}}'::text[]) k;
+        CREATE ROLE odd SUPERUSER LOGIN;
+        ALTER ROLE odd SET datestyle = 'SQL, DMY'; ALTER ROLE odd SET timezone = 'Asia/Tokyo';
+        ALTER ROLE odd SET intervalstyle = sql_standard; ALTER ROLE odd SET bytea_output = escape;
+        ALTER ROLE odd SET extra_float_digits = -3;"#,
+            columns.collect::<Vec<_>>().join(", "),
+            insert(0),
+        ),
+    );
+    let (url, odd) = (
+        rig.alice.url("alice") + "&user=odd",
+        r#""Odd ""name""; --""#,
+    );
+    rig.start(
+        "share",
+        &[
+            "share",
+            &url,
+            "--dir",
+            "alice",
+            "--tables",
+            &format!("kinds,{odd}"),
+        ],
+    );
+    rig.apply(&["--history"]);
+    rig.equal("kinds");
+    let change = format!(
+        r#"{} UPDATE {odd} SET "k'\" = "k'\" || '/', r = 2"#,
+        insert(10)
+    );
+    rig.alice.sql("alice", &change);
+    rig.equal("kinds");
+    rig.arrives(&format!("(SELECT sum(r) FROM alice.{odd}) = 14"));
+    let (checked, code) = rig.check();
+    assert_eq!(
+        (&checked[0]["rows"], &checked[1]["rows"], code),
+        (&json!(7), &json!(8), Some(0))
+    );
+    let differs = "SELECT count(*) FROM (SELECT t::text FROM alice.kinds t EXCEPT \
+        SELECT t::text FROM consortium.as_of(null::alice.kinds, now()) t) missed";
+    assert_eq!(rig.bob.sql("bob", differs), "0");
+    let key = ["t", "a/b/", "2026-12-25 12:00:00+00", "--dir", "bob"];
+    let row = rig.done(&[&["row", r#"alice.Odd "name"; --"#], &key[..]].concat());
+    assert_eq!(
+        row,
+        r#"{"k'\\":"a/b/","at":"2026-12-25 12:00:00+00","b":"t","r":"2"}"#
+    );
+}
+
+#[test]
+fn each_kind_of_change_arrives_and_a_row_is_proved_until_it_goes() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alice.sql(
+        "alice",
+        "
+        CREATE TABLE doc (id int PRIMARY KEY, state text, body text);
+        ALTER TABLE doc ALTER body SET STORAGE EXTERNAL;
+        CREATE TABLE part (id int PRIMARY KEY) PARTITION BY RANGE (id);
+        CREATE TABLE low PARTITION OF part FOR VALUES FROM (0) TO (10);
+        CREATE TABLE high PARTITION OF part DEFAULT;",
+    );
+    rig.share(&["--tables", "doc,part"]);
+    rig.apply(&[]);
+    rig.hear("share", "alice shares: doc, part");
+    for (table, change) in [
+        (
+            "doc",
+            "INSERT INTO doc VALUES (1, 'new', repeat('long ', 2000)), (2, 'new', 'short')",
+        ),
+        ("doc", "UPDATE doc SET state = 'read'"),
+        ("doc", "UPDATE doc SET id = id + 10"),
+        (
+            "doc",
+            "BEGIN; INSERT INTO doc VALUES (3, 'kept', repeat('y', 9000)); SAVEPOINT s;
+            DELETE FROM doc; ROLLBACK TO s; UPDATE doc SET id = 4 WHERE id = 3; COMMIT",
+        ),
+        (
+            "doc",
+            "ALTER TABLE doc REPLICA IDENTITY FULL; UPDATE doc SET state = NULL",
+        ),
+        (
+            "doc",
+            "BEGIN; INSERT INTO doc VALUES (5); TRUNCATE doc;
+            INSERT INTO doc VALUES (17, 'due'), (12, 'again'); COMMIT",
+        ),
+        ("doc", "UPDATE doc SET state = 'paid' WHERE id = 17"),
+        ("doc", "DELETE FROM doc WHERE id = 12"),
+        (
+            "part",
+            "INSERT INTO part VALUES (1), (2), (11); UPDATE part SET id = 12 WHERE id = 2",
+        ),
+        ("part", "TRUNCATE low"),
+        ("part", "ALTER TABLE part DETACH PARTITION high"),
+    ] {
+        rig.alice.sql("alice", change);
+        rig.equal(table);
+    }
+    assert_says(&rig.said("share"), "ALTER TABLE doc REPLICA IDENTITY FULL");
+    assert_eq!(rig.check().1, Some(0));
+
+    let row = |key| ["row", "alice.doc", key, "--proof", "p", "--dir", "bob"];
+    let gone = run(&mut rig.command(&row("11"))).expect_err("it was truncated");
+    assert_says(&gone, "proved absent");
+    assert_eq!(rig.done(&row("17")), r#"{"id":"17","state":"paid"}"#);
+    let verify = ["verify", "--genesis", "genesis.json", "--proof", "p"];
+    assert_says(&rig.done(&verify), "_tables/alice/table/doc/17");
+
+    let words = [
+        "tail",
+        "--dir",
+        "bob",
+        "--from",
+        "0",
+        "--format",
+        "cloudevents",
+        "--rows",
+    ];
+    let events = rig.done(&[&words[..], &["--prefix", "_tables/alice/table/doc/1"]].concat());
+    let events: Vec<Value> = events.lines().flat_map(serde_json::from_str).collect();
+    let told = |event: &Value| ["op", "before", "after"].map(|name| event["data"][name].clone());
+    let [.., update, delete] = &events[..] else {
+        panic!("{events:?}")
+    };
+    let (due, paid) = (
+        json!({"id": "17", "state": "due"}),
+        json!({"id": "17", "state": "paid"}),
+    );
+    assert_eq!(told(update), [json!("u"), due, paid]);
+    assert_eq!(
+        told(delete),
+        [
+            json!("d"),
+            json!({"id": "12", "state": "again"}),
+            json!(null)
+        ]
+    );
+    assert_eq!(
+        (&delete["subject"], &delete["signer"]),
+        (&json!("alice.doc"), &json!("alice"))
+    );
+}
+
+#[test]
+fn a_large_transaction_is_seen_whole_and_a_large_row_has_a_way_on() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alice
+        .sql("alice", "CREATE TABLE t (id int PRIMARY KEY, body text)");
+    rig.share(&["--tables", "t"]);
+    rig.apply(&[]);
+    rig.equal("t");
+    // The row above the bound stops `share` half way through the transaction.
+    rig.alice.sql(
+        "alice",
+        "INSERT INTO t SELECT id, repeat('x', (id = 9000)::int * 140000) \
+        FROM generate_series(1, 20000) id",
+    );
+    let said = rig.stopped("share");
+    assert_says(&said, "the row 9000 of t has 140023 bytes");
+    assert_says(&said, "--leave-out");
+    rig.arrives("EXISTS (SELECT FROM consortium.parts)");
+    assert_eq!(rig.bob.sql("bob", "SELECT count(*) FROM alice.t"), "0");
+    // Nor does who comes now see the half that the state has.
+    rig.bob.sql("postgres", "CREATE DATABASE late");
+    rig.start("late", &["apply", &rig.bob.url("late"), "--dir", "carol"]);
+    rig.hear("late", "applies the shared tables");
+    assert_eq!(
+        rig.bob.sql("late", "SELECT to_regclass('alice.t') IS NULL"),
+        "t"
+    );
+
+    rig.share(&["--tables", "t", "--leave-out"]);
+    let whole = "(SELECT (count(*), count(body)) FROM alice.t) = (20000::int8, 19999::int8)";
+    rig.arrives(whole);
+    rig.until("the late copy", |rig| rig.bob.comes_true("late", whole, 1));
+    assert_eq!(rig.check().1, Some(0));
+    let row = rig.done(&["row", "alice.t", "9000", "--dir", "bob"]);
+    assert_eq!(row, r#"{"id":"9000","":["body"]}"#);
+}
+
+#[test]
+fn share_says_what_to_run_harms_no_write_and_leaves_nothing() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alice.put(
+        "postgresql.auto.conf",
+        "wal_level = replica\nmax_slot_wal_keep_size = -1",
+    );
+    rig.alice.stop("INT");
+    rig.alice.start();
+    rig.alice.sql(
+        "alice",
+        "CREATE TABLE keyless (a int); INSERT INTO keyless VALUES (1);
+        CREATE TABLE t (id int PRIMARY KEY, price money); ALTER TABLE t REPLICA IDENTITY NOTHING;
+        INSERT INTO t VALUES (1, '2.50'); CREATE TABLE busy (body text);
+        CREATE TABLE parted (id int PRIMARY KEY) PARTITION BY LIST (id);
+        CREATE UNLOGGED TABLE fleeting PARTITION OF parted DEFAULT",
+    );
+    let made = "SELECT (SELECT count(*) FROM pg_publication), count(*) FROM pg_replication_slots";
+
+    rig.share(&["--tables", "t"]);
+    let said = rig.stopped("share");
+    rig.alice.sql("alice", &statements(&said));
+    rig.alice.stop("INT");
+    rig.alice.start();
+    assert_eq!(
+        rig.alice.sql("alice", "SHOW max_slot_wal_keep_size"),
+        "10GB"
+    );
+    for (tables, what) in [
+        ("keyless", "ADD PRIMARY KEY"),
+        ("parted", "public.fleeting are in no log"),
+        ("nothing", "no table nothing"),
+    ] {
+        rig.share(&["--tables", tables]);
+        assert_says(&rig.stopped("share"), what);
+    }
+    rig.share(&["--tables", "t"]);
+    let said = rig.stopped("share");
+    assert_eq!(rig.alice.sql("alice", made), "0|0");
+    rig.alice.sql("alice", &statements(&said));
+
+    rig.share(&["--tables", "t", "--metrics", "127.0.0.1:0"]);
+    rig.apply(&[]);
+    rig.equal("t");
+    // A quiet table of a busy database keeps no log.
+    let busy = "INSERT INTO busy SELECT repeat('x', 999) FROM generate_series(1, 3000);
+        SELECT pg_current_wal_lsn()";
+    let end = rig.alice.sql("alice", busy);
+    let confirmed = format!("(SELECT confirmed_flush_lsn FROM pg_replication_slots) >= '{end}'");
+    rig.until("the log", |rig| {
+        rig.alice.comes_true("alice", &confirmed, 1)
+    });
+    let status = ["status", "--dir", "alice"];
+    rig.until("no lag", |rig| {
+        run(&mut rig.command(&status))
+            .is_ok_and(|said| said.contains("share alice: behind by 0 rows"))
+    });
+    let said = rig.said("share");
+    let url = said
+        .lines()
+        .find_map(|line| line.strip_prefix("metrics at "));
+    let scraped = run(std::process::Command::new("curl").args(["-sf", url.expect("an address")]));
+    assert_says(&scraped.expect("metrics"), "consortium_share_lag_rows 0");
+
+    // A table that loses its key leaves the publication, where nobody could update it.
+    rig.alice
+        .sql("alice", "ALTER TABLE t DROP CONSTRAINT t_pkey");
+    assert_says(&rig.stopped("share"), "no primary key");
+    rig.alice.sql(
+        "alice",
+        "UPDATE t SET price = 3; ALTER TABLE t ADD PRIMARY KEY (id)",
+    );
+    rig.share(&["--tables", "t"]);
+    rig.equal("t");
+
+    // While the ledger is away the slot grows up to its bound.
+    rig.kill("apply");
+    let member = rig.kill("alice");
+    rig.alice
+        .sql("alice", &format!("INSERT INTO t VALUES (2, 1); {busy}"));
+    rig.share(&["--tables", "t", "--keep-mib", "1"]);
+    assert_says(&rig.stopped("share"), "more than --keep-mib");
+    assert_eq!(rig.alice.sql("alice", made), "1|0");
+    rig.start("alice", &Vec::from_iter(member.iter().map(String::as_str)));
+    rig.share(&["--tables", "t"]);
+    assert_says(&rig.stopped("share"), "add --again");
+    rig.share(&["--tables", "t", "--again"]);
+    rig.apply(&[]);
+    rig.equal("t");
+
+    let url = rig.alice.url("alice");
+    let end = ["share", &url, "--dir", "alice", "--end"];
+    assert_says(
+        &run(&mut rig.command(&end)).expect_err("it runs"),
+        "another share",
+    );
+    rig.kill("share");
+    rig.until("the end", |rig| run(&mut rig.command(&end)).is_ok());
+    assert_eq!(rig.alice.sql("alice", made), "0|0");
+}
+
+#[test]
+fn a_copy_that_was_cut_off_goes_on_and_so_does_a_table_that_was_replaced_or_restored() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alice.sql(
+        "alice",
+        "CREATE TABLE small (id int PRIMARY KEY);
+        CREATE TABLE t (id int PRIMARY KEY, body text);
+        INSERT INTO t SELECT id, repeat('x', 50000 + (id = 7)::int * 90000)
+            FROM generate_series(1, 9) id",
+    );
+    rig.apply(&[]);
+    rig.share(&["--tables", "small,t"]);
+    assert_says(&rig.stopped("share"), "the row 7 of t");
+    rig.arrives("EXISTS (SELECT FROM consortium.parts)");
+    rig.share(&["--tables", "small"]);
+    assert_says(&rig.stopped("share"), "t may be on the ledger by half");
+    rig.alice.sql(
+        "alice",
+        "DELETE FROM t WHERE id IN (1, 7); UPDATE t SET body = '' WHERE id = 2",
+    );
+    rig.share(&["--tables", "small,t"]);
+    rig.equal("t");
+    let versions = rig.json(&["history", "_tables/alice/table/t/3", "--dir", "alice"]);
+    assert_eq!(
+        versions["entries"][0]["version"], 1,
+        "what was there is not shared again"
+    );
+
+    rig.alice.sql(
+        "alice",
+        "BEGIN; CREATE TABLE new (LIKE t INCLUDING ALL);
+        INSERT INTO new VALUES (10, 'new'); ALTER TABLE t RENAME TO old;
+        ALTER TABLE new RENAME TO t; COMMIT",
+    );
+    rig.equal("t");
+    assert_eq!(
+        rig.bob
+            .sql("bob", "SELECT to_regclass('alice.old') IS NULL"),
+        "t"
+    );
+
+    let shell = |rig: &super::Rig, line: &str| {
+        let mut shell = std::process::Command::new("sh");
+        run(shell.args(["-c", line]).current_dir(rig.alice.socket())).expect("files are copied");
+    };
+    rig.alice.stop("INT");
+    shell(&rig, "cp -a data before");
+    rig.alice.start();
+    rig.alice.sql(
+        "alice",
+        "SELECT pg_switch_wal(); INSERT INTO t VALUES (11, 'undone')",
+    );
+    rig.equal("t");
+    rig.alice.stop("INT");
+    shell(&rig, "rm -r data && mv before data");
+    rig.alice.start();
+    assert_says(&rig.stopped("share"), "or the database was restored");
+    rig.share(&["--tables", "t", "--again"]);
+    rig.equal("t");
+}
