@@ -15,6 +15,13 @@ use std::sync::Mutex;
 
 use super::{NAME, PROGRAM, root};
 
+#[expect(
+    dead_code,
+    reason = "pages need a server, and type the rest themselves"
+)]
+#[path = "../support/postgres.rs"]
+mod postgres;
+
 /// Seconds until a page that hangs is ended; each takes a few.
 const PAGE_SECONDS_MAX: &str = "100";
 
@@ -68,13 +75,14 @@ pub(crate) fn run_page(name: &str, page: &str) -> String {
                 stays += 1;
                 let talk = format!(".stays-{stays}");
                 let text = block.text.trim_end();
-                // `dev` says the first when it is ready, `start` the second.
+                // `dev` says the first when it is ready; `start`, `share` and `apply` the others.
                 write!(
                     script,
                     "{{ set +x; }} 2>/dev/null\n: >{talk}\nset -m\n\
                      {{ set +e; trap : TERM; {text}\nwait; }} >>{talk} 2>&1 &\n\
                      set +m\n\
-                     grep -Eqm1 'CONSORTIUM_READY=1|members at' <(tail -n +1 --pid=$! -f {talk}) \
+                     grep -Eqm1 'CONSORTIUM_READY=1|members at| shares: |applies the' \
+                     <(tail -n +1 --pid=$! -f {talk}) \
                      || {{ cat {talk}; exit 1; }}\nset -x\n"
                 )
                 .expect("text");
@@ -110,6 +118,14 @@ pub(crate) fn run_page(name: &str, page: &str) -> String {
             return String::new();
         }
     }
+    if !has_word(&script, "psql") {
+        return type_script(name, folder, &script);
+    }
+    let Some(server) = postgres::Server::new(postgres::LOGICAL, &[]) else {
+        return String::new();
+    };
+    let socket = server.socket().display();
+    let script = format!("export PGHOST='{socket}' PGUSER=postgres\n{script}");
     type_script(name, folder, &script)
 }
 
