@@ -284,7 +284,8 @@ mod tests {
                 *at.get_mut(&mut bytes) = byte;
             }
             if let Ok(message) = Message::read(&bytes) {
-                prop_assert!(format!("{message:?}").len() < 16 * bytes.len());
+                let shown = format!("{message:?}");
+                prop_assert!(shown.len() < 16 * bytes.len());
             }
         }
     }

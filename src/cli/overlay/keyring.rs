@@ -173,8 +173,11 @@ async fn spare(
     is_locked_out: &dyn Fn(&[String]) -> bool,
     (what, next): (String, &str),
 ) -> Result<(), Failure> {
+    if args.force {
+        return Ok(());
+    }
     let start = Instant::now();
-    while !args.force {
+    loop {
         let Some(status) = status(common).await else {
             say("the member does not answer: nothing is known of the keys of others");
             break;

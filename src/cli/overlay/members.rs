@@ -32,7 +32,7 @@ pub(crate) fn shown(status: &OverlayStatus) -> String {
             member.name.clone(),
             member.state.clone(),
             member.route.clone(),
-            member.neighbour.then(|| "yes".into()).unwrap_or_default(),
+            if member.neighbour { "yes" } else { "" }.into(),
             round_trip.unwrap_or_default(),
             member
                 .incarnation

@@ -94,7 +94,7 @@ fn balanced(bench: &mut Bench<'_>) {
 }
 
 /// Rounds before the newcomers come, and rounds of the attack on them.
-const TARGETED_ROUNDS: (u64, u64) = (2, 12);
+const TARGETED_ROUNDS: (u64, u64) = (2, 20);
 
 /// How many newcomers of one world are isolated at its end. Without history a member never turns
 /// to its sample, so only views count.

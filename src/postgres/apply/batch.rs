@@ -23,10 +23,13 @@ const ROWS: &str = "unnest($1::jsonb[]) WITH ORDINALITY u(r, n)";
 /// Microseconds since the Unix epoch as a time.
 pub(super) const TIME: &str = "timestamptz 'epoch' + interval '1 microsecond' *";
 
+/// By key: whether the row was there before, and what it is now.
+type Rows = BTreeMap<String, (bool, Option<String>)>;
+
 /// What waits to be written.
 pub(super) struct Batch {
-    /// By owner and table, then by key: whether the row was there before, and what it is now.
-    tables: BTreeMap<(String, String), BTreeMap<String, (bool, Option<String>)>>,
+    /// By owner and table.
+    tables: BTreeMap<(String, String), Rows>,
     /// Every version, by owner, where history is kept.
     history: Option<BTreeMap<String, Vec<(Change, Stamp)>>>,
     bytes: usize,
@@ -98,7 +101,7 @@ impl Batch {
 }
 
 impl Copy<'_> {
-    async fn write(&self, rows: &BTreeMap<String, (bool, Option<String>)>) -> Result<(), Halt> {
+    async fn write(&self, rows: &Rows) -> Result<(), Halt> {
         let (mut deleted, mut updated, mut inserted) = (Vec::new(), Vec::new(), Vec::new());
         let places = self.schema.key_places();
         let key_of = |row: &String| Row::read(self.schema, row.as_bytes())?.key(&places);

@@ -86,11 +86,14 @@ pub(super) async fn follow(
             }
             bytes = stream.next() => {
                 let bytes = bytes.map_err(|halt| halt.or_next(COMPARE_AGAIN))?;
-                match Message::read(&bytes).map_err(|why| Halt::stop(why, COMPARE_AGAIN))? {
-                    Message::Begin { lsn, .. } if until.is_some_and(|until| lsn >= until) => break,
-                    message => if follower.take(message).await? {
-                        stream.confirm(follower.safe(), false).await?;
-                    },
+                let message = Message::read(&bytes).map_err(|why| Halt::stop(why, COMPARE_AGAIN))?;
+                if let (Message::Begin { lsn, .. }, Some(until)) = (&message, until)
+                    && *lsn >= until
+                {
+                    break;
+                }
+                if follower.take(message).await? {
+                    stream.confirm(follower.safe(), false).await?;
                 }
             }
         }
