@@ -43,7 +43,13 @@ fn a_member_that_is_gone_is_excluded_with_evidence_and_one_that_lives_is_not() {
     let status = place.json(&words("status --dir ledger/member-3"));
     let id = status["members"][0]["id"].as_str().expect("an id");
     let remove = || place.run(&["member", "remove", id, "--gone", "--dir", "ledger"]);
-    let early = remove();
+    let early = place.until("a member that all have heard", || {
+        let knows = |member| {
+            let list = place.json(&words(&format!("member list --dir ledger/member-{member}")));
+            !list.to_string().contains("\"dead\"")
+        };
+        (0..3).all(knows).then(remove)
+    });
     assert!(err(&early).contains("hold it for dead"), "{early:?}");
 
     signal("KILL", Dev::members(&place)[3]);

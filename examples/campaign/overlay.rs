@@ -10,7 +10,7 @@ use std::io::{BufRead, BufReader};
 use std::num::NonZeroU32;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::thread::sleep;
+use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -89,13 +89,13 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
 
 /// Nothing happens but what the overlay and the links do by themselves.
 fn idle(dev: &Dev, words: &Words, violations: &mut Vec<String>) -> Value {
-    sleep(SETTLE);
+    park_timeout(SETTLE);
     eprintln!("idle for {} minutes", words.minutes);
     let spent = || dev.living.iter().map(|one| processor_seconds(one.pid));
     let (start, before) = (Instant::now(), spent().collect::<Vec<_>>());
     let (counts, deaths) = ("consortium_overlay_counts_total", r#"name="deaths""#);
     let deaths_before = dev.sum(counts, deaths);
-    sleep(Duration::from_secs_f64(words.minutes * 60.0));
+    park_timeout(Duration::from_secs_f64(words.minutes * 60.0));
     let seconds = start.elapsed().as_secs_f64();
     let percent = |(after, before): (f64, f64)| 100.0 * (after - before) / seconds;
     let percents: Vec<f64> = spent().zip(before).map(percent).collect();
@@ -222,7 +222,7 @@ impl Dev {
             if lagging.is_empty() || start.elapsed() > LIMIT {
                 return (last.expect("somebody answers").0, lagging);
             }
-            sleep(PAUSE);
+            park_timeout(PAUSE);
         }
     }
 }

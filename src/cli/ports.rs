@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
 use rand::TryRng;
 use rand::rngs::SysRng;
@@ -41,7 +41,9 @@ pub(crate) fn free_pairs(
         if spoken_for.contains(&port) {
             continue;
         }
-        if let Ok(listener) = TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
+        // An overlay takes the same number for its datagrams.
+        let address = (Ipv4Addr::LOCALHOST, port);
+        if let (Ok(listener), Ok(_)) = (TcpListener::bind(address), UdpSocket::bind(address)) {
             held.push(listener);
         }
     }

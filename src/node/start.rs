@@ -93,8 +93,13 @@ impl Node {
     /// Errors: [`NodeError::Ended`] beside those of [`Node::start`].
     pub(crate) fn start_under(options: Options, progress: &Progress) -> Result<Self, NodeError> {
         let mut files = MemberFiles::open(&options)?;
-        let observers = options.config.neighbours.observers.len();
-        open_files::make_room(files.genesis.founders.len() + observers)?;
+        let (founders, observers) = (
+            &files.genesis.founders,
+            &options.config.neighbours.observers,
+        );
+        // Observers get room where there is some, and are no reason not to start.
+        open_files::make_room(founders.len() + observers.len())
+            .or_else(|_| open_files::make_room(founders.len()))?;
         selftest::try_timing(&options.dir, &options.config, (&files.genesis, &files.me))?;
         progress.go_on()?;
         let prefetched = catch_up(&files, &options, progress)?;

@@ -35,7 +35,14 @@ pub(super) async fn remove(
         return Err(Failure::refused(format!("{id} is not listed"), next));
     }
     let ask = async |api: Api, limit| api.overlay(limit).await;
-    let sights = sights(targets.heard(targets.every(ask).await)?, id)?;
+    let mut overlays = targets.heard(targets.every(ask).await)?;
+    // What observers hold counts for nothing.
+    overlays.retain(|one| {
+        list.members
+            .iter()
+            .any(|it| it.id == one.member && has_vote(it))
+    });
+    let sights = sights(overlays, id)?;
     let absence = evidence(&sights, id, &list, rules.chain())?;
     say(format!(
         "{} members accuse it",
@@ -77,7 +84,12 @@ fn evidence(
     list: &Membership,
     chain: &Digest,
 ) -> Result<Absence, Failure> {
+    // The middle one, which no minority moves: accusations below it were refuted.
+    let mut incarnations: Vec<_> = sights.iter().map(|sight| sight.incarnation).collect();
+    incarnations.sort_unstable();
+    let present = incarnations.get(incarnations.len() / 2).copied().flatten();
     let entries = sights.iter().flat_map(|sight| &sight.accusations);
+    let entries = entries.filter(|entry| Some(entry.incarnation) >= present);
     let accusations = entries.map(|entry| Accusation {
         accuser: entry.accuser,
         accused,

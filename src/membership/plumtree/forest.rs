@@ -123,7 +123,6 @@ struct Neighbour {
     untold: Vec<Name>,
     /// When they are offered.
     due: Time,
-    served: Budget,
 }
 
 /// See the module's head.
@@ -141,6 +140,8 @@ pub(super) struct Forest {
     due: Option<Time>,
     /// The end of the store one round ago.
     settled: u64,
+    /// What each neighbour got. It outlives the edge, or a new one would be a new share.
+    served: BTreeMap<MemberId, Budget>,
     served_to_strangers: Budget,
     has_proof_of_split: bool,
     pulled: u64,
@@ -181,6 +182,7 @@ impl Forest {
 
     pub(super) fn relist(&mut self, post: &Post) {
         self.origins.retain(|id, _| post.is_listed(id));
+        self.served.retain(|id, _| post.is_known(id));
     }
 
     /// Takes the neighbours that came and went.
@@ -195,7 +197,6 @@ impl Forest {
             let neighbour = Neighbour {
                 untold: names.filter(|name| name.0 != id).collect(),
                 due: post.now,
-                served: Budget::default(),
             };
             if !neighbour.untold.is_empty() {
                 self.wake(post.now);
@@ -242,7 +243,10 @@ impl Forest {
         let is_new = known.is_none_or(|origin| is_next(&origin.newer));
         let is_asked = (self.wants.get_mut(&name)).is_some_and(|want| want.asked.is_some());
         let is_of_use = is_new && !is_asked && self.lacks(&name, post) && self.has_neighbour(&from);
-        if !is_of_use || !post.holds(from, &scout) || !self.charge(name.0, frame.len(), post) {
+        if !is_of_use
+            || !post.holds(from, &scout)
+            || !self.charge((name.0, from), frame.len(), post)
+        {
             return true;
         }
         self.origin(name.0).plant(name.1, Some(from), post.now);
@@ -280,7 +284,7 @@ impl Forest {
         origin.seen.mark(name.1);
         origin.highest = origin.highest.max(name.1);
         let want = self.wants.settle(&name);
-        if !self.charge(name.0, frame.len(), post) {
+        if !self.charge((name.0, from), frame.len(), post) {
             return true;
         }
         if want.is_some_and(|want| want.asked == Some(from)) {
@@ -488,9 +492,11 @@ impl Forest {
         let Some(frame) = self.store.get(name) else {
             return false;
         };
-        let mut neighbour = self.neighbours.get_mut(&to);
-        let budget = neighbour.as_mut().map(|neighbour| &mut neighbour.served);
-        let budget = budget.unwrap_or(&mut self.served_to_strangers);
+        let neighbour = self.neighbours.get_mut(&to);
+        let budget = match neighbour {
+            Some(_) => self.served.entry(to).or_default(),
+            None => &mut self.served_to_strangers,
+        };
         if !budget.take(post.now, frame.len(), SERVED_SHARE) {
             post.stats.dropped += 1;
             return false;
@@ -533,11 +539,17 @@ impl Forest {
     }
 
     /// Takes `bytes` from the share of an origin whose signature held; whether they fit.
-    fn charge(&mut self, origin: MemberId, bytes: usize, post: &mut Post) -> bool {
+    fn charge(
+        &mut self,
+        (origin, from): (MemberId, MemberId),
+        bytes: usize,
+        post: &mut Post,
+    ) -> bool {
         let budget = &mut self.origin(origin).budget;
         let fits = budget.take(post.now, bytes, ORIGIN_SHARE);
-        if !fits {
-            post.stats.dropped += 1;
+        post.stats.dropped += u64::from(!fits);
+        // Another may have saved up what the origin sent over a long time.
+        if !fits && from == origin {
             post.fault(origin, OverlayFaultKind::Flood);
         }
         fits

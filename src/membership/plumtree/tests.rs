@@ -171,6 +171,32 @@ fn iroh_gossip_47_a_flood_fills_no_queue_and_others_are_still_heard() {
 }
 
 #[test]
+fn an_origin_is_not_blamed_for_what_another_saved_up() {
+    let mut overlay = brahms::make(&setup(0));
+    begin(&mut overlay);
+    let replay = |counter| hear(&mut overlay, 4, payload("brahms", 1, counter));
+    let out: Vec<_> = (1..=3_000).flat_map(replay).collect();
+    assert_eq!(delivered(&out), 4 * 512);
+    assert!(!out.contains(&fault(1, OverlayFaultKind::Flood)));
+}
+
+#[test]
+fn a_neighbour_that_comes_again_gets_no_new_share() {
+    let (mut post, mut forest) = (post(4), super::forest::Forest::default());
+    for _ in 0..1_000 {
+        forest.broadcast(Bytes::from_static(b"kept"), &mut post);
+    }
+    let adopt = codec::encode(&Message::Adopt((id(0), 2)));
+    for _ in 0..5 {
+        post.changes.extend([(id(1), false), (id(1), true)]);
+        forest.follow(&mut post);
+        forest.hear(id(1), &adopt, &mut post);
+    }
+    // Four seconds of a neighbour's share, of five times about a thousand that it asked for.
+    assert_eq!(post.stats.sent, 4 * 512);
+}
+
+#[test]
 fn nobody_can_make_a_member_flood_a_third() {
     let mut overlay = brahms::make(&setup(0));
     begin(&mut overlay);

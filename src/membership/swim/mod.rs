@@ -208,12 +208,18 @@ impl Swim {
         let from = Sender { id, is_member };
         match Message::read(bytes) {
             Some(Message::Packet(head, offers, records)) => {
-                let accuses = |r: &Record| r.member == self.seal.me() && !r.accusers.is_empty();
+                let me = self.seal.me();
+                let accuses = |r: &Record| r.member == me && !r.accusers.is_empty();
                 let is_accused = records.iter().any(accuses);
                 if is_member {
                     self.hear(now, id, &head, records, out);
+                } else if let Some(own) = records.into_iter().find(accuses) {
+                    // A member may have told this observer alone: it is refuted all the same.
+                    self.merge(now, id, own, true, out);
                 }
-                self.packet(now, from, (head, is_accused), &offers, out);
+                if offers.is_empty() || self.may_check(now, id, 0) {
+                    self.packet(now, from, (head, is_accused), &offers, out);
+                }
             }
             Some(Message::Payload(until, envelope)) => {
                 self.payload(now, from, until, envelope, out);

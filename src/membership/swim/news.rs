@@ -86,7 +86,14 @@ impl Swim {
         }
     }
 
-    fn merge(&mut self, now: Time, from: MemberId, record: Record, is_news: bool, out: &mut Out) {
+    pub(super) fn merge(
+        &mut self,
+        now: Time,
+        from: MemberId,
+        record: Record,
+        is_news: bool,
+        out: &mut Out,
+    ) {
         let id = record.member;
         if self.table.get(&id).is_some_and(|e| e.record == record) {
             self.stats.repeated += 1;

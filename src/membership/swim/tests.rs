@@ -419,6 +419,17 @@ fn nothing_that_an_observer_says_changes_who_is_suspected() {
 }
 
 #[test]
+fn an_accusation_that_only_an_observer_was_told_of_is_refuted() {
+    for (accuser, incarnation) in [(9, 0), (1, 1)] {
+        let mut one = One::of(4);
+        let observers = Notice::Observers(vec![entry(9)]);
+        one.swim.notice(one.now, observers, &mut Vec::new());
+        one.ping(9, &[accused(said(0, 0, b""), &[accuser])]);
+        assert_eq!(one.swim.table.incarnation(&id(0)), incarnation);
+    }
+}
+
+#[test]
 fn a_member_that_misses_nacks_slows_down_and_an_answer_speeds_it_up() {
     for (is_nacked, slowdown) in [(true, 2), (false, 3)] {
         let mut one = One::of(5);

@@ -342,9 +342,14 @@ fn the_share_that_the_settings_name_is_lost() {
 #[test]
 fn a_keyring_that_changes_under_traffic_loses_no_datagram() {
     let (a, b) = open_pair(&[7, 8]);
+    use std::sync::atomic::{AtomicBool, Ordering};
+    let is_over = AtomicBool::new(false);
     let change = || {
         let keyrings = [&[7, 8][..], &[8, 7], &[8, 9, 7]].map(keyring);
-        for keyring in keyrings.iter().cycle().take(600) {
+        for keyring in keyrings.iter().cycle().take(1_000_000) {
+            if is_over.load(Ordering::Relaxed) {
+                break;
+            }
             a.net.set_keyring(keyring);
             b.net.set_keyring(keyring);
         }
@@ -354,6 +359,7 @@ fn a_keyring_that_changes_under_traffic_loses_no_datagram() {
         for number in 0..200u8 {
             a.takes_datagram(&b, &[number]);
         }
+        is_over.store(true, Ordering::Relaxed);
     });
     assert_eq!(b.fate(Fate::Unreadable), 0);
 }

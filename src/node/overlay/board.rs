@@ -88,6 +88,7 @@ pub(crate) enum Order {
 #[derive(Debug)]
 pub(crate) struct Board {
     look: Mutex<Arc<Look>>,
+    started: Time,
     events: Mutex<VecDeque<Heard>>,
     /// The earliest time of an order that is taken, and those since then.
     orders: Mutex<(Time, BTreeSet<(Time, Signature)>)>,
@@ -98,6 +99,7 @@ impl Board {
     pub(crate) fn new(look: Look, now: Time) -> Self {
         Self {
             look: Mutex::new(Arc::new(look)),
+            started: now,
             events: Mutex::default(),
             orders: Mutex::new((now, BTreeSet::new())),
         }
@@ -111,8 +113,11 @@ impl Board {
         Arc::clone(&lock(&self.look))
     }
 
-    /// Notes a user event.
+    /// Notes a user event, unless it is of before the start: neighbours offer old ones again.
     pub(crate) fn hear(&self, origin: MemberId, event: UserEvent) {
+        if event.time_us() < self.started.0 {
+            return;
+        }
         let mut events = lock(&self.events);
         let number = events.back().map_or(0, |(last, ..)| last + 1);
         if events.len() == EVENTS_MAX {
@@ -183,6 +188,17 @@ mod tests {
         let taken =
             |number: &u64| board.order(second(200), order(*number), || true) == Order::Fresh;
         assert_eq!((0..1_100).filter(taken).count(), ORDERS_MAX);
+    }
+
+    #[test]
+    fn an_event_of_before_the_start_does_not_come_again() {
+        let board = Board::new(Look::default(), Time(5));
+        for time in [4, 5] {
+            let event = UserEvent::new(time, "deploy".into(), String::new());
+            board.hear(MemberId(Digest::ZERO), event.expect("it fits"));
+        }
+        let (events, _) = board.events(0);
+        assert_eq!((events.len(), events[0].2.time_us()), (1, 5));
     }
 
     #[test]
