@@ -152,8 +152,12 @@ impl Rig {
     pub(crate) fn until(&mut self, what: &str, mut look: impl FnMut(&Self) -> bool) {
         let start = Instant::now();
         while !look(self) {
-            for (name, (child, _)) in &mut self.running {
-                assert_eq!(child.try_wait().expect("ours"), None, "{name} has ended");
+            let mut all = self.running.iter_mut();
+            let ended = all.find_map(|(name, (child, _))| {
+                child.try_wait().expect("ours").map(|_| name.clone())
+            });
+            if let Some(name) = ended {
+                panic!("{name} has ended: {}", self.said(&name));
             }
             assert!(start.elapsed() < LIMIT, "not seen in time: {what}");
             self.rest();
