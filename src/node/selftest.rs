@@ -30,6 +30,8 @@ use crate::consortium::GATHER;
 const SYNCS_MAX: usize = 128;
 /// How long syncs are measured, at most; one more may be under way then.
 const SYNCS_TIME_MAX: Duration = Duration::from_millis(800);
+/// Fewer syncs refuse no start: one stall of the disk may have taken all the time.
+const SYNCS_LEAST: usize = 4;
 /// Bytes that each sync finds.
 const WRITE_BYTES: usize = 4096;
 /// Members that are knocked at, at most.
@@ -125,7 +127,8 @@ impl Measured {
 
     /// What a member that starts is told.
     pub fn judge_start(&self, timing: &Timing) -> Verdict {
-        self.verdict(timing, self.floor_ms())
+        let is_telling = self.sync.count >= SYNCS_LEAST;
+        self.verdict(timing, if is_telling { self.floor_ms() } else { 0 })
     }
 
     fn verdict(&self, timing: &Timing, works_ms: u64) -> Verdict {

@@ -92,6 +92,18 @@ fn a_timeout_is_held_against_the_slow_samples_before_a_start_and_the_fast_ones_a
 }
 
 #[test]
+fn one_stall_of_the_disk_keeps_no_member_from_starting() {
+    for (count, want) in [(1, Verdict::Tight), (4, Verdict::Deadly)] {
+        let sync = Samples {
+            count,
+            ..samples(200_000, 900_000)
+        };
+        let measured = measured(sync, samples(100, 100));
+        assert_eq!(measured.judge_start(&Timing::default()), want);
+    }
+}
+
+#[test]
 fn a_refusal_names_the_key_the_value_what_was_measured_and_what_works() {
     let measured = measured(samples(5_000, 90_000), samples(1_000, 6_500));
     let why = measured.explain(&timing(7), 40);
