@@ -440,12 +440,7 @@ impl Api {
         body: Bytes,
         limit: Duration,
     ) -> Result<(), AskError> {
-        let sent = async {
-            let response = self.line.post(path, body).await?;
-            Ok((response.status().as_u16(), bounded(response).await?))
-        };
-        let (status, body) = within(limit, sent).await?;
-        read(status, &body).map(|serde::de::IgnoredAny| ())
+        acknowledged(limit, self.line.post(path, body)).await
     }
 
     /// `PUT` of bytes to `path`.
@@ -455,12 +450,7 @@ impl Api {
         body: Bytes,
         limit: Duration,
     ) -> Result<(), AskError> {
-        let sent = async {
-            let response = self.line.put(path, body).await?;
-            Ok((response.status().as_u16(), bounded(response).await?))
-        };
-        let (status, body) = within(limit, sent).await?;
-        read(status, &body).map(|serde::de::IgnoredAny| ())
+        acknowledged(limit, self.line.put(path, body)).await
     }
 
     pub(super) async fn get<T: DeserializeOwned>(
@@ -495,6 +485,19 @@ async fn within<T>(
 #[derive(serde::Deserialize)]
 struct AllRefused {
     transactions: Vec<Refused>,
+}
+
+/// Whether a request is answered with success within `limit`, whatever the answer holds.
+async fn acknowledged(
+    limit: Duration,
+    request: impl Future<Output = Result<Response<Incoming>, AskError>>,
+) -> Result<(), AskError> {
+    let sent = async {
+        let response = request.await?;
+        Ok((response.status().as_u16(), bounded(response).await?))
+    };
+    let (status, body) = within(limit, sent).await?;
+    read(status, &body).map(|serde::de::IgnoredAny| ())
 }
 
 async fn bounded(response: Response<Incoming>) -> Result<Vec<u8>, AskError> {
