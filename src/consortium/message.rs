@@ -422,6 +422,14 @@ impl FrameChecker {
             Message::Fetch(digests) => bounded(digests, "fetch").map(Heard::Fetch).map(plain),
             Message::Request(from) => Ok(plain(Heard::Request(from))),
             Message::Extent(extent) => self.extent(extent),
+            // What opened our view is of the view before, and no sign that its sender lags: it is
+            // the very answer that such a member would get.
+            Message::Certificate(Certificate { ballot, .. })
+                if ballot.view < self.view.id() && ballot.height == self.view.opening().height =>
+            {
+                let (got, want) = (ballot.view, self.view.id());
+                Err(CertificateError::OtherView { got, want }.into())
+            }
             Message::Certificate(certificate) => {
                 let checks = self.certificate_checks(&certificate)?;
                 let heard = Heard::Certificate(Verified::vouch(certificate));

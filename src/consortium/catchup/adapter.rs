@@ -104,6 +104,7 @@ impl Consortium {
     pub(crate) fn on_connected(&mut self, now: Time, member: MemberId, out: &mut Out) {
         let input = Input::Connected(member);
         let wanted = self.catchup.handle(input, &self.surroundings());
+        self.handover.elsewhere.forget(&member);
         self.forget_vacancy(&member);
         self.count_losses();
         self.tell_vacancy(To::One(member), out);

@@ -271,3 +271,19 @@ fn what_any_replica_kept_leads_from_genesis_to_its_view() {
         assert_eq!(chain.newest().view, *replica.view());
     }
 }
+
+#[test]
+fn what_opened_a_view_gets_no_answer_from_a_member_in_that_view() {
+    let mut bench = rotating();
+    for sequence in 1..=60 {
+        bench.submit(0, sequence);
+        bench.pass(40);
+    }
+    bench.pass(2_000);
+    assert!(bench.views()[1] >= 2, "{:?}", bench.views());
+    let opened = bench.replicas[0].handover.opened().cloned();
+    let opened = Message::Certificate(opened.expect("a view has ended"));
+    bench.frames.push_back((0, 1, opened));
+    assert!(bench.deliver_one());
+    assert_eq!(bench.frames.pop_front(), None);
+}

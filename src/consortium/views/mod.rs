@@ -8,13 +8,13 @@
 //! (`fsm::view`), secrets (the driver).
 
 pub(super) mod committee_draw;
+mod elsewhere;
 pub(super) mod lost_seats;
 
-use std::collections::BTreeMap;
-
+use self::elsewhere::Elsewhere;
 use super::blocks::certify::Seals;
-use super::catchup::machine::{self, CatchUp};
-use super::contract::{Applied, Change, Event, Timer, Wanted};
+use super::catchup::machine::CatchUp;
+use super::contract::{Applied, Change, Event, Timer};
 use super::forks::Witnessed;
 use super::ledger::{Announced, Due, Effect};
 use super::log_replay::identities;
@@ -22,7 +22,7 @@ use super::message::Message;
 use super::replica::{Consortium, Out};
 use crate::blocks::body::Reconfiguration;
 use crate::blocks::{Body, Call, NextKey};
-use crate::committee::{Certificate, Height, MemberId, Opening, View, ViewId, Voter};
+use crate::committee::{Certificate, Height, Opening, View, ViewId, Voter};
 use crate::crypto::{SecretKey, Verified};
 use crate::fsm::{self, Assembly, Ordering, Resumed};
 use crate::machine::{Span, Time, To};
@@ -32,8 +32,7 @@ use crate::mutants::{self, Mutant};
 /// for.
 const KEYS_EVERY: Span = Span::from_ms(250);
 
-/// So often keys are sent again without a block before a countdown stands still: its leader is
-/// gone.
+/// So many such spans pass without a block before a countdown stands still: its leader is gone.
 const WAITS_MAX: u32 = 8;
 /// Blocks without excuse that may pass over a control body.
 const OWED_MAX: u64 = 8;
@@ -57,7 +56,7 @@ pub(crate) struct Handover {
     /// the view.
     proposed: Option<(Height, bool)>,
     passed: Passed,
-    /// How often keys were sent again since the last block.
+    /// Spans of [`KEYS_EVERY`] since the last block.
     waits: u32,
     /// A height may pass though nothing is there to be ordered.
     lets_pass: bool,
@@ -68,8 +67,8 @@ pub(crate) struct Handover {
     next: Option<Box<View>>,
     /// What opened the present view; for those who are behind it.
     opened: Option<Certificate>,
-    /// When each member was last given what ended its view.
-    helped: BTreeMap<MemberId, Time>,
+    /// Members in other views.
+    pub(super) elsewhere: Elsewhere,
 }
 
 impl Handover {
@@ -317,12 +316,16 @@ impl Consortium {
         if !is_awaited || self.handover.is_ending() {
             return;
         }
-        self.share_again(out);
-        if let Some(key) = self.handover.own {
-            out.send(To::Committee, Message::Key(Box::new(key)));
-        }
         self.handover.lets_pass = true;
-        self.handover.waits = self.handover.waits.saturating_add(1);
+        let waits = self.handover.waits.saturating_add(1);
+        self.handover.waits = waits;
+        // Everybody sends to everybody, so while no block passes that happens ever more seldom.
+        if waits.is_power_of_two() || waits.is_multiple_of(16) {
+            self.share_again(out);
+            if let Some(key) = self.handover.own {
+                out.send(To::Committee, Message::Key(Box::new(key)));
+            }
+        }
         self.arm_keys(out);
     }
 
@@ -405,28 +408,5 @@ impl Consortium {
         self.enter_gate(now, listed, out);
         self.resume(now, out);
         self.arm_spread(out);
-    }
-
-    /// A member speaks in another view. One that lags is given what ended its view; one ahead of us
-    /// is asked for blocks, or told that we take none any more.
-    pub(crate) fn on_elsewhere(&mut self, now: Time, from: MemberId, view: ViewId, out: &mut Out) {
-        if view > self.view.id() {
-            self.catch_up(now, machine::Input::Ahead(from), out);
-        }
-        let last = self.handover.helped.get(&from);
-        if last.is_some_and(|last| now - *last < KEYS_EVERY) {
-            return; // It says much in a short while, and one answer is enough.
-        }
-        self.handover.helped.insert(from, now);
-        if view < self.view.id() {
-            let newest = self.chain.ledger.parts().reconfiguration.height;
-            out.emit(Event::Serve(from, Wanted::End(view, newest)));
-        } else if self.chain.has_halted {
-            // Our seat there, if we have one, is as good as lost.
-            out.send(To::One(from), Message::Vacant(view));
-        } else if view > self.view.id() {
-            let next = self.chain.reach().next();
-            out.send(To::One(from), Message::Request(next));
-        }
     }
 }

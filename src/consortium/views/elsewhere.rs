@@ -1,0 +1,137 @@
+//! Members that speak in another view: one that lags is helped, one that is ahead is asked.
+//!
+//! In: who spoke in which view. Out: what ended a view, requests for blocks, word of a lost seat.
+//! Holds: an answer names a view too and may be answered, so a member that stays where it is gets
+//! ever fewer, and no exchange outlasts the pause; a few of those ahead are asked at a time.
+//! Elsewhere: the step to the next view (`views`), asking in turns (`catchup`).
+
+use std::collections::BTreeMap;
+
+use crate::committee::{MemberId, ViewId};
+use crate::consortium::catchup::machine::Input;
+use crate::consortium::contract::{Event, Wanted};
+use crate::consortium::message::Message;
+use crate::consortium::replica::{Consortium, Out};
+use crate::machine::{Span, Time, To};
+
+/// The pause behind the first answer to a member, which says much in a short while.
+const PAUSE_LEAST: Span = Span::from_ms(250);
+/// It doubles up to this.
+const PAUSE_MOST: Span = Span::from_ms(8_000);
+/// Members ahead of us that are asked in one least pause: each answers with the same blocks.
+const ASKED_MAX: usize = 4;
+
+/// The last answer to one member.
+#[derive(Debug)]
+struct Answered {
+    /// The highest view that it was answered for.
+    view: ViewId,
+    at: Time,
+    pause: Span,
+}
+
+/// Whom we answered in the present view; bounded by whom the network lets in.
+#[derive(Debug, Default)]
+pub(crate) struct Elsewhere {
+    answered: BTreeMap<MemberId, Answered>,
+    /// When members ahead were asked lately.
+    asked: Vec<Time>,
+}
+
+impl Elsewhere {
+    /// A link stands anew: what was answered may be lost.
+    pub(crate) fn forget(&mut self, member: &MemberId) {
+        self.answered.remove(member);
+    }
+
+    /// Whether `member`, which spoke in `view`, is answered now.
+    fn answers(&mut self, now: Time, member: MemberId, view: ViewId) -> bool {
+        let (view, pause) = match self.answered.get(&member) {
+            Some(last) if now - last.at < PAUSE_LEAST => return false,
+            Some(last) if view <= last.view && now - last.at < last.pause => return false,
+            Some(last) if view <= last.view => (last.view, Span(2 * last.pause.0).min(PAUSE_MOST)),
+            Some(_) | None => (view, PAUSE_LEAST),
+        };
+        let at = now;
+        self.answered.insert(member, Answered { view, at, pause });
+        true
+    }
+
+    /// Whether `member`, which spoke in a later `view`, is asked now.
+    fn asks(&mut self, now: Time, member: MemberId, view: ViewId) -> bool {
+        self.asked.retain(|at| now - *at < PAUSE_LEAST);
+        let asks = self.asked.len() < ASKED_MAX && self.answers(now, member, view);
+        self.asked.extend(asks.then_some(now));
+        asks
+    }
+}
+
+impl Consortium {
+    /// A member speaks in another view. One that lags is given what ended its view; one ahead of us
+    /// is asked for blocks, or told that we take none any more.
+    pub(crate) fn on_elsewhere(&mut self, now: Time, from: MemberId, view: ViewId, out: &mut Out) {
+        let is_ahead = view > self.view.id();
+        if is_ahead {
+            self.catch_up(now, Input::Ahead(from), out);
+        }
+        let elsewhere = &mut self.handover.elsewhere;
+        if view < self.view.id() {
+            if elsewhere.answers(now, from, view) {
+                let newest = self.chain.ledger.parts().reconfiguration.height;
+                out.emit(Event::Serve(from, Wanted::End(view, newest)));
+            }
+        } else if self.chain.has_halted {
+            if elsewhere.answers(now, from, view) {
+                // Our seat there, if we have one, is as good as lost.
+                out.send(To::One(from), Message::Vacant(view));
+            }
+        } else if is_ahead && elsewhere.asks(now, from, view) {
+            let next = self.chain.reach().next();
+            out.send(To::One(from), Message::Request(next));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::crypto::Digest;
+
+    fn member(number: u8) -> MemberId {
+        MemberId(Digest([number; 32]))
+    }
+
+    fn at(ms: u64) -> Time {
+        Time(ms * 1_000)
+    }
+
+    #[test]
+    fn an_echo_ends_at_every_round_trip_below_the_longest_pause() {
+        for (round_trip, answers) in [(100, 1), (300, 2), (3_000, 5), (7_999, 6)] {
+            let mut elsewhere = Elsewhere::default();
+            let comes = |echo: &u64| elsewhere.answers(at(echo * round_trip), member(1), ViewId(1));
+            assert_eq!((0..100).take_while(comes).count(), answers, "{round_trip}");
+        }
+    }
+
+    #[test]
+    fn who_stays_behind_is_answered_ever_more_seldom_and_soon_again_once_it_moves() {
+        let mut elsewhere = Elsewhere::default();
+        let mut answers = |ms, view| elsewhere.answers(at(ms), member(1), ViewId(view));
+        let times = (0..=24_000).step_by(250).filter(|ms| answers(*ms, 1));
+        let times: Vec<u64> = times.collect();
+        assert_eq!(times, [0, 250, 750, 1_750, 3_750, 7_750, 15_750, 23_750]);
+        assert!(answers(24_000, 2) && answers(24_250, 2) && !answers(24_500, 2));
+        elsewhere.forget(&member(1));
+        assert!(elsewhere.answers(at(24_500), member(1), ViewId(2)));
+    }
+
+    #[test]
+    fn of_a_hundred_that_are_ahead_four_are_asked_at_a_time() {
+        let mut elsewhere = Elsewhere::default();
+        for (ms, asked) in [(0, 4), (249, 0), (250, 4)] {
+            let asks = |number: &u8| elsewhere.asks(at(ms), member(*number), ViewId(2));
+            assert_eq!((0..100).filter(asks).count(), asked);
+        }
+    }
+}
