@@ -43,6 +43,8 @@ pub(super) struct Core {
     pub(super) instances: BTreeMap<Height, Instance>,
     /// The highest regency that each seat was heard to vote in.
     pub(super) rumours: BTreeMap<Seat, Regency>,
+    /// Which SYNC each seat was given last, and when.
+    pub(super) sync_given: BTreeMap<Seat, (Regency, Time)>,
     /// The last height of the view, once it is known: nothing above it is voted on.
     pub(super) last: Option<Height>,
     /// What the last SYNC bound.
@@ -94,6 +96,7 @@ impl Core {
             decided: resumed.applied,
             instances: BTreeMap::new(),
             rumours: BTreeMap::new(),
+            sync_given: BTreeMap::new(),
             last: None,
             bound: BTreeMap::new(),
             heard: BTreeMap::new(),

@@ -119,11 +119,19 @@ impl Scene<'_> {
         self.send_to(seat, message);
     }
 
-    /// Gives `seat` the SYNC of our regency, which it lacks.
+    /// Gives `seat` the SYNC of our regency, which it lacks; once in a while, since a short
+    /// question has this long answer.
     pub(super) fn give_sync(&mut self, seat: Seat) {
-        if let Some(sync) = self.core.sync.clone() {
-            self.send_to(seat, Message::Sync(sync));
+        let Some(sync) = &self.core.sync else {
+            return;
+        };
+        let every = Span(self.core.options.resend.0 / 2);
+        let last = self.core.sync_given.get(&seat);
+        if last.is_some_and(|(regency, at)| *regency == sync.regency && self.now - *at < every) {
+            return;
         }
+        self.core.sync_given.insert(seat, (sync.regency, self.now));
+        self.send_to(seat, Message::Sync(sync.clone()));
     }
 
     /// A payload that we asked for arrives; it counts only where a bound or a proposal names it.

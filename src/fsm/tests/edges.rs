@@ -192,6 +192,30 @@ fn sync_of(view: &View, regency: u64) -> Sync {
     }
 }
 
+#[test]
+fn a_seat_that_asks_again_and_again_is_given_the_sync_once_in_a_while() {
+    let mut alone = Alone::new(false);
+    let view = alone.world.view.clone();
+    alone.tell(&regency::Event::Sync(sync_of(&view, 4)));
+    let other = alone.others().next().expect("there are three");
+    let claims = regency::Event::StopData(claims_of(&view, other.index(), 4), Vec::new());
+    let (start, resend) = (alone.world.now, options().resend);
+    for (after, given) in [(Span(0), 1), (Span(1), 0), (resend, 1)] {
+        let mut out = Outbox::new();
+        alone.world.nodes[alone.own].change(start + after, &claims, &mut out);
+        let is_sync = |output: &Output<Ordering>| {
+            matches!(
+                output,
+                Output::Send {
+                    message: Message::Sync(_),
+                    ..
+                }
+            )
+        };
+        assert_eq!(out.drain().filter(is_sync).count(), given, "{after:?}");
+    }
+}
+
 fn regency_events(world: &World) -> Vec<regency::Event> {
     let view = &world.view;
     let mut events = vec![
