@@ -3,7 +3,8 @@
 //! In: the lane's queue. Out: frames on the wire. Holds: attempts are spaced by a growing, jittered
 //! wait; each looks the peer's name up again, and a slow look-up costs no attempt its time;
 //! what waits is written at once. Elsewhere: look-ups (`name_lookup`), the choice of an address
-//! (`happy_eyeballs`), incoming connections (`accept`).
+//! (`happy_eyeballs`), how many attempts run at once (`dial_turns`), incoming connections
+//! (`accept`).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
@@ -49,10 +50,16 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
         link: &link,
         lane,
     };
-    let at = link.lane(lane);
+    let (at, mut is_slow) = (link.lane(lane), false);
     loop {
+        let was_slow = is_slow;
         let opened = tokio::select! {
-            opened = dialer.open() => opened,
+            opened = shared.dial_turns.run(&mut is_slow, dialer.open()) => opened,
+            // The peer is back: it does not wait among those that are not.
+            () = at.retry.notified(), if was_slow => {
+                is_slow = false;
+                continue;
+            }
             () = stopped(&mut stop) => return,
         };
         match opened {
@@ -76,7 +83,7 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
         }
         tokio::select! {
             () = sleep(backoff.next()) => {}
-            () = at.retry.notified() => {}
+            () = at.retry.notified() => is_slow = false,
             () = stopped(&mut stop) => return,
         }
     }
@@ -220,8 +227,9 @@ impl<'a> Writer<'a> {
     }
 
     async fn carry(&mut self, stop: &mut watch::Receiver<bool>) -> Closed {
-        let mut ticks = interval(self.shared.limits.ping_interval);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // One ping at once, the others on a beat that all connections share: it wakes us once.
+        let mut ticks = interval_at(self.shared.started, self.ping_interval());
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut back = [0; BACK_BYTES];
         let at = self.link.lane(self.lane);
         loop {
@@ -250,6 +258,15 @@ impl<'a> Writer<'a> {
                 () = at.filled.notified() => {}
                 () = stopped(stop) => return Closed::Stopped,
             }
+        }
+    }
+
+    /// Pings are most of what an idle member costs, and those of the bulk lane only keep it open.
+    fn ping_interval(&self) -> Duration {
+        let usual = self.shared.limits.ping_interval;
+        match self.lane {
+            Lane::Bulk if usual * 4 <= self.silence_max => usual * 2,
+            Lane::Bulk | Lane::Votes => usual,
         }
     }
 

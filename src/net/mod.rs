@@ -23,6 +23,7 @@ mod datagram;
 mod datagram_path;
 mod datagram_socket;
 mod dial;
+mod dial_turns;
 mod duplicate_identity;
 mod frame;
 mod happy_eyeballs;
@@ -218,6 +219,8 @@ impl Net {
             book: RwLock::default(),
             changes: Mutex::default(),
             inbound: Mutex::default(),
+            dial_turns: dial_turns::DialTurns::new(),
+            started: tokio::time::Instant::now(),
             limits: options.limits,
             seed: options.seed,
             deliver: Box::new(deliver),
@@ -303,8 +306,9 @@ impl Net {
         for link in gone {
             self.shared.cut_off(&link);
         }
-        for link in fresh {
-            for lane in Lane::ALL {
+        // Votes first: attempts take turns.
+        for lane in Lane::ALL {
+            for link in &fresh {
                 let task = dial::keep_open(self.shared.clone(), link.clone(), lane);
                 link.own(self.handle.spawn(task).abort_handle());
             }
@@ -441,6 +445,9 @@ struct Shared {
     changes: Mutex<()>,
     /// The reader per peer and lane: at most two per entry of the book.
     inbound: Mutex<BTreeMap<(PeerId, Lane), AbortHandle>>,
+    dial_turns: dial_turns::DialTurns,
+    /// The beat of all pings counts from here.
+    started: tokio::time::Instant,
     limits: Limits,
     seed: u64,
     deliver: Box<dyn Fn(Inbound) + Send + Sync>,

@@ -33,7 +33,8 @@ pub struct Limits {
     pub backoff_min: Duration,
     /// The longest wait between two attempts to reach a peer.
     pub backoff_max: Duration,
-    /// How often an idle connection is asked for a sign of life.
+    /// How often a connection is asked for a sign of life; one of the bulk lane half as often,
+    /// where `silence_max` leaves room for that.
     pub ping_interval: Duration,
     /// How long the other end may be silent, or take nothing, before the connection is given up.
     pub silence_max: Duration,

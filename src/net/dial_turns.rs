@@ -1,0 +1,106 @@
+//! Lets a few handshakes of ours run at once, and the others wait.
+//!
+//! In: handshakes. Out: the same, in turn. Holds: the time that a handshake may take begins with
+//! its turn, so a member of a large ledger does not begin hundreds and give all of them up; peers
+//! that say nothing keep others waiting once, and briefly. Elsewhere: the handshake (`dial`).
+
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+/// Handshakes of one queue that have their turn at once.
+const AT_ONCE: usize = 8;
+/// How long a turn lasts at most; a handshake that takes longer goes on beside the next.
+const TURN_MAX: Duration = Duration::from_secs(1);
+
+/// The turns of all peers.
+#[derive(Debug)]
+pub(super) struct DialTurns {
+    usual: Semaphore,
+    /// For peers whose last attempt outlasted its turn.
+    slow: Semaphore,
+}
+
+impl DialTurns {
+    pub(super) fn new() -> Self {
+        Self {
+            usual: Semaphore::new(AT_ONCE),
+            slow: Semaphore::new(AT_ONCE),
+        }
+    }
+
+    /// Runs `attempt` in its turn, and notes for the next one whether the peer `is_slow`.
+    pub(super) async fn run<T>(&self, is_slow: &mut bool, attempt: impl Future<Output = T>) -> T {
+        let queue = if *is_slow { &self.slow } else { &self.usual };
+        let turn = queue.acquire().await.expect("the queues are never closed");
+        let mut attempt = pin!(attempt);
+        let done = timeout(TURN_MAX, &mut attempt).await;
+        drop(turn);
+        *is_slow = done.is_err();
+        match done {
+            Ok(done) => done,
+            Err(_) => attempt.await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::sync::Arc;
+
+    use tokio::task::{JoinSet, yield_now};
+    use tokio::time::Instant;
+
+    use super::*;
+
+    /// An attempt that takes so long, on a paused clock.
+    async fn lasts(span: Duration) {
+        timeout(span, pending::<()>()).await.ok();
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_peer_is_slow_while_its_attempts_outlast_their_turn() {
+        let (turns, mut is_slow) = (DialTurns::new(), false);
+        for (span, slow) in [(TURN_MAX * 3, true), (TURN_MAX / 2, false)] {
+            turns.run(&mut is_slow, lasts(span)).await;
+            assert_eq!(is_slow, slow);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn attempts_run_eight_at_once() {
+        let (turns, start) = (Arc::new(DialTurns::new()), Instant::now());
+        let attempt = |_| {
+            let turns = Arc::clone(&turns);
+            let attempt = async move {
+                let began = start.elapsed().as_millis();
+                lasts(Duration::from_millis(100)).await;
+                began
+            };
+            async move { turns.run(&mut false, attempt).await }
+        };
+        let mut began = JoinSet::from_iter((0..20).map(attempt)).join_all().await;
+        began.sort_unstable();
+        assert_eq!(began, [&[0; 8][..], &[100; 8], &[200; 4]].concat());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silent_peers_keep_others_waiting_for_a_turn_at_first_and_then_not_at_all() {
+        for (were_slow, count, waited) in [(false, 8, TURN_MAX), (true, 64, Duration::ZERO)] {
+            let (turns, start) = (Arc::new(DialTurns::new()), Instant::now());
+            let silent = |_| {
+                let turns = Arc::clone(&turns);
+                async move { turns.run(&mut { were_slow }, pending::<()>()).await }
+            };
+            let _silent = JoinSet::from_iter((0..count).map(silent));
+            yield_now().await;
+            assert_eq!(
+                turns.run(&mut false, async { start.elapsed() }).await,
+                waited
+            );
+        }
+    }
+}
