@@ -127,14 +127,14 @@ impl Basalt {
         }
     }
 
-    /// Lets empty slots search among `known`, and at the start among draws from the list.
+    /// Lets empty slots search among `known`, and all among as many draws from the list as a view
+    /// has: liars that fill every view which a member hears cannot fill those.
     fn fill(&mut self, mut known: Vec<MemberId>, probes: &Probes, post: &mut Post) {
-        if known.is_empty() {
-            known.extend((0..self.size).filter_map(|_| post.draw(|id| !probes.shuns(id))));
+        if self.slots.iter().all(|slot| slot.peer.is_some()) {
+            known.clear();
         }
-        if self.slots.iter().any(|slot| slot.peer.is_none()) {
-            known.into_iter().for_each(|id| self.offer(id, |_| true));
-        }
+        known.extend((0..self.size).filter_map(|_| post.draw(|id| !probes.shuns(id))));
+        known.into_iter().for_each(|id| self.offer(id, |_| true));
     }
 
     /// Whom to talk to next.
