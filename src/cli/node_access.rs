@@ -64,6 +64,7 @@ pub(crate) fn make_cluster(dir: &Path, plan: &Plan) -> Result<Genesis, Failure> 
                 ..node::Neighbours::default()
             },
             signs_operations: plan.signs_operations,
+            timing: node::Timing::sharing_a_machine(plan.addresses.len()),
             ..Config::default()
         },
     };

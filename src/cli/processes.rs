@@ -32,7 +32,7 @@ const END_LIMIT: Duration = Duration::from_secs(8);
 /// Until the first transaction can be committed.
 const READY_LIMIT: Duration = Duration::from_secs(30);
 /// What each process adds to that, and to [`END_LIMIT`]: they share this machine.
-const PROCESS_LIMIT: Duration = Duration::from_millis(500);
+const PROCESS_LIMIT: Duration = Duration::from_secs(1);
 /// Between two looks at members that start, for each four of them.
 const READY_PAUSE: Duration = Duration::from_millis(20);
 /// Processes that start together. Thousands of handshakes at once would all run out of time.

@@ -179,6 +179,21 @@ impl Default for Timing {
 }
 
 impl Timing {
+    /// For so many members on one machine. A block costs it the square of their number, and who
+    /// asks again before that is done only adds to it.
+    pub(crate) fn sharing_a_machine(members: usize) -> Self {
+        let usual = Self::default();
+        let most = usual.progress_timeout_most_ms;
+        let times =
+            ((members * members / 512) as u64).clamp(1, most / usual.progress_timeout_first_ms);
+        Self {
+            progress_timeout_first_ms: usual.progress_timeout_first_ms * times,
+            progress_timeout_least_ms: usual.progress_timeout_least_ms * times,
+            resend_ms: usual.resend_ms * times,
+            ..usual
+        }
+    }
+
     /// Bounds of the progress timeout, as `fsm` takes them.
     pub fn pace(&self) -> PaceOptions {
         PaceOptions {
@@ -472,6 +487,15 @@ mod tests {
 
     fn parse(text: &str) -> Result<Config, ConfigError> {
         Config::parse("member.toml", text, |_| None)
+    }
+
+    #[test]
+    fn many_members_on_one_machine_get_longer_timeouts_that_work() {
+        for (members, resend_ms) in [(1, 250), (31, 250), (32, 500), (100, 4_750), (256, 7_500)] {
+            let timing = Timing::sharing_a_machine(members);
+            assert_eq!((timing.resend_ms, timing.check()), (resend_ms, Ok(())));
+        }
+        assert_eq!(Timing::sharing_a_machine(31), Timing::default());
     }
 
     fn pin() -> Pin {
