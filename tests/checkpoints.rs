@@ -10,9 +10,8 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use consortium::storage::write_sealed;
 use serde_json::Value;
-use support::{Dev, Place, Running, code, err, signal, with_changed};
+use support::{Dev, Place, Running, code, err, signal, want_checkpoint, with_changed};
 
 #[expect(dead_code, reason = "each test file uses a part")]
 mod support;
@@ -332,13 +331,6 @@ fn members_checkpoint_prune_and_start_behind_it() {
     let metrics = place.json(&["status", "--dir", "ledger"]);
     assert_eq!(metrics["members"][0]["reachable"], true);
     running.end("TERM");
-}
-
-/// Notes in the folder of a member that it has to fetch a checkpoint, as it does itself once nobody
-/// has the blocks that it lacks.
-fn want_checkpoint(place: &Place, member: &str, local: u64) {
-    let folder = place.path(member).join("data/bootstrap");
-    write_sealed(&folder, "wanted", &local.to_le_bytes()).expect("written");
 }
 
 /// Where the member is reached over HTTP.

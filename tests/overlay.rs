@@ -12,7 +12,7 @@ use std::time::Duration;
 use consortium::api::{OverlayMember, UserEventOrder};
 use consortium::client::{Api, AskError};
 use serde_json::json;
-use support::{Place, code, err};
+use support::{Place, code, err, want_checkpoint};
 use tokio::time::{interval, timeout};
 
 #[expect(dead_code, reason = "each test file uses a part")]
@@ -240,6 +240,41 @@ async fn what_an_overlay_keeps_is_written_at_the_end_and_damage_to_it_stops_no_s
     fs::write(&path, &kept[..kept.len() / 2]).expect("written");
     let _alice = start("alice");
     knows(&api, "bob", "a sample again", is_sampled).await;
+}
+
+#[tokio::test]
+async fn a_member_that_fetches_a_checkpoint_is_on_the_overlay_meanwhile() {
+    let place = Place::new();
+    let init = "init --names alice,bob,carol,dave --overlay swim:period_ms=200 --dir l";
+    place.done(&words(init));
+    place.done(&words("tags zone=north --dir l/dave"));
+    want_checkpoint(&place, "l/dave", 0);
+    let start = |name: &str| place.launch(&format!("l/{name}"), &[]);
+    // One seat is too few to say where the chain stands, so dave stays a newcomer.
+    let _running = ["alice", "dave"].map(start);
+    let api = |name| Api::new(&format!("http://{}", setting(&place, name, "listen_api")));
+    let [alice, dave] = ["alice", "dave"].map(|name| api(name).expect("an address"));
+    knows(&alice, "bob", "silence is noticed", |bob| {
+        bob.state == "dead"
+    })
+    .await;
+    let is_in = |dave: &OverlayMember, zone| json!(dave.tags) == json!({ "zone": zone });
+    knows(&alice, "dave", "it answers", |dave| {
+        dave.state == "alive" && dave.route == "datagrams" && is_in(dave, "north")
+    })
+    .await;
+    counts(&dave, "consortium_bootstrapping").await;
+
+    let _others = ["bob", "carol"].map(start);
+    until("it serves", async || {
+        dave.is_ready(LIMIT).await.then_some(())
+    })
+    .await;
+    place.done(&words("tags zone=south --dir l/dave"));
+    knows(&alice, "dave", "its replica has taken over", |dave| {
+        dave.state == "alive" && dave.route == "datagrams" && is_in(dave, "south")
+    })
+    .await;
 }
 
 #[test]

@@ -39,7 +39,7 @@ pub(super) struct Gather {
     /// When somebody was known to have it, or may have been.
     hope: Time,
     /// When something of use came last, or nobody was there to give it.
-    progress: Time,
+    pub(super) progress: Time,
     /// When it was looked after last.
     looked: Time,
     /// Seats that said last that they hold nothing of it, and ourselves.
@@ -128,6 +128,7 @@ impl Bootstrap {
 
     /// Gives up what is overdue and asks for what is open.
     pub(super) fn gather_on(&mut self, now: Time, out: &mut Out) {
+        let passed_over = self.passed_over(now);
         let State::Gather(gather) = &mut self.state else {
             return;
         };
@@ -156,7 +157,7 @@ impl Bootstrap {
             whom.extend(gather.assembler.unsettled());
             gather.holding = now + HOLDING;
         }
-        let wants = gather.assembler.wants(now);
+        let wants = gather.assembler.wants_but(now, passed_over);
         for who in whom {
             self.ask(who, Ask::Holding(manifest), out);
         }
@@ -249,12 +250,14 @@ impl Bootstrap {
         let said = assembler.page(from, &page);
         if said.is_ok() {
             out.save(Record::Page(Box::new(page)));
-            self.progressed(now);
+            self.progressed(now, &from);
         }
         self.settle(now, from, said, out);
     }
 
-    fn progressed(&mut self, now: Time) {
+    /// Something of use came from a member, so it answers, whatever the overlay says.
+    fn progressed(&mut self, now: Time, from: &MemberId) {
+        self.suspected.remove(from);
         if let State::Gather(gather) = &mut self.state {
             gather.progress = now;
         }
@@ -275,7 +278,7 @@ impl Bootstrap {
         if let Ok(Some(segment)) = &said {
             let bytes = segment.bytes.clone();
             out.emit(Event::Segment(*manifest, segment.leaf, bytes));
-            self.progressed(now);
+            self.progressed(now, &from);
         }
         self.settle(now, from, said, out);
     }

@@ -80,7 +80,9 @@ pub struct Bootstrap {
     /// The checkpoint blocks that were looked for last.
     pub(super) sought: VecDeque<Digest>,
     /// Members that can be reached while all places are taken.
-    waiting: BTreeSet<MemberId>,
+    pub(super) waiting: BTreeSet<MemberId>,
+    /// Whom the overlay suspects.
+    pub(super) suspected: BTreeSet<MemberId>,
     banned: BTreeSet<MemberId>,
     pub(super) rng: ChaCha12Rng,
     pub(super) state: State,
@@ -139,6 +141,7 @@ impl Bootstrap {
             away: BTreeMap::new(),
             sought: VecDeque::new(),
             waiting: BTreeSet::new(),
+            suspected: BTreeSet::new(),
             banned: BTreeSet::new(),
             state: State::Idle,
             round: 0,
@@ -280,7 +283,7 @@ impl Bootstrap {
     }
 
     /// The place of a member is free.
-    fn leave(&mut self, now: Time, who: MemberId, out: &mut Out) {
+    pub(super) fn leave(&mut self, now: Time, who: MemberId, out: &mut Out) {
         if let Some(peer) = self.peers.remove(&who) {
             self.away.insert(who, peer);
             if self.away.len() > PEERS_MAX {
@@ -305,7 +308,7 @@ impl Bootstrap {
         }
     }
 
-    fn on_connected(&mut self, now: Time, who: MemberId, out: &mut Out) {
+    pub(super) fn on_connected(&mut self, now: Time, who: MemberId, out: &mut Out) {
         self.waiting.remove(&who);
         if who == self.options.me || self.banned.contains(&who) {
             return;
@@ -352,7 +355,7 @@ impl Bootstrap {
     }
 
     /// A member waits for a place; once so many do, one more has to come again.
-    fn wait(&mut self, who: MemberId) {
+    pub(super) fn wait(&mut self, who: MemberId) {
         if self.waiting.len() < MEMBERS_MAX {
             self.waiting.insert(who);
         }

@@ -32,7 +32,7 @@
 //!    may send it. Without one, or with a ledger of our own that reaches its snapshot, blocks are
 //!    enough ([`Event::Replay`]).
 //! 5. *Gather*: pages and segments from everybody at once. A newer checkpoint changes nothing; if
-//!    nobody has this one any more, step 3 follows again.
+//!    nobody has this one any more, step 3 follows again. The overlay may give [`Hint`]s.
 //! 6. [`Event::Assembled`].
 //!
 //! This machine does not fetch blocks above the snapshot: its driver does so meanwhile
@@ -43,6 +43,7 @@ mod anchor;
 mod checkpoint_block;
 mod contract;
 mod gather;
+mod hint;
 mod machine;
 mod message;
 mod pinned_view;
@@ -58,6 +59,7 @@ pub use contract::{
     Assembled, Command, Contact, Event, Fresh, Held, HeldError, Misdeed, Options, Pin, PinError,
     Record, Stage, Target, Timer,
 };
+pub use hint::Hint;
 pub use machine::{Bootstrap, PEERS_MAX, STRAYS_MAX};
 pub use message::{
     ANSWER_STEPS_BYTES, ANSWER_STEPS_MAX, ASK_BATCHES_MAX, Anchor, Answer, Ask, Lacking, Message,

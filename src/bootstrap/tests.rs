@@ -3,6 +3,7 @@
 mod crowds;
 mod forks;
 mod golden;
+mod hints;
 mod honest;
 mod ledger;
 mod liars;

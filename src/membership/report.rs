@@ -25,6 +25,13 @@ pub struct Offers {
 }
 
 impl Offers {
+    /// Whether it does nothing but broadcast. Such an overlay is not named in handshakes, so it is
+    /// heard by members of every release.
+    pub(crate) fn is_plain(mut self) -> bool {
+        self.broadcast = false;
+        self == Self::default()
+    }
+
     /// The names of the fields that are set.
     pub fn names(self) -> Vec<&'static str> {
         let all = [

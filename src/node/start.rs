@@ -21,6 +21,7 @@ use super::http::peer_warnings;
 use super::launch::signalled;
 use super::member_files::MemberFiles;
 use super::messages::ToReplica;
+use super::overlay::prepare;
 use super::recovery::Recovered;
 use super::recovery::start_progress::Progress;
 use super::replica::clock::Clock;
@@ -33,6 +34,7 @@ use super::sync::state_sync::{self, Setup};
 use super::{keys, open_files, selftest, threads};
 use crate::bootstrap::Pin;
 use crate::committee::Height;
+use crate::consortium::newcomer_overlay::NewcomerOverlay;
 use crate::consortium::serve::Archive;
 use crate::consortium::{Consortium, PrefetchedBlocks, Restored};
 use crate::crypto::threshold;
@@ -222,6 +224,10 @@ fn catch_up(
         }
         None => net::Listen::Address(options.config.listen_p2p),
     };
+    let overlay = NewcomerOverlay::new(&files.replica(&options.config, chance(Clock::start())?));
+    let overlay = overlay.map_err(NodeError::Plug)?;
+    let prepare = |it: &NewcomerOverlay| prepare(&options.dir, &options.config, it.overlay());
+    let prepared = overlay.as_ref().map(prepare).transpose()?;
     state_sync::run(Setup {
         data,
         genesis: &files.genesis,
@@ -231,9 +237,16 @@ fn catch_up(
         resources: &options.config.resources,
         pin: options.config.pin,
         listen,
+        overlay: (overlay, prepared.unwrap_or_default()),
         progress,
         seed: keys::entropy().map_err(NodeError::no_entropy)?,
     })
+}
+
+/// A seed, and a first counter for the overlay that is above those of earlier lives.
+fn chance(clock: Clock) -> Result<([u8; 32], u64), NodeError> {
+    let seed = keys::entropy().map_err(NodeError::no_entropy)?;
+    Ok((seed, (clock.now().0 / 1_000) << 20))
 }
 
 /// Whether nothing is in `folder`, or it is not there.
@@ -260,9 +273,7 @@ pub(super) fn resume(
         header: restored.ledger.tip().clone(),
         digest: restored.ledger.tip_digest(),
     };
-    let seed = keys::entropy().map_err(NodeError::no_entropy)?;
-    let first_counter = (clock.now().0 / 1_000) << 20;
-    let replica = files.replica(&options.config, (seed, first_counter));
+    let replica = files.replica(&options.config, chance(clock)?);
     let faults = restored.faults.clone();
     let replica = Consortium::new(replica, restored, clock.now()).map_err(NodeError::Plug)?;
     let shown = (

@@ -11,9 +11,9 @@ use std::rc::Rc;
 
 use super::actors::clients::Submission;
 use super::actors::member::Leaving;
+use super::actors::state_sync::StateSyncTimer;
 use super::faults::newcomer_crashes::Step;
 use super::transport::Frame;
-use crate::bootstrap;
 use crate::committee::Taken;
 use crate::consortium::{Command, Execution, Timer};
 
@@ -26,7 +26,7 @@ pub(crate) enum Happening {
     /// A timer runs out, if the number is still its own.
     Timer(usize, u64, Timer, u64),
     /// A timer of a member that fetches a checkpoint runs out, if the number is still its own.
-    StateSyncTimer(usize, u64, bootstrap::Timer, u64),
+    StateSyncTimer(usize, u64, StateSyncTimer, u64),
     /// A snapshot is durable.
     Taken(usize, u64, Taken),
     /// A sync that covers so many records ends.

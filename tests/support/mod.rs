@@ -14,6 +14,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use consortium::storage::write_sealed;
 use serde_json::Value;
 
 /// How long a state is waited for; far above what it takes on a busy machine.
@@ -188,6 +189,13 @@ impl Drop for Place {
 fn tip(member: &Value) -> (u64, String) {
     let height = member["height"].as_u64().expect("a height");
     (height, member["digest"].as_str().expect("a digest").into())
+}
+
+/// Notes in the folder of a member that it has to fetch a checkpoint, as it does itself once nobody
+/// has the blocks that it lacks.
+pub(crate) fn want_checkpoint(place: &Place, member: &str, local: u64) {
+    let folder = place.path(member).join("data/bootstrap");
+    write_sealed(&folder, "wanted", &local.to_le_bytes()).expect("written");
 }
 
 pub(crate) fn code(output: &Output) -> i32 {

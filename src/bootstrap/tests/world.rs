@@ -339,6 +339,15 @@ impl World {
         }
     }
 
+    /// The overlay of a newcomer says something.
+    pub(super) fn hint(&mut self, index: usize, hint: Hint) {
+        let (id, mut out) = (self.newcomers[index].id, Outbox::new());
+        self.newcomers[index].machine.hint(self.now, hint, &mut out);
+        for output in out.drain() {
+            self.carry_out(index, id, output);
+        }
+    }
+
     fn carry_out(&mut self, index: usize, id: MemberId, output: Output<Bootstrap>) {
         let newcomer = &mut self.newcomers[index];
         match output {

@@ -156,8 +156,13 @@ impl Assembler {
 
     /// Servers that may still have something: not banned, and not known to hold nothing.
     pub fn hopeful(&self) -> usize {
-        let hopeful = |server: &&Server| server.is_useful() || server.holds == Holds::Unknown;
-        self.servers.values().filter(hopeful).count()
+        self.servers.keys().filter(|who| self.may_give(who)).count()
+    }
+
+    /// Whether `who` is one of those.
+    pub(crate) fn may_give(&self, who: &MemberId) -> bool {
+        let may = |server: &Server| server.is_useful() || server.holds == Holds::Unknown;
+        self.servers.get(who).is_some_and(may)
     }
 
     /// Servers that have not said yet that they hold all of it: they are asked again.
@@ -375,14 +380,23 @@ impl Assembler {
 
     /// What to ask for now, and whom.
     pub fn wants(&mut self, now: Time) -> Vec<(MemberId, Want)> {
+        self.wants_but(now, BTreeSet::new())
+    }
+
+    /// As [`Assembler::wants`], where the servers in `idle` are asked for nothing.
+    pub(crate) fn wants_but(
+        &mut self,
+        now: Time,
+        idle: BTreeSet<MemberId>,
+    ) -> Vec<(MemberId, Want)> {
         match self.manifest.clone() {
-            None => self.want_pages(now),
-            Some(whole) => self.want_segments(now, &whole),
+            None => self.want_pages(now, &idle),
+            Some(whole) => self.want_segments(now, &whole, idle),
         }
     }
 
     /// Each page of one server, those first that failed us least.
-    fn want_pages(&mut self, now: Time) -> Vec<(MemberId, Want)> {
+    fn want_pages(&mut self, now: Time, idle: &BTreeSet<MemberId>) -> Vec<(MemberId, Want)> {
         let asked: BTreeSet<u32> = self
             .servers
             .values()
@@ -392,7 +406,7 @@ impl Assembler {
         let mut open = open.filter(|page| !asked.contains(page));
         let mut free: Vec<(u32, u32, MemberId)> = Vec::new();
         for (who, server) in &self.servers {
-            if server.page.is_none() && server.is_useful() {
+            if server.page.is_none() && server.is_useful() && !idle.contains(who) {
                 free.push((server.refused_pages, self.rng.random(), *who));
             }
         }
@@ -408,9 +422,13 @@ impl Assembler {
         wants
     }
 
-    fn want_segments(&mut self, now: Time, whole: &Manifest) -> Vec<(MemberId, Want)> {
+    fn want_segments(
+        &mut self,
+        now: Time,
+        whole: &Manifest,
+        mut idle: BTreeSet<MemberId>,
+    ) -> Vec<(MemberId, Want)> {
         let mut wants = Vec::new();
-        let mut idle: BTreeSet<MemberId> = BTreeSet::new();
         let useful = self.servers.values().filter(|server| server.is_useful());
         let cuts = CUTS * useful.count().max(1) as u64;
         loop {

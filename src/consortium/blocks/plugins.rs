@@ -7,9 +7,10 @@
 //! Elsewhere: the engines (`consensus`), hosting those that agree (`gate`) and the overlay
 //! (`overlay`), what travels on it (`spread`).
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 
-use super::overlay::HostedOverlay;
 use super::spread::CERTIFICATE_BYTES_MAX;
 use crate::blocks::codec;
 use crate::committee::{Certificate, Height, MemberId};
@@ -18,12 +19,13 @@ use crate::consensus::{
     Finality, Item, Mark, Participant,
 };
 use crate::consortium::contract::{Fault, FaultKind, Record, Timer};
+use crate::consortium::hosted_overlay::HostedOverlay;
 use crate::consortium::journal::Entry;
 use crate::consortium::message::Message;
 use crate::consortium::replica::{Consortium, Out};
 use crate::machine::Time;
-use crate::membership::List;
 use crate::membership::register::Register;
+use crate::membership::{List, UserEvent};
 
 /// The plug-ins that a chain and a member have chosen.
 pub(crate) struct Plugins {
@@ -32,6 +34,8 @@ pub(crate) struct Plugins {
     /// What its emissions are worth.
     pub(crate) finality: Finality,
     pub(crate) overlay: HostedOverlay,
+    /// What it delivered for the driver, with who sent each.
+    pub(super) user_events: VecDeque<(MemberId, UserEvent)>,
     /// What the group engine journalled and may not be dropped, each with its place.
     pub(crate) journal: Vec<(u64, Bytes)>,
 }
@@ -69,6 +73,7 @@ impl Plugins {
             engine: None,
             finality: Finality::Certificate,
             overlay: HostedOverlay::make(options)?,
+            user_events: VecDeque::new(),
             journal: Vec::new(),
         })
     }

@@ -18,7 +18,6 @@ use crate::net::{PeerRoute, Route};
 use crate::node::handle::Parts;
 use crate::node::messages::ToReplica;
 use crate::node::overlay::board::{Look, ORDER_LASTS, Order};
-use crate::node::overlay::is_plain;
 use crate::node::replica::clock::Clock;
 
 /// `GET /v1/overlay`.
@@ -130,7 +129,7 @@ pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal>
         return Err(Refusal::BadSignature);
     }
     // Its members may be of a release that takes an event for a fault.
-    if is_plain(look.offers) {
+    if look.offers.is_plain() {
         return Err(invalid(format!(
             "the overlay {} carries no user events: set overlay = \"swim\" in member.toml",
             look.name

@@ -17,7 +17,7 @@ use super::config::Config;
 use super::error::NodeError;
 use super::keys::keyring_file;
 use crate::committee::MemberId;
-use crate::membership::{Notice, Offers, Overlay};
+use crate::membership::{Notice, Overlay};
 use crate::net::OverlayOptions;
 
 /// What a member's folder says of its overlay.
@@ -31,14 +31,6 @@ pub(crate) struct Prepared {
     pub(crate) keeper: Option<Keeper>,
 }
 
-/// Whether an overlay does nothing but broadcast. Such a one is not named in handshakes, so it is
-/// heard by members of every release.
-pub(crate) fn is_plain(offers: Offers) -> bool {
-    let mut beyond = offers;
-    beyond.broadcast = false;
-    beyond == Offers::default()
-}
-
 /// Reads what `overlay` needs of the member in `dir`.
 ///
 /// Errors: [`NodeError`]; a file is wrong.
@@ -47,7 +39,7 @@ pub(crate) fn prepare(
     config: &Config,
     overlay: &dyn Overlay,
 ) -> Result<Prepared, NodeError> {
-    if is_plain(overlay.offers()) {
+    if overlay.offers().is_plain() {
         return Ok(Prepared::default());
     }
     let settings = OverlaySettings::load(dir)?;

@@ -25,7 +25,6 @@ use crate::consortium::hosted::Job;
 use crate::consortium::log_records::Name;
 use crate::consortium::{Command, Consortium, Event, Message, Timer};
 use crate::machine::{Input, Machine, Outbox, Output, Span, Time, To};
-use crate::membership::DATAGRAM_BYTES_MAX;
 use crate::membership::register::Register;
 use crate::node::messages::{ApplicationWork, Inputs, KeyWork, News, SyncRequest, ToReplica};
 use crate::node::status::SharedStatus;
@@ -317,9 +316,8 @@ impl<P: Ports> Driver<P> {
     }
 
     fn send(&mut self, to: To<MemberId>, message: &Message) {
-        if let (To::One(member), Message::Overlay(bytes)) = (to, message) {
-            let may_be_lost = bytes.len() <= DATAGRAM_BYTES_MAX
-                && self.replica.hosted_overlay().is_datagram(bytes);
+        if let (To::One(member), Message::Overlay(_)) = (to, message) {
+            let may_be_lost = message.may_be_datagram(self.replica.hosted_overlay());
             return self.ports.send_overlay(member, message, may_be_lost);
         }
         let frame = message.to_bytes();

@@ -55,8 +55,7 @@ impl Ports for OutputPorts {
     }
 
     fn send_overlay(&mut self, to: MemberId, message: &Message, may_be_lost: bool) {
-        let (lane, frame) = (lane(message), message.to_bytes());
-        self.net.send_overlay(to.0, lane, frame, may_be_lost);
+        send_overlay(&self.net, to, message, may_be_lost);
     }
 
     fn shares_overlay(&self, member: &MemberId) -> bool {
@@ -118,6 +117,11 @@ pub(crate) fn send(net: &Net, to: &[MemberId], message: &Message, frame: Bytes) 
     let peers: Vec<net::PeerId> = to.iter().map(|member| member.0).collect();
     // What a full queue drops is counted there, and protocols send again.
     let _took = net.broadcast(&peers, lane(message), frame);
+}
+
+/// Sends a frame of the overlay, as a datagram where it `may_be_lost` and that works.
+pub(crate) fn send_overlay(net: &Net, to: MemberId, message: &Message, may_be_lost: bool) {
+    net.send_overlay(to.0, lane(message), message.to_bytes(), may_be_lost);
 }
 
 fn lane(message: &Message) -> net::Lane {

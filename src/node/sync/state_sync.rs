@@ -5,13 +5,14 @@
 //! has; a snapshot is listed once all of it is durable and proved; other newcomers are served
 //! what is here already. Elsewhere: what to ask whom (`bootstrap`), what is read at a later
 //! try (`state_sync::files`), tables out of the snapshot (`restore_snapshot`), the blocks above
-//! it (`consortium`).
+//! it (`consortium`), the overlay meanwhile (`state_sync::overlay`).
 //!
 //! `bootstrap/` in the data directory holds `wanted` while there is something to do (the height of
 //! the own ledger), what is being fetched, and `anchor`, the fresh block that the chain must come
 //! to.
 
 mod files;
+mod overlay;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -32,12 +33,15 @@ use crate::bootstrap::{
     Quota, Record, Target, Timer, snapshot_source as answers,
 };
 use crate::committee::{Certificate, Height, MemberId, ViewId};
+use crate::consortium::newcomer_overlay::{self, NewcomerOverlay};
 use crate::consortium::{Message as Frame, PrefetchedBlocks};
 use crate::crypto::{PublicKey, SecretKey, Verifier};
-use crate::machine::{Input, Machine, Outbox, Output, To};
+use crate::machine::{Input, Machine, Outbox, Output, Time, To};
+use crate::membership::Notice;
 use crate::net::{self, Inbound, Net};
 use crate::node::config::{Neighbours, Resources};
 use crate::node::error::{NodeError, RootError};
+use crate::node::overlay::Prepared;
 use crate::node::recovery::start_progress::Progress;
 use crate::node::replica::clock::Clock;
 use crate::node::replica::outputs::send;
@@ -68,6 +72,8 @@ pub(crate) struct Setup<'a> {
     /// See [`Options::pin`].
     pub(crate) pin: Option<Pin>,
     pub(crate) listen: net::Listen,
+    /// The overlay, unless it only broadcasts, and what the folder says of it.
+    pub(crate) overlay: (Option<NewcomerOverlay>, Prepared),
     pub(crate) progress: &'a Progress,
     pub(crate) seed: [u8; 32],
 }
@@ -91,7 +97,9 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
         limits: net::Limits::default(),
         seed: u64::from_le_bytes([a, b, c, d, e, f, g, h]),
     };
-    let net = Net::start(
+    let (overlay, prepared) = setup.overlay;
+    let net = Net::start_for(
+        prepared.network,
         options,
         move |frame| drop(inputs.send(Arrival::Frame(frame))), // nobody listens at the end
         move |event| drop(links.send(Arrival::Link(event))),
@@ -114,6 +122,8 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
             machine,
             outbox: Outbox::new(),
             timers: Timers::new(),
+            overlay,
+            overlay_timers: Timers::new(),
             clock: Clock::start(),
             net: &net,
             snapshot_store: &snapshot_store,
@@ -130,7 +140,7 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
             deferred: None,
             is_over: false,
         };
-        let ended = state_sync.run(&received);
+        let ended = state_sync.run(prepared.notices, &received);
         state_sync.settle().and(ended).map(|()| state_sync.deferred)
     });
     drop(received); // Nobody waits for room in it any more.
@@ -173,6 +183,8 @@ struct StateSync<'a> {
     machine: Bootstrap,
     outbox: Outbox<Bootstrap>,
     timers: Timers<Timer>,
+    overlay: Option<NewcomerOverlay>,
+    overlay_timers: Timers<newcomer_overlay::Timer>,
     clock: Clock,
     net: &'a Net,
     snapshot_store: &'a SnapshotStore,
@@ -196,9 +208,12 @@ struct StateSync<'a> {
 }
 
 impl StateSync<'_> {
-    fn run(&mut self, received: &Receiver<Arrival>) -> Result<(), NodeError> {
+    fn run(&mut self, notices: Vec<Notice>, received: &Receiver<Arrival>) -> Result<(), NodeError> {
         tracing::info!(target: LOG_TARGET, "a checkpoint is fetched from the other members");
         self.tell();
+        for notice in notices {
+            self.tell_overlay(Input::Command(newcomer_overlay::Command::Notice(notice)))?;
+        }
         self.handle(Input::Command(Command::Start))?;
         while !self.is_over {
             self.progress.go_on()?;
@@ -206,13 +221,18 @@ impl StateSync<'_> {
             while let Some(timer) = self.timers.due(now) {
                 self.handle(Input::Timer(timer))?;
             }
+            while let Some(timer) = self.overlay_timers.due(now) {
+                self.tell_overlay(Input::Timer(timer))?;
+            }
             if self.is_over {
                 break;
             }
-            let wait = self
+            let next = self
                 .timers
                 .next()
-                .map_or(LOOK_EVERY, |at| self.clock.until(at));
+                .into_iter()
+                .chain(self.overlay_timers.next());
+            let wait = next.min().map_or(LOOK_EVERY, |at| self.clock.until(at));
             match received.recv_timeout(wait.min(LOOK_EVERY)) {
                 Ok(arrival) => self.take(arrival)?,
                 Err(RecvTimeoutError::Timeout) => {}
@@ -230,10 +250,12 @@ impl StateSync<'_> {
                 if !self.machine.is_banned(&MemberId(peer)) {
                     self.linked.insert(MemberId(peer));
                 }
+                self.link_overlay(MemberId(peer), true)?;
                 Input::Command(Command::Connected(MemberId(peer)))
             }
             Arrival::Link(net::Event::Down(peer)) => {
                 self.linked.remove(&MemberId(peer));
+                self.link_overlay(MemberId(peer), false)?;
                 Input::Command(Command::Disconnected(MemberId(peer)))
             }
             Arrival::Frame(frame) => {
@@ -243,6 +265,7 @@ impl StateSync<'_> {
                         from,
                         message: *message,
                     },
+                    Ok(Frame::Overlay(bytes)) => return self.hear_overlay(from, bytes),
                     Ok(Frame::Certificate(certificate)) => {
                         Input::Command(Command::Seen(from, certificate.ballot.height))
                     }
@@ -261,6 +284,11 @@ impl StateSync<'_> {
     fn handle(&mut self, input: Input<Bootstrap>) -> Result<(), NodeError> {
         let now = self.clock.now();
         self.machine.handle(now, input, &mut self.outbox);
+        self.obey(now)
+    }
+
+    /// Carries the outbox out.
+    fn obey(&mut self, now: Time) -> Result<(), NodeError> {
         let outputs: Vec<_> = self.outbox.drain().collect();
         for output in outputs {
             match output {
@@ -374,7 +402,10 @@ impl StateSync<'_> {
 
     fn on_event(&mut self, event: Event) -> Result<(), NodeError> {
         match event {
-            Event::Members(contacts) => self.net.set_peers(self.peers(&contacts)),
+            Event::Members(contacts) => {
+                self.net.set_peers(self.peers(&contacts));
+                self.tell_overlay(Input::Command(newcomer_overlay::Command::Members(contacts)))?;
+            }
             Event::Stage(stage) => {
                 tracing::info!(target: LOG_TARGET, stage = stage.name(), "bootstrap");
                 self.progress.entered(stage);

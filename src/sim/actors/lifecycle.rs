@@ -34,6 +34,27 @@ pub(crate) struct Booted {
 }
 
 impl Ground {
+    /// What the settings and the start of a member give its replica.
+    pub(crate) fn replica_options(
+        &self,
+        me: MemberId,
+        identity: &SecretKey,
+        now: Time,
+    ) -> ReplicaOptions {
+        ReplicaOptions {
+            me,
+            genesis: self.genesis.clone(),
+            verifier: self.verifier,
+            identity: identity.clone(),
+            overlay: self.overlay_of(&me).into(),
+            seed: Digest::of(Domain::Audit, me.0.as_bytes()).0,
+            first_counter: (now.0 / 1_000) << 20,
+            pace: self.setting.pace(),
+            resend: Span(self.setting.resend_us),
+            makes_keys: !self.by_id.get(&me).is_some_and(|n| self.setting.dodges(*n)),
+        }
+    }
+
     /// A member as its disk makes it, and the blocks of its disk; the first key is its identity.
     pub(crate) fn boot(
         &self,
@@ -58,18 +79,7 @@ impl Ground {
             from,
             applied,
         } = disk.recover(&root, app);
-        let options = ReplicaOptions {
-            me,
-            genesis: self.genesis.clone(),
-            verifier: self.verifier,
-            identity: identity.clone(),
-            overlay: self.overlay_of(&me).into(),
-            seed: Digest::of(Domain::Audit, me.0.as_bytes()).0,
-            first_counter: (now.0 / 1_000) << 20,
-            pace: self.setting.pace(),
-            resend: Span(self.setting.resend_us),
-            makes_keys: !self.by_id.get(&me).is_some_and(|n| self.setting.dodges(*n)),
-        };
+        let options = self.replica_options(me, identity, now);
         let mut replica = Consortium::new(options, restored, now).expect("founders make a view");
         self.introduce(&mut replica, now);
         let running = Running::new(replica, app);

@@ -23,10 +23,11 @@ use crate::bootstrap::{
 use crate::checkpoint::{Assembler, Holding, Page};
 use crate::committee::{Certificate, Height, MEMBERS_MAX, MemberId, ViewId};
 use crate::consortium::ledger::Base;
+use crate::consortium::newcomer_overlay::{self, NewcomerOverlay};
 use crate::consortium::serve::{self, Archive};
 use crate::consortium::{Message, Standing};
 use crate::crypto::{Digest, Domain};
-use crate::machine::{Input, Machine, Outbox, Output, Time, To};
+use crate::machine::{Input, Machine, Outbox, Output, Span, Time, To};
 use crate::sim::disks::log::Disk;
 use crate::sim::disks::snapshot_store::Snapshot;
 use crate::sim::event_queue::Happening;
@@ -36,10 +37,18 @@ use crate::sim::world::World;
 /// How long a snapshot takes to be durable.
 const TAKE_US: u64 = 200_000;
 
+/// What a timer of a member that fetches a checkpoint belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum StateSyncTimer {
+    Bootstrap(Timer),
+    Overlay(newcomer_overlay::Timer),
+}
+
 /// A member that fetches a checkpoint.
 pub(crate) struct StateSync {
     pub(crate) machine: Bootstrap,
-    timers: BTreeMap<Timer, u64>,
+    pub(crate) overlay: Option<NewcomerOverlay>,
+    timers: BTreeMap<StateSyncTimer, u64>,
     armed: u64,
     /// Where the outputs stand that are carried out.
     step: newcomer_crashes::Step,
@@ -301,9 +310,13 @@ impl World {
         let held = member.disk.snapshot_store().to_go_on();
         let regained = Regained::of(&held);
         let machine = Bootstrap::new(options, held).expect("what was proved holds again");
+        let overlay = self
+            .ground
+            .newcomer_overlay(index, member.clock.read(self.now));
         let newcomer_crash = self.draw_newcomer_crash();
         self.members[index].state_sync = Some(StateSync {
             machine,
+            overlay,
             timers: BTreeMap::new(),
             armed: 0,
             step: newcomer_crashes::Step::Walk,
@@ -327,6 +340,8 @@ impl World {
             true => linked.insert(other),
             false => linked.remove(&other),
         });
+        let link = newcomer_overlay::Command::Link(other, is_up);
+        self.tell_newcomer_overlay(index, Input::Command(link));
         self.state_sync(index, Input::Command(command));
     }
 
@@ -334,6 +349,8 @@ impl World {
         if let Message::Bootstrap(message) = message {
             let message = *message;
             self.state_sync(index, Input::Message { from, message });
+        } else if let Message::Overlay(message) = message {
+            self.tell_newcomer_overlay(index, Input::Message { from, message });
         } else if let Message::Certificate(certificate) = message {
             let seen = Command::Seen(from, certificate.ballot.height);
             self.state_sync(index, Input::Command(seen));
@@ -343,25 +360,67 @@ impl World {
         }
     }
 
-    pub(crate) fn state_sync_timer(&mut self, index: usize, life: u64, timer: Timer, number: u64) {
+    pub(crate) fn state_sync_timer(
+        &mut self,
+        index: usize,
+        life: u64,
+        timer: StateSyncTimer,
+        number: u64,
+    ) {
         let member = &mut self.members[index];
         let state_sync = member.state_sync.as_mut().filter(|_| member.life == life);
         let is_due =
             state_sync.is_some_and(|state_sync| state_sync.timers.get(&timer) == Some(&number));
-        if is_due {
-            self.state_sync(index, Input::Timer(timer));
-            self.defer(index);
+        match timer {
+            StateSyncTimer::Bootstrap(timer) if is_due => {
+                self.state_sync(index, Input::Timer(timer));
+                self.defer(index);
+            }
+            StateSyncTimer::Overlay(timer) if is_due => {
+                self.tell_newcomer_overlay(index, Input::Timer(timer));
+            }
+            StateSyncTimer::Bootstrap(_) | StateSyncTimer::Overlay(_) => {}
+        }
+    }
+
+    /// Arms `timer` to run out `after`, or cancels it.
+    pub(crate) fn set_state_sync_timer(
+        &mut self,
+        index: usize,
+        timer: StateSyncTimer,
+        after: Option<Span>,
+    ) {
+        let member = &mut self.members[index];
+        let Some(state_sync) = &mut member.state_sync else {
+            return;
+        };
+        state_sync.timers.remove(&timer);
+        if let Some(after) = after {
+            state_sync.armed += 1;
+            state_sync.timers.insert(timer, state_sync.armed);
+            let (life, number) = (member.life, state_sync.armed);
+            let lasts = member.clock.lasts(after);
+            self.later(lasts, Happening::StateSyncTimer(index, life, timer, number));
         }
     }
 
     fn state_sync(&mut self, index: usize, input: Input<Bootstrap>) {
+        self.drive_state_sync(index, |machine, now, out| machine.handle(now, input, out));
+    }
+
+    /// Has the machine `act`, and carries out what it wants.
+    pub(crate) fn drive_state_sync(
+        &mut self,
+        index: usize,
+        act: impl FnOnce(&mut Bootstrap, Time, &mut Outbox<Bootstrap>),
+    ) {
         let member = &mut self.members[index];
         let now = member.clock.read(self.now);
         let Some(state_sync) = &mut member.state_sync else {
             return;
         };
         let mut out = Outbox::new();
-        state_sync.machine.handle(now, input, &mut out);
+        act(&mut state_sync.machine, now, &mut out);
         if state_sync.machine.kept() > 2 * PEERS_MAX + MEMBERS_MAX {
             let what = format!("newcomer {index} keeps too much");
             self.oracle.breaks("bound", what);
@@ -431,19 +490,10 @@ impl World {
                 self.send_plain(index, to, message);
             }
             Output::Arm { timer, after } => {
-                let Some(state_sync) = &mut member.state_sync else {
-                    return;
-                };
-                state_sync.armed += 1;
-                state_sync.timers.insert(timer, state_sync.armed);
-                let (life, number) = (member.life, state_sync.armed);
-                let lasts = member.clock.lasts(after);
-                self.later(lasts, Happening::StateSyncTimer(index, life, timer, number));
+                self.set_state_sync_timer(index, StateSyncTimer::Bootstrap(timer), Some(after));
             }
             Output::Cancel(timer) => {
-                if let Some(state_sync) = &mut member.state_sync {
-                    state_sync.timers.remove(&timer);
-                }
+                self.set_state_sync_timer(index, StateSyncTimer::Bootstrap(timer), None);
             }
             Output::Emit(event) => self.on_state_sync(index, event),
         }
@@ -451,7 +501,10 @@ impl World {
 
     fn on_state_sync(&mut self, index: usize, event: Event) {
         match event {
-            Event::Members(_) => {}
+            Event::Members(contacts) => {
+                let members = newcomer_overlay::Command::Members(contacts);
+                self.tell_newcomer_overlay(index, Input::Command(members));
+            }
             Event::Stage(stage) => {
                 if let Some(state_sync) = &mut self.members[index].state_sync {
                     state_sync.enter(stage);

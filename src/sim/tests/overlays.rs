@@ -79,3 +79,18 @@ fn nobody_lacks_blocks_because_overlays_differ() {
         assert_clean(&options);
     }
 }
+
+#[test]
+fn newcomers_fetch_a_checkpoint_over_every_overlay() {
+    let registry = overlays().expect("names differ");
+    for plugin in registry.iter() {
+        let report = assert_clean(&Options {
+            checkpoint_blocks: 8,
+            joiners: Some(2),
+            observers: Some(0),
+            ..steady(&[plugin.name])
+        });
+        let fetched = report.faults.get("snapshots fetched");
+        assert!(fetched >= Some(&2), "{}: {report:?}", plugin.name);
+    }
+}
