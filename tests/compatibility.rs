@@ -1,8 +1,10 @@
-//! Ledgers, answers and programs of the first release go on in this one.
+//! Ledgers, answers and programs of earlier releases go on in this one.
 //!
 //! Source: `tests/compatibility/`, made by commit c4c1c58, which wrote formats of version 1. In: a
 //! `dev` folder of four members for each engine of tables, its archive, a client's home, what its
 //! verbs said, and the source of an application. Out: today's program says the same and goes on.
+//! `format-2.tar` is the same of a ledger of format 2, with names, votes, spaces and forgotten
+//! values both below its checkpoint and above.
 //! Holds: nothing in that folder ever changes; a release that changes a format adds its own beside.
 //! Elsewhere: bytes that are signed or hashed (`golden`), both releases in one committee
 //! (`examples/campaign`, neighbours).
@@ -36,6 +38,45 @@ fn a_ledger_of_the_first_release_goes_on_with_its_tables_in_sled() {
 }
 
 #[test]
+fn a_ledger_of_format_2_goes_on_with_its_names_spaces_and_history() {
+    let place = goes_on("format-2");
+    let genesis = ["verify", "--genesis", "ledger/genesis.json", "--proof"];
+    for proof in ["list.proof", "history.proof"] {
+        place.done(&[&genesis[..], &[proof]].concat());
+    }
+    // One member makes its tables anew, and so executes the blocks above the checkpoint again.
+    fs::remove_dir_all(place.path("ledger/member-3/data/tables")).expect("is there");
+    let _dev = Dev::start(&place, &[]);
+    place.agree(&["--dir", "ledger"], MEMBERS);
+    let said = told(&place, "said");
+    for (line, before) in said.as_object().expect("answers by their words") {
+        for dir in ["ledger/member-0", "ledger/member-3"] {
+            let words: Vec<&str> = line.split(' ').chain(["--dir", dir]).collect();
+            let now = place.json(&words);
+            assert!(still_says(&now, before), "{line} of {dir}: {now:#}");
+        }
+    }
+    let put = |key| {
+        [
+            "submit",
+            "--dir",
+            "ledger",
+            "--key",
+            key,
+            "put",
+            "invoices/20",
+            "due 1",
+        ]
+    };
+    assert_eq!(
+        support::code(&place.run(&put("former"))),
+        1,
+        "it is no writer"
+    );
+    place.done(&put("billing"));
+}
+
+#[test]
 fn an_application_of_the_first_release_runs_unchanged() {
     let place = Place::new();
     let words = ["dev", "--dir", "ledger", "--application", "accounts"];
@@ -63,10 +104,10 @@ fn an_application_of_the_first_release_runs_unchanged() {
     place.agree(&["--dir", "ledger"], MEMBERS);
 }
 
-/// Opens the ledger whose tables are in `engine`, and holds it against what was true then.
-fn goes_on(engine: &str) {
+/// Opens the ledger in the archive `name`, holds it against what was true then, and stops it.
+fn goes_on(name: &str) -> Place {
     let place = Place::new();
-    unpack(engine, &place);
+    unpack(name, &place);
     verifies(&place);
     settle_ports(&place);
     let dev = Dev::start(&place, &[]);
@@ -82,6 +123,7 @@ fn goes_on(engine: &str) {
     assert!(view(&now) > view(&before), "keys of today: {now:#}");
     assert_eq!(dev.0.end("INT"), Some(0));
     verifies(&place);
+    place
 }
 
 /// Every folder, the archive and the proofs hold against the genesis document.
@@ -160,6 +202,10 @@ fn says_what_it_said(place: &Place) {
 
 /// Whether `now` says all that `before` said; an object may have more fields since.
 fn still_says(now: &Value, before: &Value) -> bool {
+    if let (Some(now), Some(before)) = (now.as_array(), before.as_array()) {
+        let mut pairs = now.iter().zip(before);
+        return now.len() == before.len() && pairs.all(|(now, before)| still_says(now, before));
+    }
     match before.as_object() {
         Some(before) => before
             .iter()
@@ -207,10 +253,10 @@ fn settle_ports(place: &Place) {
     }
 }
 
-/// Unpacks the plain tar archive (POSIX.1-1988, ustar) of `engine` into `place`.
-fn unpack(engine: &str, place: &Place) {
+/// Unpacks the plain tar archive (POSIX.1-1988, ustar) called `name` into `place`.
+fn unpack(name: &str, place: &Place) {
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compatibility");
-    let bytes = fs::read(archive.join(format!("{engine}.tar"))).expect("is there");
+    let bytes = fs::read(archive.join(format!("{name}.tar"))).expect("is there");
     let mut rest = &bytes[..];
     while let Some((head, behind)) = rest.split_at_checked(512).filter(|(head, _)| head[0] != 0) {
         let text = |from: usize, length: usize| {
