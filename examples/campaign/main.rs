@@ -18,6 +18,7 @@
 //! cargo run --release --example campaign -- steady --minutes 60
 //! cargo run --release --example campaign -- neighbours --old FILE      # an earlier release
 //! cargo run --release --example campaign -- overlay --overlay hyparview --minutes 10
+//! cargo run --release --example campaign -- large --members 100
 //! cargo run --release --example campaign -- bench                      # etcd
 //! cargo run --release --example campaign -- pieces
 //! cargo run --release --example campaign -- growth --transactions 10000000
@@ -43,6 +44,7 @@ mod failover;
 mod full;
 mod growth;
 mod kills;
+mod large;
 mod neighbours;
 mod overlay;
 mod pieces;
@@ -124,6 +126,8 @@ enum Campaign {
     Neighbours(neighbours::Words),
     /// Runs many observers over an overlay: idle while datagrams are lost, then while a third dies.
     Overlay(overlay::Words),
+    /// Runs very many members, all with a seat: they order, rotate, and take back a wiped one.
+    Large(large::Words),
     /// Measures the ledger against its goals, beside etcd; prints a table in markdown.
     Bench(bench::Words),
     /// Times each hot piece of a member by itself; prints a table in markdown.
@@ -164,6 +168,7 @@ fn main() -> ExitCode {
         Campaign::Steady(words) => steady::run(&plan, &words),
         Campaign::Neighbours(words) => neighbours::run(&plan, &words),
         Campaign::Overlay(words) => Ok(overlay::run(&plan, &words)),
+        Campaign::Large(words) => Ok(large::run(&plan, &words)),
         Campaign::Bench(words) => bench::run(&plan, &words).map(Value::String),
         Campaign::Pieces => Ok(pieces::run().into()),
         Campaign::Growth(words) => growth::run(&plan, &words),

@@ -1,0 +1,241 @@
+//! A ledger of as many processes as the machine bears, all with a seat: it orders, rotates, and
+//! takes back a member whose disk was wiped.
+//!
+//! In: an overlay, how long a view lasts. Out: times, and what idle members cost once a view has
+//! ended. Holds: the wiped member comes back by a checkpoint and sits again; all end with one
+//! digest, and the wiped one proves every put. Elsewhere: the same in one process (`simulate`).
+
+use std::fs;
+use std::thread::park_timeout;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use consortium::api::Status;
+use consortium::committee::ViewId;
+use serde_json::{Value, json};
+
+use super::Plan;
+use super::members::Members;
+
+/// How long one step may take: all members share the processors of one machine.
+const LIMIT: Duration = Duration::from_secs(600);
+/// Between two looks.
+const PAUSE: Duration = Duration::from_millis(500);
+/// How long what a view change began has to come to rest.
+const REST: Duration = Duration::from_secs(15);
+/// Members that the client knows.
+const DOORS: usize = 4;
+
+#[derive(Args)]
+pub(crate) struct Words {
+    /// The overlay, with its parameters if any.
+    #[arg(long, default_value = "swim")]
+    overlay: String,
+    /// Blocks that a view lasts, and between two checkpoints.
+    #[arg(long, default_value_t = 12)]
+    blocks: u32,
+    /// How long idle members are measured.
+    #[arg(long, default_value_t = 30)]
+    idle_seconds: u64,
+}
+
+/// The ledger, and how long each put took.
+struct Ledger {
+    members: Members,
+    put_seconds: Vec<f64>,
+}
+
+pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
+    let mut folder = tempfile::Builder::new();
+    let folder = folder.prefix("campaign-").disable_cleanup(true).tempdir();
+    let folder = folder.expect("a folder");
+    eprintln!("large: in {}", folder.path().display());
+    let Words {
+        overlay, blocks, ..
+    } = words;
+    let init = format!(
+        "--overlay {overlay} --everyone-below 256 --rotation-blocks {blocks} \
+         --checkpoint-blocks {blocks}"
+    );
+    let init = init.split(' ').map(String::from).collect();
+    let plan = Plan {
+        init,
+        ..plan.clone()
+    };
+    let mut ledger = Ledger {
+        members: plan.members(&folder.path().join("ledger")),
+        put_seconds: Vec::new(),
+    };
+    let ready = timed("all are ready", || ledger.start());
+    let rotated = timed("a view has ended", || ledger.rotate());
+    let idle = ledger.idle(Duration::from_secs(words.idle_seconds));
+    let lost_in = ledger.status(0).order.view;
+    let level = timed("the wiped member is level", || ledger.wipe());
+    let seated = timed("it sits again", || ledger.seat(lost_in));
+    ledger.level();
+    let order = ledger.status(0).order;
+    let violations = ledger.judge();
+    match violations.is_empty() {
+        true => fs::remove_dir_all(folder.path()).expect("our own folder"),
+        false => eprintln!("violations; kept: {}", folder.path().display()),
+    }
+    let puts = &mut ledger.put_seconds;
+    puts.sort_by(f64::total_cmp);
+    let facts = json!({
+        "overlay": overlay,
+        "members": plan.members,
+        "views": order.view.0 + 1,
+        "seconds": { "ready": ready, "rotated": rotated, "level": level, "seated": seated },
+        "puts": puts.len(),
+        "put_seconds": { "median": puts[puts.len() / 2], "most": puts.last() },
+        "idle": idle,
+    });
+    json!({ "campaign": "large", "facts": facts, "violations": violations })
+}
+
+/// Seconds that `step` takes.
+fn timed(what: &str, step: impl FnOnce()) -> f64 {
+    let start = Instant::now();
+    step();
+    let seconds = start.elapsed().as_secs_f64();
+    eprintln!("{what}: {seconds:.1} s");
+    seconds
+}
+
+/// Looks again until `look` sees it.
+fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    let start = Instant::now();
+    loop {
+        if let Some(seen) = look() {
+            return seen;
+        }
+        assert!(start.elapsed() < LIMIT, "not seen in {LIMIT:?}: {what}");
+        park_timeout(PAUSE);
+    }
+}
+
+impl Ledger {
+    /// The member that is wiped.
+    fn last(&self) -> usize {
+        self.members.count() - 1
+    }
+
+    fn status(&self, number: usize) -> Status {
+        until("an answer", || self.members.status(number))
+    }
+
+    /// What the program says to `words`, asking the first members.
+    fn told(&self, words: &[&str]) -> Value {
+        let doors = self.members.doors()[..DOORS.min(self.last())].join(",");
+        let limit = LIMIT.as_secs().to_string();
+        let common = ["--api", &doors, "--timeout", &limit];
+        self.members.told(&[words, &common].concat())
+    }
+
+    fn start(&mut self) {
+        self.members.start_all();
+        for number in 0..self.members.count() {
+            until("readiness", || self.members.is_ready(number).then_some(()));
+        }
+    }
+
+    /// Puts one key after the other until `is_done`.
+    fn put_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) {
+        until(what, || {
+            let (number, start) = (self.put_seconds.len().to_string(), Instant::now());
+            self.told(&["submit", "put", &format!("key-{number}"), &number]);
+            self.put_seconds.push(start.elapsed().as_secs_f64());
+            is_done(self).then_some(())
+        });
+    }
+
+    /// Goes on until a view has ended and the first blocks are pruned.
+    fn rotate(&mut self) {
+        self.put_until("a new view and a checkpoint", |ledger| {
+            let first = ledger.members.metric(0, "consortium_first_block");
+            ledger.status(0).order.view.0 > 0 && first > Some(1.0)
+        });
+    }
+
+    fn idle(&self, span: Duration) -> Value {
+        park_timeout(REST);
+        let numbers = 0..self.members.count();
+        let spent = || numbers.clone().map(|at| self.members.processor_seconds(at));
+        let (start, before) = (Instant::now(), spent().collect::<Vec<_>>());
+        park_timeout(span);
+        let seconds = start.elapsed().as_secs_f64();
+        let percent = |(after, before): (f64, f64)| 100.0 * (after - before) / seconds;
+        let percents: Vec<f64> = spent().zip(before).map(percent).collect();
+        let resident = numbers
+            .clone()
+            .filter_map(|at| self.members.resident_mib(at));
+        json!({
+            "percent_of_a_core_mean": percents.iter().sum::<f64>() / percents.len() as f64,
+            "percent_of_a_core_most": percents.iter().copied().fold(0.0, f64::max),
+            "resident_mib_most": resident.max(),
+        })
+    }
+
+    /// The last member loses its disk, gets a fresh key and catches up.
+    fn wipe(&mut self) {
+        let last = self.last();
+        self.members.kill(last);
+        let dir = self.members.folder(last);
+        fs::remove_dir_all(dir.join("data")).expect("it is there");
+        self.told(&["rejoin", "--dir", &dir.display().to_string()]);
+        let height = self.status(0).tip.height;
+        self.members.start(last);
+        until("its height", || {
+            (self.members.status(last)?.tip.height >= height).then_some(())
+        });
+    }
+
+    /// Goes on until the last member sits in a later view than the one that it `lost_in`.
+    fn seat(&mut self, lost_in: ViewId) {
+        let id = self.status(self.last()).member.id.to_string();
+        self.put_until("its seat", |ledger| {
+            if ledger.status(0).order.view <= lost_in {
+                return false; // There the seat is that of the key which it lost.
+            }
+            let list = ledger.told(&["member", "list"]);
+            let mut members = list["members"].as_array().expect("a list").iter();
+            members.any(|member| member["id"] == id && member["seated"] == true)
+        });
+    }
+
+    /// Waits until all have the same last block.
+    fn level(&self) {
+        until("one digest", || {
+            let mut tips = (0..self.members.count()).map(|at| self.status(at).tip.digest);
+            let first = tips.next();
+            tips.all(|tip| Some(tip) == first).then_some(())
+        });
+    }
+
+    /// What speaks against the wiped member; ends all.
+    fn judge(&mut self) -> Vec<String> {
+        let (wiped, genesis) = (self.members.at(self.last()), self.members.genesis());
+        let genesis = genesis.display().to_string();
+        let mut violations = Vec::new();
+        for number in 0..self.put_seconds.len() {
+            let key = format!("key-{number}");
+            let asked = ["--api", &wiped.api, "--genesis", &genesis, "--certified"];
+            let got = self.members.told(&[&["get", &key][..], &asked].concat());
+            if got["value"].as_str() != Some(&number.to_string()) {
+                violations.push(format!("{key} is {}", got["value"]));
+            }
+        }
+        let talk = fs::read_to_string(wiped.dir.join("talk")).expect("it has talked");
+        if !talk.contains("the checkpoint is here") {
+            violations.push("the wiped member fetched no checkpoint".into());
+        }
+        let failed = self
+            .members
+            .end()
+            .into_iter()
+            .filter(|code| *code != Some(0));
+        violations.extend(failed.map(|code| format!("a member ended with {code:?}")));
+        violations.extend(self.members.verify(self.last()).err());
+        violations
+    }
+}
