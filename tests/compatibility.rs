@@ -21,8 +21,8 @@ use support::{Dev, Place};
 mod support;
 
 const MEMBERS: usize = 4;
-/// Length of a member's log file. The archives leave out the zeros at its end.
-const LOG_FILE_BYTES: u64 = 64 << 20;
+/// Length of a member's log file in each archive, which leaves out the zeros at its end.
+const LOG_FILE_MIB: [(&str, u64); 3] = [("redb", 64), ("sled", 64), ("format-2", 1)];
 /// The view rotates after so many blocks, so that as many more reach a view whose keys are new.
 const ROTATION_BLOCKS: usize = 16;
 
@@ -257,6 +257,8 @@ fn settle_ports(place: &Place) {
 fn unpack(name: &str, place: &Place) {
     let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compatibility");
     let bytes = fs::read(archive.join(format!("{name}.tar"))).expect("is there");
+    let known = LOG_FILE_MIB.iter().find(|(known, _)| *known == name);
+    let (_, mib) = known.expect("one of the archives");
     let mut rest = &bytes[..];
     while let Some((head, behind)) = rest.split_at_checked(512).filter(|(head, _)| head[0] != 0) {
         let text = |from: usize, length: usize| {
@@ -279,7 +281,7 @@ fn unpack(name: &str, place: &Place) {
                 .write(true)
                 .open(&path)
                 .expect("is there");
-            file.set_len(LOG_FILE_BYTES).expect("a longer file");
+            file.set_len(mib << 20).expect("a longer file");
         }
         fs::set_permissions(&path, Permissions::from_mode(number(100, 8))).expect("chmod");
         rest = &behind[length.next_multiple_of(512)..];
