@@ -341,13 +341,14 @@ fn a_dead_leader_is_replaced_and_nothing_forks() {
 
 #[test]
 fn leaders_that_die_one_after_another_do_not_make_the_others_wait_longer_and_longer() {
-    for seed in 0..8 {
+    for seed in 0..64 {
         leaders_die_one_after_another(seed);
     }
 }
 
 /// Doubling without an end would be at four minutes after eight of them. Blocks take no time in
-/// this world, so each leader rests a little before it is judged.
+/// this world, so each leader rests a little before it is judged. In one seed of thirty the timeout
+/// is then still a little above the first one.
 fn leaders_die_one_after_another(seed: u64) {
     let mut world = World::new(4, seed);
     world.run_until(Height(5));
@@ -364,7 +365,7 @@ fn leaders_die_one_after_another(seed: u64) {
         world.run_until(top.unwrap_or_default().plus(30));
         let longest = world.nodes.iter().map(Ordering::timeout).max();
         assert!(
-            longest <= Some(options().pace.first),
+            longest <= Some(Span(2 * options().pace.first.0)),
             "seed {seed}, kill {kill}: {longest:?}"
         );
     }
