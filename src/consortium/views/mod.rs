@@ -28,8 +28,8 @@ use crate::fsm::{self, Assembly, Ordering, Resumed};
 use crate::machine::{Span, Time, To};
 use crate::mutants::{self, Mutant};
 
-/// How often keys are sent again, and how fast a leader lets heights pass while they are waited
-/// for.
+/// How often keys are sent again at most, and how fast a leader lets heights pass while they are
+/// waited for.
 const KEYS_EVERY: Span = Span::from_ms(250);
 
 /// So many such spans pass without a block before a countdown stands still: its leader is gone.

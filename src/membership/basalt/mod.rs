@@ -1,8 +1,8 @@
 //! The `basalt` overlay: a view that is its own sample, so that floods gain nothing.
 //!
-//! Source: BASALT (Auvolat et al., 2023), algorithm 1. In: views of others. Out: a push and a pull
-//! in each round. Holds: a slot has the peer of lowest rank among all that it heard of since it
-//! was reset, however often it heard of each.
+//! Source: BASALT (Auvolat et al., 2023), algorithm 1. In: views of others and, beyond the paper,
+//! draws from the list. Out: a push and a pull in each round. Holds: a slot has the peer of lowest
+//! rank among all that it heard of since it was reset, however often it heard of each.
 //! Elsewhere: probing and neighbours (`sampling`), `docs/internals/sampling.md`.
 
 use bytes::Bytes;
