@@ -1,9 +1,12 @@
-//! Block bodies: transactions and the five control bodies.
+//! Block bodies: a list of transaction batches, or one of five control bodies.
 //!
-//! Source: `docs/reference/formats.md`. In: batches, keys, votes. Out: a body and its root.
-//! Holds: the root binds the kind and every byte; a batch enters by its digest whether it
-//! rides inline or not. Elsewhere: who proposes which (`fsm`), what a control body must satisfy
-//! (`fsm::view`, `checkpoint`).
+//! Control bodies (genesis, freeze, assemble, reconfiguration and checkpoint) record decisions
+//! about the ledger itself. A header commits to its body through the body root, a hash over the
+//! kind and every field. A batch contributes only its digest, so the root is the same whether the
+//! batch is inline or was sent separately.
+//!
+//! This module checks only sizes and duplicates. `consortium::ledger` decides whether a control
+//! body is due and takes effect. The byte layout is in `docs/reference/formats.md`.
 
 use std::collections::BTreeSet;
 
@@ -18,43 +21,44 @@ use crate::committee::{Certificate, Height, KeyProof, MemberId, SEATS_MAX, SeatS
 use crate::crypto::threshold::SIGNATURE_BYTES;
 use crate::crypto::{Digest, Domain, Hasher, PublicKey, SignBytes, Signature, Tag};
 
-/// Batches in one block, at most.
+/// The maximum number of batches in one block.
 pub const BLOCK_BATCHES_MAX: usize = 256;
 
-/// Bytes of a threshold public key or of a compact signature, at most.
+/// The maximum size of a threshold public key or a compact signature, in bytes.
 pub const THRESHOLD_BYTES_MAX: usize = 16 << 10;
 
-/// Why a control body is refused by its bytes alone. Its leader is at fault.
+/// A defect in a control body that can be detected without any state. The leader that proposed it
+/// is faulty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
-    /// The genesis body is derived, never proposed.
+    /// A genesis body was proposed. It can only be derived from the genesis document.
     #[error("a genesis body is never proposed")]
     Genesis,
-    /// Seats, members, votes or key material are too many, too few or too long.
+    /// A list or a field is empty, too long or malformed.
     #[error("{field} is out of bounds")]
     Bounds {
-        /// Which field.
+        /// The name of the field.
         field: &'static str,
     },
-    /// A seat, member or key stands twice.
+    /// A seat, member or key appears twice.
     #[error("{field} repeats an earlier one")]
     Repeated {
-        /// Which field.
+        /// The kind of item that is repeated.
         field: &'static str,
     },
 }
 
-/// A batch in a body: by digest, or whole when it is small.
+/// A reference to a batch of transactions in a block body.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BatchRef {
-    /// Spread before; acknowledged by a quorum.
+    /// The digest of a batch that was disseminated earlier and acknowledged by a quorum.
     Named(Digest),
-    /// Rides along.
+    /// A small batch that is included in full, which saves a round of dissemination.
     Inline(Bytes),
 }
 
 impl BatchRef {
-    /// What names the batch.
+    /// Returns the digest of the batch, hashing it if it is inline.
     pub fn digest(&self) -> Digest {
         match self {
             BatchRef::Named(digest) => *digest,
@@ -63,26 +67,27 @@ impl BatchRef {
     }
 }
 
-/// Fixes the list that the next committee is drawn from.
+/// A control body that fixes the member list from which the next committee is sampled.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Freeze {
-    /// The view that is to come.
+    /// The ID of the next view.
     pub next: ViewId,
-    /// The membership list's digest.
+    /// The digest of the membership list.
     pub list: Digest,
 }
 
-/// What a sampled committee is drawn by: unknown to everybody before the list was fixed.
+/// The source of randomness for sampling a committee. It is unpredictable until the member list is
+/// frozen, so members cannot change the list to influence the sample.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Beacon {
     /// The freeze block that fixed the list.
     pub freeze: Link,
-    /// The present committee's threshold signature over it.
+    /// The current committee's threshold signature over the freeze block.
     pub signature: Bytes,
 }
 
 impl Beacon {
-    /// What a committee signs over the freeze block of its view.
+    /// Returns the message that the committee of `view` signs to produce the beacon for `freeze`.
     pub fn statement(chain: &Digest, view: ViewId, freeze: &Link) -> SignBytes {
         SignBytes::new(Tag::Beacon, chain)
             .u64(view.0)
@@ -90,74 +95,78 @@ impl Beacon {
             .digest(&freeze.digest)
     }
 
-    /// The seed that it gives. There is one signature over one statement, so nobody chooses it.
+    /// Returns the seed for the sample. A threshold signature is unique for its key and message, so
+    /// the signers cannot choose the seed.
     pub fn seed(&self) -> Digest {
         Digest::of(Domain::Ring, &self.signature)
     }
 }
 
-/// Announces the next committee.
+/// A control body that announces the next committee, whose members then create fresh consensus
+/// keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assemble {
-    /// The view that is to come.
+    /// The ID of the next view.
     pub next: ViewId,
-    /// What the seed follows from; nothing where everybody sits or keeps the seat, since nothing is
-    /// left to chance then.
+    /// The beacon from which `seed` is derived. It is `None` if no sample is drawn, because all
+    /// members are on the committee or the current committee is retained.
     pub beacon: Option<Beacon>,
-    /// What the seats are drawn by.
+    /// The seed that determines the seats.
     pub seed: Digest,
-    /// The seats, in order.
+    /// The members of the next committee, in seat order.
     pub committee: Vec<MemberId>,
 }
 
-/// A member as the reconfiguration block lists it.
+/// An entry in the membership list of a reconfiguration block.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listed {
-    /// Its identity key.
+    /// The member's permanent identity key.
     pub identity: PublicKey,
-    /// Its name, for people.
+    /// The member's human-readable name.
     pub name: String,
-    /// Where members reach it.
+    /// The address at which other members connect to it.
     pub address: String,
-    /// Its weight in the draw.
+    /// The member's weight when a committee is sampled.
     pub weight: u32,
-    /// Its certified consensus key from admission.
+    /// The consensus key that the chain has certified for the member. It votes with this key if its
+    /// seat has no fresh one.
     pub admitted: KeyProof,
 }
 
-/// One seat of the next view.
+/// One seat on the committee of the next view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NextSeat {
-    /// Who sits.
+    /// The member that occupies the seat.
     pub member: MemberId,
-    /// Its fresh key; none when it carries over the certified one.
+    /// The fresh consensus key, or `None` if the member carries over [`Listed::admitted`].
     pub fresh: Option<KeyProof>,
 }
 
-/// Holds the membership and the next view; the last block of its view.
+/// A control body that ends the current view and defines the membership and committee of the next
+/// one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reconfiguration {
-    /// The view it makes.
+    /// The ID of the view that this block starts.
     pub next: ViewId,
-    /// The assemble block that it answers.
+    /// The height and header digest of the assemble block that announced the committee.
     pub assemble: (Height, Digest),
-    /// The membership list.
+    /// All members, including those without a seat.
     pub members: Vec<Listed>,
-    /// The next committee.
+    /// The next committee, in seat order.
     pub seats: Vec<NextSeat>,
-    /// The next committee's threshold public key, where it made one.
+    /// The next committee's threshold public key, if it generated one.
     pub threshold: Option<Bytes>,
 }
 
 impl Reconfiguration {
-    /// What the header binds.
+    /// Returns the body root, which the header contains.
     pub fn root(&self) -> Digest {
         let mut writer = Writer::new();
         writer.u8(3).reconfiguration(self);
         writer.0.finish()
     }
 
-    /// Whether it keeps its bounds and names nothing twice.
+    /// Checks the size limits, and that no seat, member or key appears twice.
     pub(super) fn check(&self) -> Result<(), BodyError> {
         check_seats(self.seats.iter().map(|seat| &seat.member))?;
         check_key_material("threshold", &self.threshold)?;
@@ -174,31 +183,34 @@ impl Reconfiguration {
         check_distinct("member", self.members.iter().map(|member| member.identity))?;
         let keys = self.seats.iter().filter_map(|seat| seat.fresh.as_ref());
         let identities = self.members.iter().map(|member| member.identity);
-        // One list for both: identity keys never vote, and no two seats share a key.
+        // Checking both kinds of key together ensures that no identity key is used for voting and
+        // that no two seats share a key.
         check_distinct("key", identities.chain(keys.map(|proof| proof.key)))
     }
 }
 
-/// Names a snapshot and makes what stands before it superfluous.
+/// A control body that certifies a snapshot of the state, so that the blocks up to the snapshot can
+/// be pruned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
-    /// The snapshot's height, below this block's.
+    /// The height of the snapshot, which is below the height of this block.
     pub height: Height,
-    /// The header there.
+    /// The digest of the header at that height.
     pub header: Digest,
-    /// The Merkle root of the manifest.
+    /// The Merkle root of the snapshot's manifest.
     pub manifest: Digest,
-    /// The digest of the whole state.
+    /// The digest of the complete state.
     pub state: Digest,
-    /// Bytes of the snapshot.
+    /// The size of the snapshot in bytes.
     pub bytes: u64,
-    /// Segments of the snapshot.
+    /// The number of segments in the snapshot.
     pub segments: u32,
-    /// Who voted for it.
+    /// The seats that voted for the snapshot.
     pub signers: SeatSet,
-    /// Their CHECKPOINT votes, in seat order.
+    /// The signatures of their CHECKPOINT votes, in seat order.
     pub votes: Vec<Signature>,
-    /// A threshold signature over the same, where the committee has a key.
+    /// Reserved for a threshold signature over the snapshot. [`Checkpoint::checks`] rejects a body
+    /// that has one.
     pub compact: Option<Bytes>,
 }
 
@@ -240,25 +252,26 @@ fn check_key_material(field: &'static str, bytes: &Option<Bytes>) -> Result<(), 
     Ok(())
 }
 
-/// What a block orders.
+/// The content of a block.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Body {
-    /// The first block; it names the genesis document and is derived, never proposed.
+    /// The body of block 0, which contains the chain ID. It is derived from the genesis document
+    /// and never proposed.
     Genesis(Digest),
-    /// See [`Freeze`].
+    /// Fixes the member list from which the next committee is sampled.
     Freeze(Freeze),
-    /// See [`Assemble`].
+    /// Announces the next committee.
     Assemble(Assemble),
-    /// See [`Reconfiguration`].
+    /// Ends the view and defines the next one.
     Reconfiguration(Reconfiguration),
-    /// See [`Checkpoint`].
+    /// Certifies a snapshot.
     Checkpoint(Checkpoint),
-    /// Batches in order; empty at a height that must be closed.
+    /// Batches in execution order. The list is empty if the block only fills a height.
     Transactions(Vec<BatchRef>),
 }
 
 impl Body {
-    /// Its kind, as people read it.
+    /// Returns the name of the variant, in lower case.
     pub fn kind(&self) -> &'static str {
         match self {
             Body::Genesis(_) => "genesis",
@@ -270,12 +283,13 @@ impl Body {
         }
     }
 
-    /// Whether it is sealed whatever its proposal says.
+    /// Returns whether this is a control body. A control block is always sealed, which means that
+    /// it gets its own block certificate.
     pub fn is_control(&self) -> bool {
         !matches!(self, Body::Transactions(_))
     }
 
-    /// The digests of its batches, in order; empty for control bodies.
+    /// Returns the batches in order. A control body has none.
     pub fn batches(&self) -> impl Iterator<Item = &BatchRef> {
         match self {
             Body::Transactions(batches) => batches.iter(),
@@ -287,8 +301,8 @@ impl Body {
         }
     }
 
-    /// Whether a control body keeps its bounds and names nothing twice; what it must prove is
-    /// judged elsewhere.
+    /// Checks that a control body is within its size limits and contains no duplicates. Signatures
+    /// are not checked here.
     pub fn check(&self) -> Result<(), BodyError> {
         match self {
             Body::Genesis(_) => Err(BodyError::Genesis),
@@ -305,7 +319,7 @@ impl Body {
         }
     }
 
-    /// What the header binds.
+    /// Returns the body root, which the header contains.
     pub fn root(&self) -> Digest {
         let mut writer = Writer::new();
         match self {
@@ -326,7 +340,8 @@ impl Body {
     }
 }
 
-/// Writes the fields of a body into its root, fixed-width, variable parts behind their length.
+/// Hashes the fields of a body. Integers have a fixed width and variable-length fields have a
+/// length prefix, so the encoding is unambiguous.
 struct Writer(Hasher);
 
 impl Writer {
@@ -432,5 +447,5 @@ impl Writer {
     }
 }
 
-/// The block certificate of a sealed height: PERSIST votes of a quorum over its header.
+/// The certificate of a sealed block: a quorum of PERSIST votes over its header digest.
 pub type BlockCertificate = Certificate;

@@ -1,24 +1,25 @@
-//! The chance that a block is not final, for ledgers whose group engine decides by samples.
+//! The error bound of a group engine with probabilistic finality, such as `snowball`.
 //!
-//! In: an answer or a proof. Out: its JSON with `finality` and `chance` behind its own fields.
-//! Holds: without a chance, not a byte is added. Elsewhere: the bound (each engine).
+//! Responses and proofs of such a ledger end with the JSON fields `finality` and `chance`. Other
+//! ledgers omit both fields. Each engine computes its own bound.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// How likely correct members are to keep different blocks, where a committee certified two.
+/// A bound on the probability that correct members finalize different blocks if a faulty committee
+/// has certified two at one height.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Chance {
-    /// A decision is wrong with a chance of at most one in two to this power.
+    /// The probability of a wrong decision is at most 2^-`error_bits`.
     pub error_bits: u32,
-    /// Among how many members that holds.
+    /// The number of members for which the bound was computed.
     pub members: usize,
 }
 
 impl Chance {
-    /// What such finality is called in JSON.
+    /// The value of the JSON field `finality` when an error bound is present.
     pub const FINALITY: &str = "probabilistic";
 }
 
@@ -33,7 +34,7 @@ impl fmt::Display for Chance {
     }
 }
 
-/// A JSON object that names its chance, if it has one.
+/// Serializes `fields`, followed by `finality` and `chance` if there is an error bound.
 #[derive(Debug, Serialize)]
 pub(crate) struct WithChance<T> {
     #[serde(flatten)]

@@ -1,46 +1,48 @@
-//! Checkpoint bodies: a snapshot and the votes of a quorum for it.
+//! Builds and validates checkpoint bodies.
 //!
-//! In: CHECKPOINT votes of one view. Out: a body, the signatures to check in it.
-//! Holds: its signatures alone make it valid, so a member needs no snapshot to vote for its
-//! proposal. Elsewhere: whether its snapshot is the one that is due (`consortium::ledger`).
+//! A checkpoint body contains a quorum of CHECKPOINT votes for one snapshot. Those signatures alone
+//! make it valid, so a member can vote for the proposal without having the snapshot.
+//! `consortium::ledger` checks later whether the snapshot is the one that was due.
 
 use super::body::Checkpoint;
 use crate::committee::{CheckpointVote, Seat, Taken, View};
 use crate::crypto::{Check, Signature, Verified};
 
-/// Why a checkpoint body proves nothing. Its leader is at fault.
+/// The reason why a checkpoint body is invalid. The leader that proposed it is faulty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CheckpointError {
-    /// Too few distinct seats.
+    /// Fewer than a quorum of seats signed.
     #[error("{have} votes for a checkpoint, the view needs {need}")]
     NoQuorum {
-        /// Distinct signers.
+        /// The number of distinct signers.
         have: usize,
-        /// A quorum.
+        /// The quorum size.
         need: usize,
     },
-    /// Signers and votes do not match.
+    /// The number of signatures differs from the number of signers.
     #[error("{signers} signers with {votes} votes")]
     Malformed {
-        /// Seats in the bitmap.
+        /// The number of seats in the signer bitmap.
         signers: usize,
-        /// Votes beside it.
+        /// The number of signatures.
         votes: usize,
     },
-    /// A signer has no seat or no key.
+    /// A signer is not a seat of the view, or its seat has no key.
     #[error("seat {seat} has no key in this view")]
     NoSeat {
-        /// The seat.
+        /// The seat that the bitmap names.
         seat: Seat,
     },
-    /// It carries a threshold signature, which nobody asks for.
+    /// The reserved field for a threshold signature is set.
     #[error("a checkpoint carries no compact signature")]
     Compact,
 }
 
 impl Checkpoint {
-    /// The body of `votes`, which are checked and of one snapshot; nothing unless they are a quorum
-    /// of `view`.
+    /// Builds a checkpoint body from verified votes, or returns `None` if they come from fewer than
+    /// a quorum of the seats of `view`.
+    ///
+    /// All votes must be for the same snapshot.
     pub fn assemble<'a>(
         view: &View,
         votes: impl IntoIterator<Item = &'a Verified<CheckpointVote>>,
@@ -67,7 +69,7 @@ impl Checkpoint {
         })
     }
 
-    /// The snapshot that it names.
+    /// Returns the description of the snapshot that the votes sign.
     pub fn taken(&self) -> Taken {
         Taken {
             height: self.height,
@@ -79,9 +81,12 @@ impl Checkpoint {
         }
     }
 
-    /// The votes to check, after everything that needs no signature.
+    /// Checks the structure of the body and returns the signatures that the caller must verify.
     ///
-    /// Errors: [`CheckpointError`].
+    /// # Errors
+    ///
+    /// Fails if the body does not contain exactly one vote from each of a quorum of seats, or if it
+    /// has a compact signature.
     pub fn checks(&self, view: &View) -> Result<Vec<Check>, CheckpointError> {
         let (signers, votes) = (self.signers.count(), self.votes.len());
         if signers != votes {

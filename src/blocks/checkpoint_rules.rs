@@ -1,38 +1,39 @@
-//! When checkpoints are due, and how their snapshots are cut.
+//! The genesis parameters for checkpoints: how often a snapshot is taken and how it is split into
+//! segments.
 //!
-//! Source: `docs/reference/formats.md`, genesis document. In: the document. Out: periods and sizes.
-//! Holds: they are the same for every member and never change. Elsewhere: who obeys them
-//! (`consortium::ledger`), segments (`checkpoint`).
+//! All members must produce identical snapshots, so these parameters are fixed for the life of the
+//! ledger. `consortium::ledger` applies them.
 
 use serde::{Deserialize, Serialize};
 
 use crate::crypto::SignBytes;
 
-/// Bytes of one segment, at most, whatever the document says: what an application cannot cut finer
-/// fits too.
+/// The hard limit on the size of a snapshot segment. A segment may exceed the configured size, up
+/// to this limit, if the application cannot split its state more finely.
 pub const SEGMENT_BYTES_MAX: usize = 1 << 20;
 
-/// When checkpoints are due.
+/// How often snapshots are taken and how large their segments are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct CheckpointRules {
-    /// A snapshot is due so many blocks behind the last one; 0 for never by count.
+    /// Take a snapshot this many blocks after the previous one. A lower value lets members prune
+    /// sooner, but they spend more time on snapshots. 0 disables this trigger.
     pub every_blocks: u32,
-    /// A snapshot is due once operations of so many bytes were ordered since the last one; 0 for
-    /// never by size.
+    /// Take a snapshot when this many bytes of operations have been ordered since the previous one.
+    /// 0 disables this trigger.
     pub every_bytes: u64,
-    /// Bytes of one segment, about: smaller ones are shared by more checkpoints, larger ones travel
-    /// faster.
+    /// The target size of a segment in bytes. Small segments are more often unchanged between
+    /// snapshots and so are stored only once. Large segments transfer faster.
     pub segment_bytes: u32,
 }
 
 impl CheckpointRules {
-    /// Whether they are those of a document that says nothing.
+    /// Returns whether the rules equal the defaults, in which case the genesis document omits them.
     pub(super) fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Adds their section to the document's sign bytes.
+    /// Appends the rules to the bytes that are hashed into the chain ID.
     pub(super) fn write(&self, bytes: SignBytes) -> SignBytes {
         bytes
             .u8(3)
@@ -41,7 +42,8 @@ impl CheckpointRules {
             .u32(self.segment_bytes)
     }
 
-    /// Whether they can be obeyed; else which one is wrong, and what it must be.
+    /// Checks the ranges. The error contains the name of the invalid parameter and its allowed
+    /// values.
     pub(crate) fn check(&self) -> Result<(), (&'static str, &'static str)> {
         let blocks = self.every_blocks;
         if blocks != 0 && !(8..=100_000_000).contains(&blocks) {

@@ -1,48 +1,52 @@
-//! The one codec: the only file that calls bincode.
+//! The binary encoding of messages and stored records. This is the only file that calls bincode.
 //!
-//! Source: bincode 2.0.1, fixed-width integers, little-endian.
-//! In: values with serde. Out: bytes, and back. Holds: decode refuses trailing bytes, forms that do
-//! not encode back to the same bytes, and anything over its bound before it allocates.
-//! Elsewhere: signed and hashed bytes (`crypto::SignBytes`), which never come from here.
+//! The format is bincode 2 with fixed-width little-endian integers. Input may come from a hostile
+//! peer, so decoding limits both the input size and the memory that a length prefix can allocate.
+//! It also rejects trailing bytes and any input that does not re-encode to the same bytes, so every
+//! value has exactly one encoding.
+//!
+//! Statements that are signed are written by `crypto::SignBytes` instead, so that they do not
+//! depend on a library's format.
 
 use bincode::enc::write::Writer;
 use bincode::error::EncodeError;
 use serde::{Deserialize, Serialize};
 
-/// The largest encoded value: one bulk frame.
+/// The maximum size of an encoded value, which is the size of one bulk network frame.
 pub const ENCODED_BYTES_MAX: usize = 4 << 20;
 
-/// Why bytes are no value of the type. Their maker is at fault.
+/// The reason why bytes could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// More bytes than the type may have.
+    /// The input exceeds the size limit for the type.
     #[error("{got} bytes, at most {most} are allowed")]
     TooLong {
-        /// How many there are.
+        /// The size of the input in bytes.
         got: usize,
-        /// How many there may be.
+        /// The limit in bytes.
         most: usize,
     },
-    /// The bytes do not follow the format.
+    /// The input does not follow the format.
     #[error("not in the format: {reason}")]
     Malformed {
-        /// What the decoder says.
+        /// The decoder's error message.
         reason: String,
     },
-    /// Bytes are left over, or the value has another encoding: one value, one form.
+    /// The input has trailing bytes, or is not the canonical encoding of its value.
     #[error("not the canonical form of its value")]
     NotCanonical,
 }
 
-/// The bytes of `value`.
+/// Encodes `value`.
 ///
-/// Values of the vocabulary always have an encoding; their sizes are bounded where they are made.
+/// No size limit is applied here. The code that builds a value must keep it within its limit.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let config = bincode::config::standard().with_fixed_int_encoding();
     bincode::serde::encode_to_vec(value, config).expect("vocabulary types always encode")
 }
 
-/// The value of `bytes`, at most `most` of them; it may borrow from them.
+/// Decodes a value from `bytes`, which must not be longer than `most`. The value may borrow from
+/// `bytes`.
 pub fn decode<'a, T: Serialize + Deserialize<'a>>(
     bytes: &'a [u8],
     most: usize,
@@ -51,8 +55,8 @@ pub fn decode<'a, T: Serialize + Deserialize<'a>>(
     if got > most {
         return Err(DecodeError::TooLong { got, most });
     }
-    // The decoder may allocate as much as a length claims below its limit, so the limit is near
-    // what is there.
+    // bincode allocates whatever a length prefix claims, up to its limit. Choose a limit close to
+    // the input size, so that a tiny message cannot cause a large allocation.
     let decoded = match got {
         ..=0x400 => decode_below::<T, 0x400>(bytes),
         0x401..=0x4000 => decode_below::<T, 0x4000>(bytes),
@@ -68,7 +72,7 @@ pub fn decode<'a, T: Serialize + Deserialize<'a>>(
     Ok(value)
 }
 
-/// Whether `value` encodes to exactly `bytes`; compares piece by piece instead of building a copy.
+/// Returns whether `value` encodes to exactly `bytes`, without allocating a second copy.
 fn encodes_to<T: Serialize>(value: &T, bytes: &[u8]) -> bool {
     let config = bincode::config::standard().with_fixed_int_encoding();
     let mut same = Same { rest: bytes };
@@ -76,7 +80,7 @@ fn encodes_to<T: Serialize>(value: &T, bytes: &[u8]) -> bool {
     written.is_ok() && same.rest.is_empty()
 }
 
-/// Takes only the bytes that it expects.
+/// A writer that compares its input with `rest` and fails at the first difference.
 struct Same<'a> {
     rest: &'a [u8],
 }

@@ -1,10 +1,12 @@
-//! Evidence: what proves to anybody, offline, that a seat broke a rule.
+//! Evidence of Byzantine behaviour that anyone can verify offline.
 //!
-//! Source: `docs/reference/formats.md`. In: signed votes, claims, proposals.
-//! Out: whose fault it is and of which kind, or that nothing is proved.
-//! Holds: everything that accuses is signed by the accused, and no correct member ever signs it,
-//! also after a restart; the accuser is not believed in anything.
-//! Elsewhere: who notices (`fsm`, the replica), how much is kept (`consortium`).
+//! Evidence consists of messages that the accused seat signed and that no correct member would
+//! sign, even after a crash and restart. Two WRITE votes for different proposals at the same height
+//! and regency are an example. Verification needs only the view and the genesis parameters, and
+//! does not trust the accuser.
+//!
+//! `fsm` and the replica detect faults, and `consortium` limits how much evidence is stored. The
+//! encoding is in `docs/reference/formats.md`.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -15,26 +17,26 @@ use super::proposal::Proposal;
 use crate::committee::{Certificate, Height, Kind, Regency, Seat, StopData, View, ViewId, Vote};
 use crate::crypto::{Check, Verifier};
 
-/// The kinds of misbehaviour.
+/// A kind of misbehaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FaultKind {
-    /// Two votes of one kind for one regency and height name different digests.
+    /// Two votes of the same kind, regency and height have different digests.
     Equivocation,
-    /// Two STOP-DATA for one regency.
+    /// Two different STOP-DATA messages were signed for the same regency.
     Claims,
-    /// A STOP-DATA leaves out what an ACCEPT before it had locked.
+    /// A STOP-DATA omits a lock that an earlier ACCEPT from the same seat implies.
     Amnesia,
-    /// A leader proposed what breaks a rule that its bytes alone decide.
+    /// A leader signed a proposal that fails the stateless validity checks.
     BadProposal,
-    /// A PERSIST for another header than the certified one.
+    /// A PERSIST vote is for a different header than the certified one.
     WrongHeader,
-    /// A message that no correct member sends; nothing proves it to others.
+    /// A message was received that no correct member sends. This cannot be proved to a third party.
     BadMessage,
 }
 
 impl FaultKind {
-    /// Every kind.
+    /// All kinds, in declaration order.
     pub const ALL: [Self; 6] = [
         Self::Equivocation,
         Self::Claims,
@@ -44,7 +46,7 @@ impl FaultKind {
         Self::BadMessage,
     ];
 
-    /// Its name, as documents and metrics have it.
+    /// Returns the name that JSON documents and metric labels use.
     pub const fn name(self) -> &'static str {
         match self {
             FaultKind::Equivocation => "equivocation",
@@ -57,56 +59,58 @@ impl FaultKind {
     }
 }
 
-/// What is signed and cannot be taken back.
+/// Signed messages that prove that a seat misbehaved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Evidence {
-    /// Two votes of one seat and kind, regency and height for different digests.
+    /// Two votes with the same seat, kind, regency and height, but different digests.
     Votes(Vote, Vote),
-    /// Two STOP-DATA of one seat for one regency.
+    /// Two different STOP-DATA messages from one seat for the same regency.
     Claims(StopData, StopData),
-    /// An ACCEPT, and a STOP-DATA of its seat for a later regency that claims neither the lock nor
-    /// a decision for its height.
+    /// An ACCEPT, and a STOP-DATA from the same seat for a later regency that reports neither that
+    /// lock, a later lock nor a decision for the height.
     Amnesia(Vote, StopData),
-    /// A PROPOSE and the bytes of a proposal with its digest, which nobody may vote for.
+    /// A PROPOSE and the encoding of the invalid proposal that it signs.
     Proposal(Vote, Bytes),
-    /// A PERSIST, and the block certificate of its height for another header.
+    /// A PERSIST, and a block certificate for a different header at the same height.
     Header(Vote, Certificate),
 }
 
-/// Why evidence proves nothing. Whoever made it is at fault.
+/// The reason why evidence was rejected. It says nothing about the accused seat.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EvidenceError {
-    /// Not in the format.
+    /// The evidence, or the proposal in it, could not be decoded.
     #[error("evidence: {0}")]
     Decode(#[from] DecodeError),
-    /// What was signed does not contradict itself.
+    /// The messages do not violate any rule.
     #[error("nothing in it is against a rule")]
     Innocent,
-    /// It names another view, an unknown seat, or the parts are of different seats.
+    /// The messages belong to another view or name a seat that the view does not have.
     #[error("another view, or no seat of it")]
     OtherView,
-    /// A signature does not hold.
+    /// A signature is invalid.
     #[error("a signature does not hold")]
     BadSignature,
 }
 
-/// What evidence is checked against: the view, and the genesis parameters that proposals obey.
+/// The context needed to verify evidence: the view and the genesis parameters that limit proposals.
 #[derive(Clone, Copy, Debug)]
 pub struct Law<'a> {
-    /// The view of the votes.
+    /// The view in which the messages were signed.
     pub view: &'a View,
-    /// Sizes.
+    /// The size limits for transactions and batches.
     pub bounds: &'a Bounds,
-    /// Heights that may be ordered above a carried certificate.
+    /// The maximum distance between a proposal's height and the certificate that it carries.
     pub ahead_max: u32,
-    /// The signature scheme.
+    /// The signature verifier.
     pub verifier: &'a Verifier,
 }
 
 impl Evidence {
-    /// Who is at fault and how. Pure: nothing but `law` is needed.
+    /// Verifies the evidence and returns the faulty seat and the kind of fault.
     ///
-    /// Errors: [`EvidenceError`]; then it proves nothing.
+    /// # Errors
+    ///
+    /// Fails if the messages are not validly signed in `law.view` or do not violate a rule.
     pub fn check(&self, law: &Law<'_>) -> Result<(Seat, FaultKind), EvidenceError> {
         let is_guilty = match self {
             Evidence::Votes(a, b) => is_twice(a, b),
@@ -139,7 +143,7 @@ impl Evidence {
         })
     }
 
-    /// Whom it accuses.
+    /// Returns the accused seat.
     pub fn accused(&self) -> Seat {
         match self {
             Evidence::Votes(vote, _)
@@ -150,7 +154,7 @@ impl Evidence {
         }
     }
 
-    /// Of what.
+    /// Returns the kind of fault that is alleged.
     pub fn kind(&self) -> FaultKind {
         match self {
             Evidence::Votes(..) => FaultKind::Equivocation,
@@ -161,7 +165,7 @@ impl Evidence {
         }
     }
 
-    /// The view whose seat it accuses.
+    /// Returns the view to which the accused seat belongs.
     pub fn view(&self) -> ViewId {
         match self {
             Evidence::Votes(vote, _)
@@ -172,7 +176,8 @@ impl Evidence {
         }
     }
 
-    /// The height and the regency that it is about; STOP-DATA is about its base.
+    /// Returns the height and regency of the fault. For conflicting STOP-DATA, the height is the
+    /// base of the first message.
     pub fn place(&self) -> (Height, Regency) {
         match self {
             Evidence::Votes(vote, _)
@@ -183,14 +188,16 @@ impl Evidence {
         }
     }
 
-    /// Its canonical bytes.
+    /// Returns the canonical encoding.
     pub fn to_bytes(&self) -> Vec<u8> {
         codec::encode(self)
     }
 
-    /// Reads canonical bytes.
+    /// Decodes evidence without verifying it.
     ///
-    /// Errors: [`EvidenceError::Decode`].
+    /// # Errors
+    ///
+    /// Returns [`EvidenceError::Decode`] if `bytes` is not a canonical encoding.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, EvidenceError> {
         Ok(codec::decode(bytes, ENCODED_BYTES_MAX)?)
     }
@@ -210,10 +217,12 @@ fn is_twice(a: &Vote, b: &Vote) -> bool {
     place(a) == place(b) && a.ballot.digest != b.ballot.digest
 }
 
-/// Whether `data` leaves out the lock that the ACCEPT `vote` promised to keep.
+/// Returns whether `data` omits the lock that its signer must have held when it signed the ACCEPT
+/// `vote`.
 pub fn forgets(vote: &Vote, data: &StopData) -> bool {
     let ballot = vote.ballot;
-    // A block certificate settles what it covers; a decision, once held, stands for the lock.
+    // A lock need not be reported if the base certificate covers its height. A decision or a later
+    // lock may be reported in its place.
     let is_due = vote.seat == data.seat
         && ballot.kind == Kind::Accept
         && ballot.view == data.view

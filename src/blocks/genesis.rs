@@ -1,10 +1,11 @@
-//! The genesis document: parameters, founders, and the name of the chain.
+//! The genesis document (`genesis.json`), which is the root of trust for a ledger.
 //!
-//! Source: `docs/reference/formats.md`. In: founders' public files.
-//! Out: `genesis.json`, the chain id, the block at height 0, the view 0.
-//! Holds: the chain id is the digest of the document's sign bytes, so white space and field order
-//! do not matter; every founder's key carries both proofs.
-//! Elsewhere: how later views come about (`fsm::view`).
+//! The document lists the founding members and the parameters on which all members must agree. The
+//! chain ID, block 0 and view 0 are derived from it without a vote. The chain ID is a hash over a
+//! canonical encoding of the fields, so whitespace and field order in the JSON do not affect it.
+//!
+//! Every founder's consensus key comes with a proof of possession and a signature by the founder's
+//! identity key. The format is described in `docs/reference/formats.md`.
 
 use std::collections::BTreeSet;
 
@@ -22,46 +23,48 @@ use crate::committee::{
 };
 use crate::crypto::{Digest, Domain, PublicKey, SignBytes, Tag, Verifier, sha256};
 
-/// The version of the genesis documents of new ledgers. Version 2 adds named clients and ballots on
-/// operations of the application; headers and frames are of [`FORMAT_VERSION`] in both.
+/// The genesis version of new ledgers. Version 2 adds named clients and member votes on application
+/// operations. Both versions use [`FORMAT_VERSION`] for headers and frames.
 pub const GENESIS_VERSION: u8 = 2;
 
-/// The most heights above a certificate: so many blocks with all they may inline fit one extent.
+/// The upper limit for `ahead_max`. This many blocks, each with the maximum of inline batches, fit
+/// in one extent (a run of blocks that ends with a certificate).
 const AHEAD_MAX: u32 = 90;
-/// The latest founding time: headers must be able to count on from it.
+/// The latest founding time (the start of the year 10000), which leaves block timestamps room to
+/// increase.
 const FOUNDED_US_MAX: u64 = 253_402_300_800_000_000;
-/// Members of a ledger whose committee has no leader, at most: their list fits one contribution,
-/// and the contributions of all fit one encoded value.
+/// The maximum number of members if the committee engine is leaderless. The member list must fit in
+/// one seat's contribution, and all contributions must fit in one encoded value.
 const LEADERLESS_MEMBERS_MAX: usize = 64;
-/// Members among whom `honeybadger` agrees, at most.
+/// The maximum number of participants in the `honeybadger` engine.
 pub(crate) const HONEYBADGER_MEMBERS_MAX: usize = 128;
-/// The longest name of a member or chain, in bytes.
+/// The maximum length of a member name or ledger name, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
-/// The longest address of a member, in bytes.
+/// The maximum length of a member's address, in bytes.
 pub const ADDRESS_BYTES_MAX: usize = 255;
-/// Client keys that the document lists, at most; more are refused.
+/// The maximum number of client keys in a genesis document.
 pub const LISTED_CLIENTS_MAX: usize = 65_536;
 
-/// Whether `text` is the name of a member or chain: 1 to [`NAME_BYTES_MAX`] bytes without control
-/// characters.
+/// Returns whether `text` is a valid member name or ledger name: 1 to [`NAME_BYTES_MAX`] bytes
+/// without control characters.
 pub fn is_name(text: &str) -> bool {
     !text.is_empty() && text.len() <= NAME_BYTES_MAX && !text.chars().any(char::is_control)
 }
 
-/// Whether `text` may stand where an address does: at most [`ADDRESS_BYTES_MAX`] bytes without
-/// white space and control characters; it may be empty.
+/// Returns whether `text` is allowed in an address field: at most [`ADDRESS_BYTES_MAX`] bytes
+/// without whitespace or control characters. An empty address is allowed.
 pub fn is_address(text: &str) -> bool {
     let is_odd = |c: char| c.is_control() || c.is_whitespace();
     text.len() <= ADDRESS_BYTES_MAX && !text.contains(is_odd)
 }
 
-/// Who may submit.
+/// The policy for which clients may submit transactions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Clients {
-    /// Any key.
+    /// Any key may submit.
     Open,
-    /// The keys in the document; later ones by vote.
+    /// Only the listed keys may submit. Members can add keys later by vote.
     Listed(Vec<PublicKey>),
 }
 
@@ -77,37 +80,39 @@ impl Clients {
     }
 }
 
-/// What is the same for every member and settled at genesis.
+/// The parameters that all members share. They are fixed at genesis, except as noted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Parameters {
-    /// The state machine that runs on the ledger.
+    /// The name of the application (the replicated state machine).
     pub application: String,
-    /// What orders proposals inside the committee.
+    /// The name of the consensus engine that orders proposals within the committee.
     pub committee_engine: String,
-    /// What gates blocks for the whole membership.
+    /// The name of the engine by which the full membership finalizes the committee's blocks.
     pub group_engine: String,
-    /// Who may submit.
+    /// Which clients may submit transactions.
     pub clients: Clients,
-    /// Bytes of one operation, at most.
+    /// The maximum size of one operation, in bytes.
     pub transaction_bytes_max: u32,
-    /// Bytes of one batch, at most.
+    /// The maximum size of one encoded batch, in bytes.
     pub batch_bytes_max: u32,
-    /// Every so many heights one is sealed.
+    /// Seal (certify) a block at least once in this many heights. A higher value saves signatures
+    /// under load, but delays `durable` replies.
     pub seal_every: u32,
-    /// Heights that may be open above the decided prefix (W).
+    /// The number of heights above the decided prefix that may be in consensus at the same time
+    /// (W). A value of 1 disables pipelining.
     pub window: u32,
-    /// Heights that may be ordered above the newest block certificate (E), at least window +
-    /// seal_every.
+    /// The number of heights that may be ordered above the latest block certificate (E). It limits
+    /// how far ordering can run ahead of execution, and must be at least `window + seal_every`.
     pub ahead_max: u32,
-    /// Heights that an expiry may lie ahead (L).
+    /// How many blocks in the future a transaction's expiry height may be (L).
     pub expiry_blocks_max: u32,
-    /// Executed transactions that are remembered until they expire; beyond it new ones are answered
-    /// `busy`.
+    /// The maximum number of executed transactions that are remembered for deduplication until they
+    /// expire. At the limit, new transactions are rejected as `busy`.
     pub remembered_max: u32,
-    /// When committees change and how they are drawn; the members may change it by vote.
+    /// When committees rotate and how they are sampled. Members can change these rules by vote.
     pub views: ViewRules,
-    /// When checkpoints are due and how snapshots are cut.
+    /// How often snapshots are taken and how they are split into segments.
     #[serde(skip_serializing_if = "CheckpointRules::is_default")]
     pub checkpoints: CheckpointRules,
 }
@@ -132,17 +137,18 @@ impl Default for Parameters {
     }
 }
 
-/// Sizes that bytes are checked against; they follow from the parameters.
+/// The size limits for transactions and batches, taken from [`Parameters`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// Bytes of one operation, at most.
+    /// The maximum size of one operation, in bytes.
     pub transaction_bytes_max: usize,
-    /// Bytes of one encoded batch, at most.
+    /// The maximum size of one encoded batch, in bytes.
     pub batch_bytes_max: usize,
 }
 
 impl Bounds {
-    /// Bytes of one encoded group, at most: it must fit a batch.
+    /// Returns the maximum size of an encoded group, which must fit in a batch together with its
+    /// key and signature.
     pub fn group_bytes_max(&self) -> usize {
         let most = GROUP_OVERHEAD_BYTES + GROUP_TRANSACTIONS_MAX * self.transaction_bytes_max;
         most.min(self.batch_bytes_max.saturating_sub(128))
@@ -150,19 +156,22 @@ impl Bounds {
 }
 
 impl Parameters {
-    /// What new ledgers are founded with. The defaults stay as they are: they stand for whatever a
-    /// document leaves out, and such documents exist.
+    /// Returns the recommended parameters for a new ledger. They differ from
+    /// [`Parameters::default`], which cannot change because existing genesis documents rely on it
+    /// for omitted fields.
     pub fn of_new_ledgers() -> Self {
         Self {
-            // Clients let a transaction expire after some minutes at most, and 15,000 a second are
-            // 2.5 million in 3,000 large blocks. Each takes about 90 bytes of memory.
+            // Clients set an expiry of a few minutes at most. At 15,000 transactions per second,
+            // that is 2.5 million transactions in 3,000 large blocks. Each takes about 90 bytes of
+            // memory.
             remembered_max: 4_000_000,
             ..Self::default()
         }
     }
 
-    /// Members that its engines bear, where they bear fewer than the register. A rule of the
-    /// ledger: a view of more could never order the block that ends it.
+    /// Returns the member limit that the engines impose, if it is lower than the register's own
+    /// limit. The ledger enforces it, because a larger view could never order the reconfiguration
+    /// that ends it.
     pub(crate) fn members_max(&self) -> Option<usize> {
         let bounds = [
             (&self.committee_engine, LEADERLESS_MEMBERS_MAX),
@@ -174,7 +183,7 @@ impl Parameters {
             .find_map(|(engine, most)| is_bound(engine).then_some(most))
     }
 
-    /// The sizes that bytes are checked against.
+    /// Returns the size limits for transactions and batches.
     pub fn bounds(&self) -> Bounds {
         Bounds {
             transaction_bytes_max: self.transaction_bytes_max as usize,
@@ -183,108 +192,111 @@ impl Parameters {
     }
 }
 
-/// One founder: the public file that `key generate` prints.
+/// A founding member, as described by the public file that `key generate` prints.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Founder {
-    /// Its name, for people.
+    /// The member's human-readable name.
     pub name: String,
-    /// Its identity key.
+    /// The member's permanent identity key.
     pub identity: PublicKey,
-    /// Its consensus key of view 0 with both proofs; without one its seat is dead until the next
-    /// view.
+    /// The member's consensus key for view 0, with its proofs. Without one, the seat cannot vote
+    /// until the next view.
     pub consensus: Option<KeyProof>,
-    /// Where members reach it, `host:port`; may be empty and given by `member.toml`.
+    /// The `host:port` at which other members connect to it. If it is empty, `member.toml` can
+    /// supply the address.
     #[serde(default)]
     pub address: String,
 }
 
-/// `genesis.json`.
+/// The contents of `genesis.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Genesis {
-    /// Which rules the ledger follows for ever: 1 to [`GENESIS_VERSION`].
+    /// The version of the ledger's rules, from 1 to [`GENESIS_VERSION`]. It never changes.
     pub version: u8,
-    /// The ledger's name, for people; part of the chain id, so two ledgers of the same founders
-    /// differ.
+    /// The ledger's human-readable name. It is part of the chain ID, so the same founders can
+    /// create distinct ledgers.
     pub name: String,
-    /// When it was made, in microseconds since the Unix epoch.
+    /// The founding time, in microseconds since the Unix epoch.
     pub founded_us: u64,
-    /// What is settled for ever.
+    /// The parameters that all members share.
     #[serde(default)]
     pub parameters: Parameters,
     /// The members of view 0, in seat order.
     pub founders: Vec<Founder>,
-    /// The ledger whose state this one goes on from, where its view is dead.
+    /// The ledger whose state this one inherits, if it replaces a ledger that permanently lost its
+    /// quorum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub successor_of: Option<Predecessor>,
 }
 
-/// Why a genesis document is refused. Its author is at fault.
+/// The reason why a genesis document is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GenesisError {
-    /// Not the expected JSON.
+    /// The document is not valid JSON or has the wrong fields.
     #[error("genesis document: {reason}")]
     Json {
-        /// What the parser says.
+        /// The parser's error message.
         reason: String,
     },
-    /// Made for another version of the program.
+    /// This program does not support the document's version.
     #[error("genesis document of format {got}, this program reads 1 to {GENESIS_VERSION}")]
     Version {
-        /// The version it names.
+        /// The version in the document.
         got: u8,
     },
-    /// A name is empty, too long, or holds control characters.
+    /// A name is empty, is too long or contains control characters.
     #[error("'{text}' is no name: 1 to {NAME_BYTES_MAX} bytes without control characters")]
     Name {
-        /// Its start.
+        /// The first 80 characters of the name.
         text: String,
     },
     /// A parameter is out of range.
     #[error("parameter {field}: {why}")]
     Parameter {
-        /// Which.
+        /// The name of the parameter.
         field: &'static str,
-        /// What it must be.
+        /// A description of the allowed values.
         why: &'static str,
     },
-    /// The rules of views do not hold.
+    /// The rules for views are invalid.
     #[error("parameter views: {0}")]
     Views(#[from] ViewRulesError),
-    /// An address is too long or holds white space or control characters.
+    /// An address is too long or contains whitespace or control characters.
     #[error("founder '{name}': its address is no text of at most {ADDRESS_BYTES_MAX} bytes")]
     Address {
-        /// Whose.
+        /// The founder's name.
         name: String,
     },
-    /// Two founders of a new document listen at one address: only one of them can.
+    /// Two founders have the same address.
     #[error("founder '{name}': its address {address} is another founder's, too")]
     AddressTwice {
-        /// The second of them.
+        /// The name of the second founder.
         name: String,
-        /// Theirs.
+        /// The shared address.
         address: String,
     },
-    /// A founder votes with an identity key, its own or another's: identity keys never vote.
+    /// A founder's consensus key is also some founder's identity key. Identity keys are never
+    /// erased, so they must not be used for voting.
     #[error("founder '{name}': its consensus key is an identity key")]
     IdentityVotes {
-        /// Which.
+        /// The founder's name.
         name: String,
     },
-    /// A founder's key proofs do not hold.
+    /// A proof of a founder's consensus key is invalid.
     #[error("founder '{name}': the proofs of its consensus key do not hold")]
     BadProof {
-        /// Which.
+        /// The founder's name.
         name: String,
     },
-    /// The founders make no view.
+    /// The founders do not form a valid committee.
     #[error("founders: {0}")]
     View(#[from] ViewError),
 }
 
 impl Genesis {
-    /// Reads and checks a document.
+    /// Parses a genesis document and validates it with [`Genesis::check`].
     pub fn from_json(text: &str) -> Result<Self, GenesisError> {
         let genesis: Self = serde_json::from_str(text).map_err(|error| GenesisError::Json {
             reason: error.to_string(),
@@ -293,18 +305,19 @@ impl Genesis {
         Ok(genesis)
     }
 
-    /// The document as people keep it.
+    /// Returns the document as pretty-printed JSON.
     pub fn to_json(&self) -> String {
         let text = serde_json::to_string_pretty(self);
         text.expect("a document of strings and numbers has a JSON form") + "\n"
     }
 
-    /// The chain's name and trust root.
+    /// Returns the chain ID, which identifies the ledger and is the root of trust for all proofs.
     pub fn chain(&self) -> Digest {
         Digest::of(Domain::Chain, self.sign_bytes().as_slice())
     }
 
-    /// Whether members name clients and vote on operations of the application.
+    /// Returns whether this version supports named clients and member votes on application
+    /// operations.
     pub(crate) fn knows_acts(&self) -> bool {
         self.version >= 2
     }
@@ -356,7 +369,8 @@ impl Genesis {
                             .bytes(&proof.certified.0),
                     }
                 });
-        // Sections that only some documents have, each behind its number.
+        // Optional sections follow, each prefixed by its number. A section is omitted if it has its
+        // default value, so older documents keep their chain ID.
         if let Some(predecessor) = &self.successor_of {
             bytes = predecessor.write(bytes);
         }
@@ -369,7 +383,7 @@ impl Genesis {
         }
     }
 
-    /// Whether names, parameters, founders and their proofs hold.
+    /// Validates the version, names, parameters, founders and key proofs.
     pub fn check(&self) -> Result<(), GenesisError> {
         if !(1..=GENESIS_VERSION).contains(&self.version) {
             return Err(GenesisError::Version { got: self.version });
@@ -400,12 +414,14 @@ impl Genesis {
         self.view().map(|_| ()).map_err(GenesisError::View)
     }
 
-    /// Whether no two founders share an address, for who makes a document.
+    /// Checks that no two founders share an address. Call this when creating a document.
     ///
-    /// It is no part of [`Genesis::check`]: a ledger that was founded so runs on where
-    /// `member.toml` says how members are reached, and its document cannot change.
+    /// [`Genesis::check`] does not include this check, because an existing document cannot be
+    /// corrected. Its ledger can still run if `member.toml` overrides the addresses.
     ///
-    /// Errors: [`GenesisError::AddressTwice`].
+    /// # Errors
+    ///
+    /// Returns [`GenesisError::AddressTwice`] for the first repeated address.
     pub fn check_addresses(&self) -> Result<(), GenesisError> {
         let mut taken = BTreeSet::new();
         let mut reached = self.founders.iter().filter(|f| !f.address.is_empty());
@@ -442,7 +458,7 @@ impl Genesis {
         Ok(())
     }
 
-    /// View 0: every founder has a seat, in the document's order.
+    /// Returns view 0, in which every founder has a seat, in the order of the document.
     pub fn view(&self) -> Result<View, ViewError> {
         let seats = self.founders.iter().map(|founder| SeatKey {
             member: MemberId::of(&founder.identity),
@@ -452,7 +468,7 @@ impl Genesis {
         View::new(ViewId(0), chain, seats.collect(), &chain)
     }
 
-    /// The header at height 0: derived, not voted.
+    /// Returns the header of block 0, which is derived from the document and has no certificate.
     pub fn header(&self) -> Header {
         let chain = self.chain();
         Header {

@@ -1,9 +1,11 @@
-//! Headers and the link rule of the chain.
+//! Block headers and the rule that links each header to its parent.
 //!
-//! Source: `docs/reference/formats.md`. In: the decided prefix.
-//! Out: the one header that follows from it. Holds: a header is a pure function of the decided
-//! prefix; its digest binds every field and, through `previous`, every ancestor.
-//! Elsewhere: certificates over header digests (`committee`), execution (`application`).
+//! Members vote on proposals, and each member then computes the header by executing the decided
+//! proposals in height order. A header is therefore a deterministic function of the decided prefix.
+//! Its digest covers every field and, through `previous`, every ancestor, so one certificate
+//! vouches for the whole chain below it.
+//!
+//! The byte layout is in `docs/reference/formats.md`.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,88 +13,90 @@ use super::proposal::FORMAT_VERSION;
 use crate::committee::{Height, ViewId};
 use crate::crypto::{Digest, Domain, Hasher};
 
-/// The size and the root of the receipt log after a block.
+/// The size and Merkle root of the receipt log after a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiptRoot {
-    /// Executed transactions since genesis.
+    /// The number of transactions executed since genesis.
     pub size: u64,
-    /// The RFC 6962 root over their receipts.
+    /// The RFC 6962 Merkle root over their receipts.
     pub root: Digest,
 }
 
-/// A height and the header digest there.
+/// A reference to a block by its height and header digest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
-    /// The height.
+    /// The height of the block.
     pub height: Height,
-    /// The header's digest.
+    /// The digest of the block's header.
     pub digest: Digest,
 }
 
-/// A block's header.
+/// The header of a block, which commits to its ancestors, its body and the results of executing it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
-    /// [`FORMAT_VERSION`].
+    /// The format version, which is always [`FORMAT_VERSION`].
     pub version: u8,
-    /// The chain.
+    /// The chain ID.
     pub chain: Digest,
-    /// The height.
+    /// The position of the block in the chain. Genesis is at height 0.
     pub height: Height,
-    /// The view that ordered it.
+    /// The view whose committee ordered the block.
     pub view: ViewId,
-    /// The header before; zero for genesis.
+    /// The digest of the parent header, or zero for genesis.
     pub previous: Digest,
-    /// The body's root.
+    /// The root hash of the body.
     pub body: Digest,
-    /// The receipt log after this block.
+    /// The state of the receipt log after this block.
     pub receipts: ReceiptRoot,
-    /// The root of the application's authenticated map; only at sealed heights, and only where it
-    /// keeps one.
+    /// The root of the application's authenticated map. It is present only at sealed heights, and
+    /// only if the application has such a map.
     pub state: Option<Digest>,
-    /// Microseconds since the Unix epoch; grows from block to block.
+    /// The block time in microseconds since the Unix epoch. It strictly increases along the chain.
     pub timestamp_us: u64,
-    /// The last checkpoint block; genesis before the first.
+    /// The latest checkpoint block below this one, or genesis if there is none.
     pub checkpoint: Link,
-    /// The last reconfiguration block; genesis before the first.
+    /// The latest reconfiguration block below this one, or genesis if there is none.
     pub reconfiguration: Link,
 }
 
-/// Why a header does not follow another. The chain is unchanged.
+/// The reason why a header is not a valid child of another header.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinkError {
-    /// Heights do not follow each other; nobody's fault. Ask for the gap.
+    /// The heights are not consecutive. This is not a fault, and the caller should fetch the
+    /// missing blocks.
     #[error("height {got} does not follow {tip}")]
     Gap {
-        /// The height before.
+        /// The height of the parent.
         tip: Height,
-        /// The height offered.
+        /// The height of the offered header.
         got: Height,
     },
-    /// Another chain or format. The sender is faulty.
+    /// The header has a different chain ID or format version. The sender is faulty.
     #[error("another chain or format version")]
     OtherChain,
-    /// It names another parent. The sender is faulty.
+    /// The header has a different parent. The sender is faulty.
     #[error("height {height} names parent {got}, the chain has {want}")]
     Parent {
-        /// The height.
+        /// The height of the offered header.
         height: Height,
-        /// The parent it names.
+        /// The parent digest in that header.
         got: Digest,
-        /// The parent we have.
+        /// The digest of our header at the parent's height.
         want: Digest,
     },
-    /// View, time, receipts or back links do not follow from the parent's. The sender is faulty.
+    /// The view, timestamp, receipt log or a back link is inconsistent with the parent. The sender
+    /// is faulty.
     #[error("height {height} does not follow in {field}")]
     Step {
-        /// The height.
+        /// The height of the offered header.
         height: Height,
-        /// Which field.
+        /// The name of the inconsistent field.
         field: &'static str,
     },
 }
 
 impl Header {
-    /// What is certified.
+    /// Returns the header digest, which PERSIST votes sign.
     pub fn digest(&self) -> Digest {
         let mut hasher = Hasher::new(Domain::Header);
         hasher.update(&[self.version]);
@@ -113,7 +117,7 @@ impl Header {
         hasher.finish()
     }
 
-    /// Whether this header may follow `parent`, whose digest is `parent_digest`.
+    /// Checks that this header is a valid child of `parent`, whose digest is `parent_digest`.
     pub fn follows(&self, parent: &Header, parent_digest: &Digest) -> Result<(), LinkError> {
         if self.height != parent.height.next() {
             return Err(LinkError::Gap {
@@ -134,9 +138,10 @@ impl Header {
             digest: *parent_digest,
         };
         let same_log = self.receipts == parent.receipts;
-        // A back link stays, or moves to the block just before: no header can name itself.
+        // A header cannot contain its own digest, so a back link either stays the same or moves to
+        // the parent.
         let moves = |link: &Link, held: &Link| *link == *held || *link == before;
-        // The reconfiguration block is the last of its view, and nothing else ends one.
+        // The view changes exactly after a reconfiguration block.
         let is_next_view = self.view == parent.view.next()
             && before.height > Height(0)
             && self.reconfiguration == before;

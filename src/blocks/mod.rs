@@ -1,9 +1,13 @@
-//! Blocks: proposals, bodies, headers, the link rule, and the one canonical codec.
+//! The data structures of the chain: transactions, proposals, blocks and proofs.
 //!
-//! Source: `docs/reference/formats.md`. In: client groups, batches, control bodies.
-//! Out: digests, headers, proofs. Holds: what is voted is a proposal, what is certified is a
-//! header, and the header follows from the decided prefix alone.
-//! Elsewhere: disk (`storage`), execution (`application`), votes (`committee`).
+//! A client signs a group of transactions ([`SignedGroup`]), and a member collects groups into a
+//! [`Batch`]. The leader puts batches or a control body into a [`Proposal`], on which the committee
+//! votes. Executing the decided proposals in order determines each [`Header`], and a quorum of
+//! signatures over a header is a [`BlockCertificate`]. A [`proof::Proof`] connects a result to a
+//! certificate and, through the [`ViewChain`], to the [`Genesis`] document.
+//!
+//! This module contains only values and stateless checks. The encodings are specified in
+//! `docs/reference/formats.md`.
 
 pub mod body;
 mod chance;

@@ -1,8 +1,4 @@
-//! The outcome of one transaction: a code and bytes.
-//!
-//! Source: `docs/reference/formats.md`. In: a code and bytes from the state machine.
-//! Out: the digest that a receipt holds. Holds: the digest binds both.
-//! Elsewhere: which codes there are (`application`), receipts (`receipts`).
+//! The result of executing one transaction. A receipt commits to it by its digest.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -13,15 +9,16 @@ use crate::crypto::Digest;
 /// The result of one executed transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// 0 where it did what it was to do; else the state machine's reason.
+    /// 0 for success, or an error code that the application defines.
     pub code: u16,
-    /// What it gave back; hex in text.
+    /// The data that the application returned. Text formats encode it as hex.
     #[serde(with = "super::text")]
     pub bytes: Bytes,
 }
 
 impl Outcome {
-    /// What a receipt holds: BLAKE3 over the code, little-endian, and the bytes.
+    /// Returns the digest that the receipt contains: BLAKE3 over the little-endian code and the
+    /// bytes.
     pub fn digest(&self) -> Digest {
         outcome_digest(self.code, &self.bytes)
     }

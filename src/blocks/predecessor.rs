@@ -1,31 +1,31 @@
-//! What a successor ledger names of the one before it.
+//! The link from a successor ledger to the ledger that it replaces.
 //!
-//! Source: `docs/reference/formats.md`, 'Successor of a dead view'.
-//! In: a ledger whose view is dead. Out: a part of the genesis document. Holds: it is part of the
-//! chain id, so a client that pins the successor also pins where it goes on from.
-//! Elsewhere: who makes it (`cli`), the state that is carried over (`node`).
+//! A ledger stops permanently if it loses more than f committee members. Operators can then found a
+//! successor that starts from the last state. The link is part of the successor's chain ID, so a
+//! client that pins that ID also pins the state from which the successor started.
 
 use serde::{Deserialize, Serialize};
 
 use crate::committee::Height;
 use crate::crypto::{Digest, SignBytes};
 
-/// The ledger that a successor goes on from, and where.
+/// The ledger and block from which a successor ledger starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Predecessor {
-    /// Its chain id.
+    /// The chain ID of the old ledger.
     pub chain: Digest,
-    /// The height after which the successor goes on.
+    /// The height of the last block of the old ledger whose effects are inherited.
     pub height: Height,
-    /// The header's digest there.
+    /// The digest of the header at that height.
     pub digest: Digest,
-    /// The digest of what is carried over: the application's state and the names that are used.
+    /// The digest of the inherited state: the application's state and the names that have been
+    /// used.
     pub state_digest: Digest,
 }
 
 impl Predecessor {
-    /// Adds it to what the chain id is made of.
+    /// Appends the link to the bytes that are hashed into the chain ID.
     pub(super) fn write(&self, bytes: SignBytes) -> SignBytes {
         bytes
             .u8(1)

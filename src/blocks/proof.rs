@@ -1,12 +1,17 @@
-//! Offline proofs: files that show what happened to a transaction, or what the state held, from
-//! genesis alone.
+//! Proof files that can be verified offline with only the genesis document.
 //!
-//! Source: `docs/reference/formats.md`. In: a file and the genesis document.
-//! Out: what it proves, or why it proves nothing. Holds: a file holds the steps from genesis to the
-//! view that certified its header, and no others; it has one form, so a change of any byte of it is
-//! refused; nothing is taken from a proof that its certificate does not bind.
-//! Elsewhere: who makes proofs (`node`), paths in the authenticated map (`application`), how views
-//! follow each other (`view_chain`).
+//! A transaction proof shows that a transaction was executed with a given result. A state proof
+//! shows the value of a key at some height. Both contain a header, its certificate, and the
+//! reconfiguration blocks that lead from genesis to the committee that signed it. A Merkle path
+//! then connects the claim to a root in the header.
+//!
+//! Invariants:
+//! - A proof contains exactly the reconfiguration blocks up to the view of its header.
+//! - The JSON has one canonical form, and any other form is rejected.
+//! - Verification returns only facts to which the certified header commits.
+//!
+//! `node` creates proofs, and `application` verifies paths in the authenticated map. The format is
+//! in `docs/reference/formats.md`.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -22,156 +27,163 @@ use super::view_chain::{Step, ViewChain, ViewChainError};
 use crate::committee::{Certificate, CertificateError, Height, Kind, ViewError, ViewId};
 use crate::crypto::{Digest, PublicKey, Verified, Verifier};
 
-/// Bytes of a proof file, at most: the largest group as hex, thousands of steps, and the rest.
+/// The maximum size of a proof file. It has room for the largest group in hex and thousands of view
+/// changes.
 pub const PROOF_BYTES_MAX: usize = 64 << 20;
-/// Bytes of the encoded steps in a proof, at most; a file holds them as hex.
+/// The maximum total size of the encoded view-chain steps in a proof. They take twice as much in
+/// the file, which stores them as hex.
 pub const PROOF_STEPS_BYTES_MAX: usize = 24 << 20;
 
-/// A proof file. The tag names the kind and the version of its format.
+/// A proof file. The JSON field `proof` identifies the kind of proof and its format version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "proof")]
 pub enum Proof {
-    /// What happened to a transaction, and where.
+    /// A proof of a transaction's position and result.
     #[serde(rename = "consortium transaction 1")]
     Transaction(TransactionProof),
-    /// What the state held under a key.
+    /// A proof of a key's value or absence.
     #[serde(rename = "consortium state 1")]
     State(StateProof),
 }
 
-/// Shows that a transaction was executed, where, and with which result.
+/// A proof that a transaction was executed at a given position and with a given result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionProof {
-    /// A certified header at the transaction's height or above.
+    /// A certified header at or above the transaction's height.
     pub header: Header,
-    /// PERSIST votes of a quorum over the header's digest.
+    /// A quorum of PERSIST votes over the header's digest.
     pub certificate: Certificate,
-    /// How the view that certified it came about, from view 1 on; left out in view 0.
+    /// The reconfiguration blocks that start views 1 to the header's view. Omitted in view 0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub views: Vec<Step>,
-    /// The encoded receipt; hex in text.
+    /// The encoded receipt, as hex in JSON.
     #[serde(with = "super::text")]
     pub receipt: Bytes,
-    /// From the receipt's leaf to the root in the header, lowest first.
+    /// The Merkle path from the receipt to the receipt root in the header, lowest node first.
     pub path: Vec<Digest>,
-    /// What the client signed.
+    /// The signed group that contains the transaction.
     pub group: SignedGroup,
-    /// What became of the transaction.
+    /// The result of the transaction.
     pub outcome: Outcome,
 }
 
-/// Shows what the application's authenticated map held under a key, or that it held nothing.
+/// A proof that a key had a given value in the application's authenticated map, or was absent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateProof {
-    /// A certified header with the map's root.
+    /// A certified header that contains the root of the map.
     pub header: Header,
-    /// PERSIST votes of a quorum over the header's digest.
+    /// A quorum of PERSIST votes over the header's digest.
     pub certificate: Certificate,
-    /// How the view that certified it came about, from view 1 on; left out in view 0.
+    /// The reconfiguration blocks that start views 1 to the header's view. Omitted in view 0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub views: Vec<Step>,
-    /// The key; hex in text.
+    /// The key, as hex in JSON.
     #[serde(with = "super::text")]
     pub key: Bytes,
-    /// The path through the map, in the application's format; hex in text.
+    /// The Merkle path for the key in the application's own format, as hex in JSON.
     #[serde(with = "super::text")]
     pub map: Bytes,
 }
 
-/// What a [`TransactionProof`] proves.
+/// The facts that a valid [`TransactionProof`] establishes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proved {
     /// The height at which the transaction was executed.
     pub height: Height,
-    /// The certified height.
+    /// The height of the certified header.
     pub certified: Height,
-    /// The certified header's digest.
+    /// The digest of the certified header.
     pub header: Digest,
-    /// Its place among all executed transactions since genesis, from 0.
+    /// The transaction's zero-based position among all transactions executed since genesis.
     pub sequence: u64,
-    /// Who signed it.
+    /// The key that signed the transaction.
     pub client: PublicKey,
-    /// What the client asked for.
+    /// The transaction as the client signed it.
     pub transaction: Transaction,
-    /// What became of it.
+    /// The result of the transaction.
     pub outcome: Outcome,
 }
 
-/// What a [`StateProof`] proves before the application has checked its path against the root.
+/// The certified state root in a [`StateProof`]. The application must still verify the key's path
+/// against it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProvedRoot {
-    /// The certified height.
+    /// The height of the certified header.
     pub height: Height,
-    /// The certified header's digest.
+    /// The digest of the certified header.
     pub header: Digest,
-    /// The root of the map after that height.
+    /// The root of the map after executing that height.
     pub root: Digest,
 }
 
-/// Why a proof proves nothing. Whoever made or changed the file is at fault, or gave the wrong
-/// genesis document.
+/// The reason why a proof is invalid. Either the file is damaged or forged, or the genesis document
+/// belongs to another ledger.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProofError {
-    /// Not the expected JSON, or over [`PROOF_BYTES_MAX`].
+    /// The file is not the expected JSON or is larger than [`PROOF_BYTES_MAX`].
     #[error("proof file: {reason}")]
     Json {
-        /// What the parser says.
+        /// The parser's error message.
         reason: String,
     },
-    /// It is not, byte for byte, what this program writes for its content.
+    /// The file differs from the canonical JSON for its content, for example because it was
+    /// reformatted.
     #[error("proof file: not the canonical form of its content")]
     NotCanonical,
-    /// The genesis document makes no view.
+    /// The founders in the genesis document do not form a valid committee.
     #[error("genesis document: {0}")]
     View(#[from] ViewError),
-    /// It speaks of another chain or in another format version.
+    /// The header has a different chain ID or format version.
     #[error("the proof is of another chain or format version")]
     OtherChain,
-    /// The file does not show how the view came about that certified it, or shows more.
+    /// The proof has too few or too many reconfiguration blocks for the header's view.
     #[error("certified by view {view}, and its steps lead to view {shown}")]
     OtherView {
-        /// The view of its header.
+        /// The view of the header.
         view: ViewId,
-        /// Where the steps lead.
+        /// The view to which the reconfiguration blocks lead.
         shown: ViewId,
     },
-    /// A step to the view that certified it does not hold.
+    /// One of the reconfiguration blocks is invalid.
     #[error(transparent)]
     ViewChain(#[from] ViewChainError),
-    /// The certificate is not one of PERSIST votes over this header.
+    /// The certificate does not consist of PERSIST votes over this header.
     #[error("the certificate is not of this header")]
     OtherHeader,
-    /// The certificate does not hold.
+    /// The certificate is invalid.
     #[error("certificate: {0}")]
     Certificate(#[from] CertificateError),
-    /// The receipt cannot be read.
+    /// The receipt could not be decoded.
     #[error("receipt: {0}")]
     Receipt(#[from] ReceiptError),
-    /// The path does not lead from the receipt to the certified root.
+    /// The Merkle path does not lead from the receipt to the certified root.
     #[error("the receipt is not in the certified log")]
     NotInLog,
-    /// The receipt speaks of something else.
+    /// The receipt does not match the rest of the proof.
     #[error("the receipt names another {field}")]
     Mismatch {
-        /// What differs.
+        /// The name of the field that differs.
         field: &'static str,
     },
-    /// The client's group cannot be read or its signature does not hold.
+    /// The client's group is malformed or has an invalid signature.
     #[error("{0}")]
     Group(#[from] GroupError),
-    /// The certified header holds no root of an authenticated map.
+    /// The certified header has no state root.
     #[error("the header holds no state root")]
     NoState,
 }
 
 impl Proof {
-    /// Reads a proof file; its content is judged by `verify`.
+    /// Parses a proof file without verifying it.
     pub fn from_json(text: &str) -> Result<Self, ProofError> {
         Self::from_json_with_chance(text).map(|(proof, _)| proof)
     }
 
-    /// As [`Proof::from_json`], with the chance that the file names. No signature covers that:
-    /// compare it with what the group engine states for [`Proof::members_count`].
+    /// Parses a proof file like [`Proof::from_json`], and also returns the error bound that it
+    /// states.
+    ///
+    /// No signature covers the bound. Compare it with the bound that the group engine computes for
+    /// [`Proof::members_count`].
     pub fn from_json_with_chance(text: &str) -> Result<(Self, Option<Chance>), ProofError> {
         #[derive(Deserialize)]
         struct Named {
@@ -197,18 +209,20 @@ impl Proof {
         Ok((proof, chance))
     }
 
-    /// The file.
+    /// Returns the canonical JSON of the proof.
     pub fn to_json(&self) -> String {
         self.to_json_with(None)
     }
 
-    /// The file, which ends with `chance` where there is one.
+    /// Returns the canonical JSON of the proof, ending with the error bound `chance` if there is
+    /// one.
     pub fn to_json_with(&self, chance: Option<Chance>) -> String {
         let text = serde_json::to_string_pretty(&WithChance::new(self, chance));
         text.expect("a proof of strings and numbers has a JSON form") + "\n"
     }
 
-    /// How many members the view lists that certified it, if it holds.
+    /// Returns the number of members in the view that certified the proof. Trust this number only
+    /// after verifying the proof.
     pub fn members_count(&self, genesis: &Genesis) -> usize {
         let opening = match self {
             Self::Transaction(proof) => proof.views.last(),
@@ -219,7 +233,7 @@ impl Proof {
 }
 
 impl TransactionProof {
-    /// Checks everything against the genesis document.
+    /// Verifies the proof against `genesis` and returns the facts that it establishes.
     pub fn verify(
         &self,
         genesis: &Genesis,
@@ -249,7 +263,8 @@ impl TransactionProof {
         }))
     }
 
-    /// The transaction that `receipt` speaks of, when group and outcome are those that it names.
+    /// Checks that the group and outcome match `receipt`, and returns the transaction to which it
+    /// refers.
     fn named_transaction(
         &self,
         receipt: &Receipt,
@@ -275,9 +290,9 @@ impl TransactionProof {
 }
 
 impl StateProof {
-    /// Checks header and certificate against the genesis document.
+    /// Verifies the header and its certificate against `genesis`, and returns the state root.
     ///
-    /// The caller then has the application check `map` for `key` against the root that comes out.
+    /// The caller must then have the application verify `map` for `key` against that root.
     pub fn verify(
         &self,
         genesis: &Genesis,
@@ -294,8 +309,8 @@ impl StateProof {
     }
 }
 
-/// The digest of `header`, when `steps` lead from genesis to the view of which a quorum certified
-/// it.
+/// Checks that `steps` lead from genesis to the header's view and that a quorum of that view
+/// certified the header. Returns the header's digest.
 fn verify_header(
     (header, certificate, steps): (&Header, &Certificate, &[Step]),
     genesis: &Genesis,

@@ -1,10 +1,12 @@
-//! Proposals: what is voted. A proposal names no parent, regency or result, so it keeps its bytes
-//! when a later regency proposes it again.
+//! Proposals, the values on which the committee runs consensus.
 //!
-//! Source: `docs/reference/formats.md`. In: batches or a control body. Out: a digest to vote on.
-//! Holds: the digest binds every field, batches by their digest, the carried certificate by its
-//! own; whether it may be voted for follows from its bytes and the view alone.
-//! Elsewhere: the header that follows from decided proposals (`header`).
+//! A proposal contains no parent hash, regency (leader term) or execution result. Several heights
+//! can therefore be in consensus at once, and a new leader can propose exactly the same bytes
+//! again. The header is computed later, when the decided proposals are executed.
+//!
+//! The validity of a proposal depends only on its bytes, the view and the genesis parameters, so
+//! all correct members agree on it however far their execution has progressed. The byte layout is
+//! in `docs/reference/formats.md`.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -20,103 +22,104 @@ use super::transaction::{CheckedBatch, GroupError};
 use crate::committee::{Certificate, CertificateError, Height, Kind, View, ViewId};
 use crate::crypto::{Check, Digest, Domain, Hasher};
 
-/// The version byte of proposals, headers and bodies.
+/// The format version of proposals, headers and bodies.
 pub const FORMAT_VERSION: u8 = 1;
-/// The encoded bytes of a proposal, at most: one frame of the votes' lane with room for its
-/// envelope.
+/// The maximum size of an encoded proposal. It fits in one frame of the network's vote lane, with
+/// room for the envelope.
 pub const PROPOSAL_BYTES_MAX: usize = 960 << 10;
 
-/// Bytes of all batches that ride inline in one proposal, at most; larger ones are spread and
-/// named.
+/// The maximum total size of the inline batches in one proposal. Larger batches are disseminated
+/// separately and referenced by digest.
 pub const INLINE_BYTES_MAX: usize = 32 << 10;
 
-/// Why nobody may vote for a proposal. Its leader is at fault; nothing changed.
+/// The reason why a proposal is invalid. The leader that signed it is faulty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposalError {
-    /// Another format, chain or view.
+    /// The proposal has a different format version, chain ID or view.
     #[error("another format version, chain or view")]
     OtherChain,
-    /// Made for another height.
+    /// The proposal is for a different height.
     #[error("a proposal for height {got}, not {want}")]
     OtherHeight {
-        /// The height it names.
+        /// The height in the proposal.
         got: Height,
-        /// The height it was offered for.
+        /// The height for which it was proposed.
         want: Height,
     },
-    /// More than [`BLOCK_BATCHES_MAX`] batches.
+    /// The proposal has more than [`BLOCK_BATCHES_MAX`] batches.
     #[error("{got} batches, at most {BLOCK_BATCHES_MAX} are allowed")]
     TooManyBatches {
-        /// How many.
+        /// The number of batches.
         got: usize,
     },
-    /// A batch stands twice.
+    /// A batch appears twice.
     #[error("batch {digest} stands twice")]
     Repeated {
-        /// Which.
+        /// The digest of the repeated batch.
         digest: Digest,
     },
-    /// An inline batch is empty, or they have more than [`INLINE_BYTES_MAX`] bytes.
+    /// An inline batch is empty, or the inline batches together exceed [`INLINE_BYTES_MAX`].
     #[error("inline batches of {bytes} bytes, or an empty one")]
     Inline {
-        /// Bytes of all inline batches.
+        /// The total size of the inline batches.
         bytes: usize,
     },
-    /// A control body is out of bounds, or is one that is never proposed.
+    /// The control body is malformed, or is a genesis body.
     #[error("body: {0}")]
     Body(#[from] BodyError),
-    /// The carried certificate is not a block certificate of this view or the one before, below
-    /// this height; or it is absent after view 0.
+    /// The carried certificate is not a block certificate for a lower height of this view or for
+    /// the block that started the view. It may be absent only in view 0.
     #[error("the carried certificate is not a block certificate of an earlier height")]
     Carried,
-    /// The carried certificate proves nothing.
+    /// The carried certificate is invalid.
     #[error("the carried certificate: {0}")]
     Certificate(#[from] CertificateError),
-    /// An inline batch is wrong.
+    /// An inline batch is invalid.
     #[error("an inline batch: {0}")]
     Batch(#[from] GroupError),
-    /// A control body that does not belong to this view, or that nothing can check yet.
+    /// The control body is not allowed in this view or at this height.
     #[error("a control body that has no place here")]
     Control,
-    /// A checkpoint body proves nothing.
+    /// The checkpoint body is invalid.
     #[error("checkpoint: {0}")]
     Checkpoint(#[from] CheckpointError),
-    /// A reconfiguration that makes no view.
+    /// The reconfiguration body is invalid.
     #[error("reconfiguration: {0}")]
     Reconfiguration(#[from] ReconfigurationError),
-    /// The carried certificate is too old.
+    /// The proposal is too far above the certificate that it carries.
     #[error("ordered from {carried}, more than {most} heights below")]
     TooFarAhead {
-        /// The height it carries a certificate for.
+        /// The height of the carried certificate.
         carried: Height,
-        /// Heights that may be ordered above it.
+        /// The maximum distance, which is the genesis parameter `ahead_max`.
         most: u32,
     },
 }
 
-/// What a leader proposes for one height.
+/// The value that a leader proposes for one height.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
-    /// [`FORMAT_VERSION`].
+    /// The format version, which is always [`FORMAT_VERSION`].
     pub version: u8,
-    /// The chain.
+    /// The chain ID.
     pub chain: Digest,
-    /// The view.
+    /// The view in which the proposal is ordered.
     pub view: ViewId,
-    /// The height.
+    /// The height of the proposed block.
     pub height: Height,
-    /// The leader's clock in microseconds since the Unix epoch.
+    /// The leader's clock, in microseconds since the Unix epoch.
     pub timestamp_us: u64,
-    /// Whether the leader asks for PERSIST votes at this height.
+    /// Whether the leader requests a block certificate (PERSIST votes) for this height.
     pub is_sealed: bool,
-    /// What is ordered.
+    /// The content of the proposed block.
     pub body: Body,
-    /// The newest block certificate that the leader holds; none while that is genesis.
+    /// The leader's latest block certificate, or `None` if no block after genesis is certified. It
+    /// limits how far ordering can run ahead of execution.
     pub carried: Option<Certificate>,
 }
 
 impl Proposal {
-    /// What is voted on.
+    /// Returns the digest that PROPOSE, WRITE and ACCEPT votes sign. It covers every field.
     pub fn digest(&self) -> Digest {
         let mut hasher = Hasher::new(Domain::Proposal);
         hasher.update(&[self.version]);
@@ -132,11 +135,10 @@ impl Proposal {
         hasher.finish()
     }
 
-    /// Whether a member of `view` may vote for it at `height`, as far as its own bytes tell.
+    /// Checks that the proposal is well formed for `height` in `view`. `ahead_max` is the genesis
+    /// parameter of that name.
     ///
-    /// The signatures of the carried certificate ([`Certificate::checks`]), batches that are only
-    /// named, and what a control body must prove are checked elsewhere. `ahead_max` is the genesis
-    /// parameter.
+    /// This verifies no signatures and does not look inside batches. See [`Proposal::checks`].
     pub fn check(&self, view: &View, height: Height, ahead_max: u32) -> Result<(), ProposalError> {
         let is_ours = self.version == FORMAT_VERSION && self.chain == *view.chain();
         if !is_ours || self.view != view.id() {
@@ -157,8 +159,9 @@ impl Proposal {
         }
     }
 
-    /// Everything that decides its validity and needs no state: [`Proposal::check`], and the
-    /// signatures of its inline batches and of its certificate, which are still to be checked.
+    /// Runs all stateless checks, including [`Proposal::check`], and returns the signatures that
+    /// the caller must verify: those of the control body, the carried certificate and the inline
+    /// batches.
     pub fn checks(
         &self,
         view: &View,
@@ -168,7 +171,8 @@ impl Proposal {
     ) -> Result<Vec<Check>, ProposalError> {
         self.check(view, height, ahead_max)?;
         let mut checks = Self::control_checks(&self.body, view, height)?;
-        // Whoever votes in a view holds the certificate of the block that opened it.
+        // A certificate from the previous view is for the block that started this view. Every voter
+        // has already verified that block, so its signatures are not checked again.
         let carried = self.carried.as_ref();
         if let Some(certificate) = carried.filter(|held| held.ballot.view == view.id()) {
             checks.extend(certificate.checks(view)?);
@@ -181,7 +185,8 @@ impl Proposal {
         Ok(checks)
     }
 
-    /// The signatures that a control body brings, where it has a place at `height` of `view`.
+    /// Checks that a control body is allowed at `height` in `view`, and returns the signatures in
+    /// it that the caller must verify.
     pub(crate) fn control_checks(
         body: &Body,
         view: &View,
@@ -221,17 +226,17 @@ impl Proposal {
         Ok(())
     }
 
-    /// Its encoded form.
+    /// Returns the canonical encoding.
     pub fn to_bytes(&self) -> Bytes {
         Bytes::from(codec::encode(self))
     }
 
-    /// Reads an encoded proposal; what depends on chain and view is judged by the replica.
+    /// Decodes a proposal without validating it.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         codec::decode(bytes, PROPOSAL_BYTES_MAX)
     }
 
-    /// The height up to which its leader holds a block certificate.
+    /// Returns the height of the carried certificate, or 0 if there is none.
     pub fn carried_height(&self) -> Height {
         self.carried
             .as_ref()
@@ -252,7 +257,7 @@ fn check_batches(batches: &[BatchRef]) -> Result<(), ProposalError> {
     if bytes > INLINE_BYTES_MAX || inline.clone().any(|length| length == 0) {
         return Err(ProposalError::Inline { bytes });
     }
-    // Bounded before it is hashed: at most `INLINE_BYTES_MAX` bytes.
+    // The size check above limits the hashing below to `INLINE_BYTES_MAX` bytes.
     let mut seen = BTreeSet::new();
     match batches
         .iter()

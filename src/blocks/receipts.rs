@@ -1,9 +1,14 @@
-//! The receipt log: one Merkle tree over a fixed-size receipt per executed transaction.
+//! The receipt log: an append-only Merkle tree with one fixed-size receipt for each executed
+//! transaction.
 //!
-//! Source: RFC 6962 §2.1 and RFC 9162 §2.1, SHA-256.
-//! In: receipts, in order. Out: roots, proofs, verdicts.
-//! Holds: an appended leaf is never moved or changed; only complete nodes are stored, each once.
-//! Elsewhere: where nodes are kept on disk (`storage`), the certificate over a root (`committee`).
+//! Every header contains the size and root of the tree. An inclusion proof against any later
+//! certified header therefore shows a transaction's position and result, even after its block has
+//! been pruned. The tree is the SHA-256 tree of Certificate Transparency (RFC 6962 §2.1 and RFC
+//! 9162 §2.1).
+//!
+//! Invariants:
+//! - A leaf never moves or changes after it is appended.
+//! - Only the roots of complete subtrees are stored, so a stored node never changes.
 
 mod group;
 mod several;
@@ -19,40 +24,42 @@ pub use self::tree::{Frontier, MemoryNodes, Nodes, ReceiptTree};
 pub use self::verify::{verify_consistency, verify_inclusion};
 use crate::crypto::{Digest, Domain, Hasher, PublicKey, sha256};
 
-/// The first byte of an encoded receipt.
+/// The format version, which is the first byte of an encoded receipt.
 pub const RECEIPT_VERSION: u8 = 1;
 
-/// Length of an encoded receipt: version 1, sequence 8, height 8, client 32, client sequence 8,
-/// group 32, index 4, outcome 32.
+/// The size of an encoded receipt. The field sizes are: version 1, sequence 8, height 8, client 32,
+/// client sequence 8, group 32, index 4 and outcome 32.
 pub const RECEIPT_BYTES: usize = 125;
 
-/// Digests in the longest inclusion proof of a tree of up to 2⁶⁴ − 1 leaves.
+/// The maximum number of digests in an inclusion proof, for a tree of up to 2⁶⁴ − 1 leaves.
 pub const INCLUSION_PATH_MAX: usize = 64;
 
-/// Digests in the longest consistency proof.
+/// The maximum number of digests in a consistency proof.
 pub const CONSISTENCY_PATH_MAX: usize = 65;
 
-/// What happened to one transaction, and where.
+/// The position and result of one executed transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// Place among all executed transactions since genesis, from 0: the leaf's index.
+    /// The zero-based position among all transactions executed since genesis, which is also the
+    /// leaf index.
     pub sequence: u64,
-    /// Height of the block that holds it.
+    /// The height of the block that contains the transaction.
     pub height: u64,
-    /// Who signed it.
+    /// The key that signed the transaction.
     pub client: PublicKey,
-    /// The client's name for it.
+    /// The sequence number that the client gave the transaction.
     pub client_sequence: u64,
-    /// Digest of the signed group that holds it.
+    /// The digest of the signed group that contains the transaction.
     pub group: Digest,
-    /// Place in that group, from 0.
+    /// The transaction's zero-based index in that group.
     pub index: u32,
-    /// Digest of its result, see [`outcome_digest`].
+    /// The digest of the result, as computed by [`outcome_digest`].
     pub outcome: Digest,
 }
 
 impl Receipt {
-    /// The leaf's bytes: the version, then the fields in order, integers little-endian.
+    /// Returns the encoding: the version byte, then the fields in order, with little-endian
+    /// integers.
     pub fn to_bytes(&self) -> [u8; RECEIPT_BYTES] {
         let mut bytes = [0; RECEIPT_BYTES];
         bytes[0] = RECEIPT_VERSION;
@@ -66,9 +73,11 @@ impl Receipt {
         bytes
     }
 
-    /// Reads what [`Receipt::to_bytes`] wrote.
+    /// Decodes the output of [`Receipt::to_bytes`].
     ///
-    /// Errors: [`ReceiptError::Length`] and [`ReceiptError::Version`].
+    /// # Errors
+    ///
+    /// Fails if the length or the version byte is wrong.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, ReceiptError> {
         let bytes: &[u8; RECEIPT_BYTES] = bytes
             .try_into()
@@ -87,7 +96,7 @@ impl Receipt {
         })
     }
 
-    /// The hash of this receipt's leaf.
+    /// Returns the receipt's leaf hash.
     pub fn leaf(&self) -> Digest {
         leaf_hash(&self.to_bytes())
     }
@@ -99,75 +108,76 @@ fn field<const N: usize>(bytes: &[u8; RECEIPT_BYTES], from: usize) -> [u8; N] {
     field
 }
 
-/// The digest of a transaction's result: BLAKE3 of the code, little-endian, and the bytes.
+/// Returns the digest of a transaction's result: BLAKE3 over the little-endian code and the bytes.
 pub fn outcome_digest(code: u16, bytes: &[u8]) -> Digest {
     let mut hasher = Hasher::new(Domain::Outcome);
     hasher.update(&code.to_le_bytes()).update(bytes);
     hasher.finish()
 }
 
-/// SHA-256 of 0x00 and the leaf's bytes.
+/// Returns the hash of a leaf: SHA-256 over 0x00 and the leaf's bytes.
 pub fn leaf_hash(leaf: &[u8]) -> Digest {
     sha256(&[&[0], leaf])
 }
 
-/// SHA-256 of 0x01 and two nodes.
+/// Returns the hash of an inner node: SHA-256 over 0x01 and its two children.
 pub fn node_hash(left: &Digest, right: &Digest) -> Digest {
     sha256(&[&[1], left.as_bytes(), right.as_bytes()])
 }
 
-/// The root of a tree without leaves: SHA-256 of nothing.
+/// Returns the root of an empty tree: SHA-256 of the empty string.
 pub fn empty_root() -> Digest {
     sha256(&[])
 }
 
-/// Why bytes are no receipt or a proof cannot be made. Nothing changed in any case.
+/// An error from decoding a receipt or using the receipt tree. The tree is left unchanged.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReceiptError {
-    /// Whoever wrote the bytes is at fault.
+    /// The encoded receipt has the wrong length.
     #[error("a receipt has 125 bytes, not {got}")]
     Length {
-        /// Bytes given.
+        /// The length of the input.
         got: usize,
     },
-    /// Whoever wrote the bytes is at fault, or newer than we are.
+    /// The receipt is corrupt or was written by a newer version.
     #[error("receipt version {got} is not known")]
     Version {
-        /// The first byte.
+        /// The version byte of the input.
         got: u8,
     },
-    /// Whoever wrote the frontier is at fault.
+    /// A frontier has the wrong number of nodes for its size.
     #[error("a frontier of {size} leaves has {need} nodes, not {have}")]
     Edge {
-        /// Leaves stated.
+        /// The stated number of leaves.
         size: u64,
-        /// Nodes given.
+        /// The number of nodes given.
         have: usize,
-        /// Nodes that the size asks for.
+        /// The number of nodes that the size requires.
         need: usize,
     },
-    /// The caller asks beyond the tree.
+    /// The requested index or size is outside the tree.
     #[error("{asked} is beyond a tree of {size} leaves")]
     Range {
-        /// Index or size asked for.
+        /// The requested index or size.
         asked: u64,
-        /// Leaves there are.
+        /// The number of leaves in the tree.
         size: u64,
     },
-    /// The node was never fetched here; nobody's fault.
+    /// A required node is not stored locally, for example because the member started from a
+    /// checkpoint and has not fetched it.
     #[error("the node at level {level}, index {index} is not kept here")]
     Missing {
-        /// Its level.
+        /// The level of the node. Leaves are at level 0.
         level: u8,
-        /// Its index in the level.
+        /// The index of the node within its level.
         index: u64,
     },
-    /// Whoever sent the two nodes is at fault.
+    /// Two fetched nodes do not hash to their parent. The sender is faulty.
     #[error("these are not the children of the node at level {level}, index {index}")]
     Children {
-        /// The level of the node.
+        /// The level of the parent.
         level: u8,
-        /// Its index in the level.
+        /// The index of the parent within its level.
         index: u64,
     },
 }

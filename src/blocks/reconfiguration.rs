@@ -1,10 +1,19 @@
-//! From one view to the next: keys that members offer, and the view that a reconfiguration makes.
+//! Validates reconfiguration blocks and the fresh consensus keys in them.
 //!
-//! Source: SmartChain (Bessani et al., 2020), forgotten keys. In: a reconfiguration body, the view
-//! that ends. Out: signatures to check, the next view. Holds: every seat has a key; at least n − f
-//! are fresh, with both proofs; of the ending view's members at most f carry theirs over.
-//! Elsewhere: whether it answers the right assemble block with the right list, which only the
-//! prefix tells (`consortium::ledger`); who collects keys (`fsm::view`).
+//! Members use a new consensus key in each view and erase the old one. An attacker who later
+//! compromises former committee members therefore cannot fork the chain from an old view. This is
+//! the key-forgetting protocol of SMaRtChain (Bessani et al., 2020). A member that does not provide
+//! a fresh key in time carries over its certified key, so that it cannot block the view change.
+//!
+//! A valid reconfiguration satisfies these rules:
+//! - Every seat has a key.
+//! - At least n − f keys are fresh, each with a proof of possession and a signature by the member's
+//!   identity key.
+//! - At most f members of the ending committee carry a key over, where f is that of the smaller
+//!   committee. The old keys that survive then cannot form a quorum.
+//!
+//! `fsm::view` collects the keys. `consortium::ledger` checks that the block matches the latest
+//! assemble block and the member list, because that depends on state.
 
 use std::collections::BTreeMap;
 
@@ -14,79 +23,79 @@ use super::body::{Listed, NextSeat, Reconfiguration};
 use crate::committee::{KeyProof, MemberId, Opening, SeatKey, Sizes, View, ViewError, ViewId};
 use crate::crypto::{Check, Digest, PublicKey};
 
-/// The call of an assemble block: what a fresh key is made for.
+/// An assemble block's request for fresh keys. Each key's proofs are bound to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Call {
-    /// The view that is to come.
+    /// The ID of the next view.
     pub next: ViewId,
-    /// The assemble block's header digest.
+    /// The digest of the assemble block's header.
     pub assemble: Digest,
 }
 
-/// A member's fresh key for the view that is called, as it sends it to the present committee.
+/// A member's fresh consensus key for the next view, which it sends to the current committee.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NextKey {
-    /// What it was made for.
+    /// The request for which the key was created.
     pub call: Call,
     /// The member's identity key.
     pub identity: PublicKey,
-    /// The key with its proofs.
+    /// The consensus key and its proofs.
     pub proof: KeyProof,
 }
 
 impl NextKey {
-    /// Whose it is.
+    /// Returns the ID of the member that owns the key.
     pub fn member(&self) -> MemberId {
         MemberId::of(&self.identity)
     }
 
-    /// The signatures to check.
+    /// Returns the two signatures that the caller must verify.
     pub fn checks(&self, chain: &Digest) -> [Check; 2] {
         let Call { next, assemble } = self.call;
         self.proof.checks(chain, next, &assemble, &self.identity)
     }
 }
 
-/// Why a reconfiguration makes no view. Its leader is at fault.
+/// The reason why a reconfiguration is invalid. The leader that proposed it is faulty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReconfigurationError {
-    /// It does not follow the present view.
+    /// The new view is not the successor of the current view.
     #[error("view {got} follows, not view {want}")]
     OtherView {
-        /// What it makes.
+        /// The view that the block would start.
         got: ViewId,
-        /// What follows.
+        /// The successor of the current view.
         want: ViewId,
     },
-    /// A seat's member is not on its list.
+    /// A seat is assigned to a member that is not in the block's member list.
     #[error("member {member} has a seat and is not listed")]
     Unlisted {
-        /// Who.
+        /// The unlisted member.
         member: MemberId,
     },
-    /// Fewer than n − f fresh keys.
+    /// There are fewer than n − f fresh keys.
     #[error("{have} fresh keys, {need} are needed")]
     TooFewFresh {
-        /// Fresh keys.
+        /// The number of fresh keys.
         have: usize,
-        /// n − f.
+        /// The required number, n − f.
         need: usize,
     },
-    /// Too many of the ending view's members carry their keys over.
+    /// Too many members of the ending committee carry over their keys.
     #[error("{carried} members of the ending view carry keys over, at most {most} may")]
     TooManyCarried {
-        /// How many do.
+        /// The number of such members.
         carried: usize,
-        /// f of the smaller view.
+        /// The limit, which is f of the smaller committee.
         most: usize,
     },
-    /// The seats make no view.
+    /// The seats do not form a valid committee.
     #[error(transparent)]
     View(#[from] ViewError),
 }
 
 impl Reconfiguration {
-    /// What its fresh keys were made for.
+    /// Returns the request to which the fresh keys must be bound.
     pub fn call(&self) -> Call {
         Call {
             next: self.next,
@@ -102,23 +111,26 @@ impl Reconfiguration {
         ids.zip(&self.members).collect()
     }
 
-    /// The members of the next committee, in the order of seats; [`Reconfiguration::view`] says
-    /// whether each of them is listed.
+    /// Returns the members of the next committee in seat order. Unlisted members are skipped here
+    /// and rejected by [`Reconfiguration::view`].
     pub fn seated(&self) -> impl Iterator<Item = &Listed> {
         let listed = self.listed();
         let seats = self.seats.iter();
         seats.filter_map(move |seat| listed.get(&seat.member).copied())
     }
 
-    /// Whether `member` goes on voting with its certified key.
+    /// Returns whether `member` has a seat and carries over its certified key.
     pub fn carries(&self, member: &MemberId) -> bool {
         let is_it = |seat: &NextSeat| seat.member == *member && seat.fresh.is_none();
         self.seats.iter().any(is_it)
     }
 
-    /// The view that it makes, opened by its own block at `opening`.
+    /// Returns the view that this reconfiguration starts. `opening` identifies the reconfiguration
+    /// block itself.
     ///
-    /// Errors: [`ReconfigurationError::Unlisted`] and [`ReconfigurationError::View`].
+    /// # Errors
+    ///
+    /// Fails if a seated member is not listed or the seats do not form a valid committee.
     pub fn view(&self, chain: &Digest, opening: Opening) -> Result<View, ReconfigurationError> {
         let listed = self.listed();
         let mut seats = Vec::with_capacity(self.seats.len());
@@ -129,14 +141,18 @@ impl Reconfiguration {
             let key = Some(fresh.unwrap_or(certified.admitted).key);
             seats.push(SeatKey { member, key });
         }
-        // The block's own digest is known to nobody before it is made.
+        // The block's digest is a suitable seed because it is not known until the block is built.
         let view = View::new(self.next, *chain, seats, &opening.digest)?;
         Ok(view.opened_by(opening))
     }
 
-    /// The signatures to check, after everything else that its bytes and the view that ends tell.
+    /// Runs all stateless checks against the view `ending`, and returns the key proofs that the
+    /// caller must verify.
     ///
-    /// Errors: [`ReconfigurationError`].
+    /// # Errors
+    ///
+    /// Fails if the block does not start the next view, or violates the rules for seats and fresh
+    /// keys.
     pub fn checks(&self, ending: &View) -> Result<Vec<Check>, ReconfigurationError> {
         let (got, want) = (self.next, ending.id().next());
         if got != want {

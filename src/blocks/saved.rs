@@ -1,29 +1,28 @@
-//! Reads text files as people save them: with a byte-order mark, in UTF-16, or in a code page.
+//! Decodes text files that were saved by editors and spreadsheets.
 //!
-//! Source: the Unicode standard, 23.8 (byte-order marks). In: a file's bytes. Out: its text.
-//! Holds: no character is guessed: what is neither UTF-8 nor UTF-16 is refused with its line.
-//! Elsewhere: what the text says (`genesis`, `proof`, `cli`).
+//! UTF-8 and UTF-16 are accepted, with or without a byte-order mark. Any other encoding, such as
+//! Latin-1, is rejected with a line number, because guessing it could silently change characters.
 
 use std::io;
 
-/// The mark that UTF-8 files of some programs begin with.
+/// The UTF-8 byte-order mark.
 const MARK: &[u8] = &[0xef, 0xbb, 0xbf];
 
-/// Why bytes are no text that can be read here. The file as it was saved is at fault.
+/// The reason why a file could not be decoded as text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodingError {
-    /// It begins like UTF-16 and is none.
+    /// The file starts like UTF-16 but is not valid UTF-16.
     #[error("it begins as UTF-16 and breaks off or goes on as something else; save it as UTF-8")]
     BrokenUtf16,
-    /// A byte that UTF-8 does not have there.
+    /// The file is not valid UTF-8.
     #[error(
         "line {line} holds the byte {byte:#04x}, which is no UTF-8; the file has another encoding, \
          such as Latin-1: save it as UTF-8"
     )]
     Other {
-        /// The line, from 1.
+        /// The line of the first invalid byte, counted from 1.
         line: usize,
-        /// The first byte that is none of UTF-8.
+        /// The first invalid byte.
         byte: u8,
     },
 }
@@ -34,12 +33,15 @@ impl From<EncodingError> for io::Error {
     }
 }
 
-/// The text of a file that holds `bytes`: without a byte-order mark, its lines end with line feeds.
+/// Decodes the contents of a text file and removes any byte-order mark. If lines end with carriage
+/// returns alone, these are converted to line feeds.
 ///
-/// Errors: [`EncodingError`].
+/// # Errors
+///
+/// Fails if the file is neither UTF-8 nor UTF-16.
 pub fn saved_text(bytes: &[u8]) -> Result<String, EncodingError> {
     let text = decoded(bytes)?;
-    // Where no line feed stands at all, lines end as those of old Macs and of some spreadsheets.
+    // Classic Mac OS and some spreadsheets end lines with a carriage return alone.
     Ok(match text.contains('\r') && !text.contains('\n') {
         true => text.replace('\r', "\n"),
         false => text,
@@ -50,7 +52,8 @@ fn decoded(bytes: &[u8]) -> Result<String, EncodingError> {
     match bytes {
         [0xff, 0xfe, rest @ ..] => utf_16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf_16(rest, u16::from_be_bytes),
-        // Documents begin with a character of ASCII, so a zero beside it is half of another's form.
+        // Our documents start with an ASCII character, so a zero byte next to it indicates UTF-16
+        // without a byte-order mark.
         [1..=0x7f, 0, ..] => utf_16(bytes, u16::from_le_bytes),
         [0, 1..=0x7f, ..] => utf_16(bytes, u16::from_be_bytes),
         _ => utf_8(bytes.strip_prefix(MARK).unwrap_or(bytes)),
@@ -79,15 +82,16 @@ fn utf_8(bytes: &[u8]) -> Result<String, EncodingError> {
     }
 }
 
-/// Signs that word processors put in the place of plain ones, and those.
+/// Characters that word processors substitute for ASCII, each group paired with the character that
+/// it replaces.
 const LOOKALIKES: [(&str, &str); 3] = [
     ("\u{a0}\u{2007}\u{202f}\u{3000}", "space"),
     ("“”„‟″＂", "\""),
     ("‘’‚‛′＇", "'"),
 ];
 
-/// Why a line may not say what it seems to say: the first sign in it that only looks like a plain
-/// one. To be asked where the line was refused, since a text may hold any sign.
+/// Describes the first character in `line` that only looks like an ASCII space or quote. Call this
+/// to explain a parse error, because such characters are legal inside values.
 pub fn lookalike(line: &str) -> Option<String> {
     line.chars().find_map(|sign| {
         let (_, plain) = LOOKALIKES.iter().find(|(signs, _)| signs.contains(sign))?;

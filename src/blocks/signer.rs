@@ -1,42 +1,42 @@
-//! Who stands behind an operation, as the ledger tells it to the application.
+//! The authenticated origin of each operation, which the ledger passes to the application.
 //!
-//! In: the keys of a block's clients, and what the register knows of them. Out: [`Signers`].
-//! Holds: it follows from the decided prefix alone; a member's name is nobody else's, ever.
-//! Elsewhere: who lists keys (`membership::register`), who acts on them (`application`).
+//! The ledger looks up each signing key in the member register (`membership::register`). The result
+//! depends only on the decided prefix, so it is the same on all members. A member's name is never
+//! reused, so an application can safely grant rights to names.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::crypto::PublicKey;
 
-/// Who asks for one operation.
+/// The origin of one operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Signer {
-    /// A key that no member lists.
+    /// A key that no member has registered.
     Key(PublicKey),
-    /// A member, by its identity key.
+    /// A member that signed with its identity key.
     Member {
-        /// The key.
+        /// The identity key.
         key: PublicKey,
         /// The member's name.
         member: Arc<str>,
     },
-    /// A key that a member lists as its own.
+    /// A client key that a member has registered as its own.
     Client {
-        /// The key.
+        /// The client's key.
         key: PublicKey,
-        /// The member's name.
+        /// The name of the member that registered it.
         member: Arc<str>,
-        /// What the member calls it.
+        /// The name that the member gave the client.
         name: Arc<str>,
     },
-    /// The members together: a ballot on this operation passed.
+    /// The members collectively, because a vote on the operation passed.
     Vote,
 }
 
 impl Signer {
-    /// The key that signed; none for a vote.
+    /// Returns the signing key, or `None` for a vote.
     pub fn key(&self) -> Option<&PublicKey> {
         match self {
             Self::Key(key) | Self::Member { key, .. } | Self::Client { key, .. } => Some(key),
@@ -44,7 +44,7 @@ impl Signer {
         }
     }
 
-    /// The member that answers for it.
+    /// Returns the name of the member that is responsible for the signer, if there is one.
     pub fn member(&self) -> Option<&str> {
         match self {
             Self::Member { member, .. } | Self::Client { member, .. } => Some(member),
@@ -52,7 +52,7 @@ impl Signer {
         }
     }
 
-    /// `alice` for a member, `alice/billing` for a client of it; none for others.
+    /// Returns `alice` for a member, `alice/billing` for one of its clients, and `None` otherwise.
     pub fn name(&self) -> Option<String> {
         match self {
             Self::Member { member, .. } => Some(member.to_string()),
@@ -62,7 +62,7 @@ impl Signer {
     }
 }
 
-/// Who asks for the operations of one block, and which members there are.
+/// The signers of a block's operations, and the names of the voting members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Signers {
     each: Vec<Signer>,
@@ -70,18 +70,19 @@ pub struct Signers {
 }
 
 impl Signers {
-    /// One signer for each operation, in order, and the names of the members who have a vote.
+    /// Creates the list from one signer for each operation, in order, and the names of the voting
+    /// members.
     pub fn new(each: Vec<Signer>, members: Arc<BTreeSet<Arc<str>>>) -> Self {
         Self { each, members }
     }
 
-    /// Who asks for the operation at `index`; where the host does not say, a key of zeros.
+    /// Returns the signer of the operation at `index`, or an all-zero key if none was supplied.
     pub fn of(&self, index: usize) -> &Signer {
         static NOBODY: Signer = Signer::Key(PublicKey(crate::crypto::Digest::ZERO));
         self.each.get(index).unwrap_or(&NOBODY)
     }
 
-    /// Whether a member who has a vote is called `name`.
+    /// Returns whether `name` is the name of a voting member.
     pub fn is_member(&self, name: &str) -> bool {
         self.members.contains(name)
     }

@@ -1,13 +1,10 @@
-//! Bytes that are hex in text formats and raw in binary ones.
-//!
-//! Source: `docs/reference/formats.md`. In: bytes. Out: their form for serde.
-//! Holds: text is lower-case hex. Elsewhere: digests, keys and signatures do the same by
-//! themselves (`crypto`).
+//! A serde adapter (`#[serde(with = ...)]`) that encodes bytes as lower-case hex in human-readable
+//! formats and as raw bytes in binary formats.
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Writes `bytes`.
+/// Serializes `bytes` as hex or raw bytes, depending on the format.
 pub fn serialize<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
     if serializer.is_human_readable() {
         serializer.serialize_str(&const_hex::encode(bytes))
@@ -16,11 +13,12 @@ pub fn serialize<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S
     }
 }
 
-/// Reads what [`serialize`] wrote.
+/// Deserializes the output of [`serialize`].
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
     if deserializer.is_human_readable() {
         let text = String::deserialize(deserializer)?;
-        // Into room for all of the text, which refuses the `0x` that the library would pass over.
+        // The library skips a `0x` prefix. Sizing the buffer for the whole text makes such input
+        // fail instead.
         let mut bytes = vec![0; text.len() / 2];
         const_hex::decode_to_slice(&text, &mut bytes).map_err(serde::de::Error::custom)?;
         Ok(Bytes::from(bytes))

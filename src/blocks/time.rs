@@ -1,23 +1,20 @@
-//! The time of a block as people write it.
-//!
-//! Source: RFC 3339, the profile of ISO 8601. In: microseconds since the Unix epoch, or text.
-//! Out: the other. Holds: what is written is UTC, has six decimals, and reads back the same.
-//! Elsewhere: where a block's time comes from (`header`).
+//! Converts block timestamps (microseconds since the Unix epoch) to and from RFC 3339 text.
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime, SecondsFormat};
 
-/// The last moment that has a year of four digits.
+/// The last microsecond of the year 9999.
 const LAST_US: u64 = 253_402_300_799_999_999;
 
-/// `2026-12-25T18:14:27.000000Z`; what lies beyond the year 9999 is written as its end.
+/// Formats a timestamp in UTC with six decimals, for example `2026-12-25T18:14:27.000000Z`. Times
+/// after the year 9999 are clamped.
 pub fn write(timestamp_us: u64) -> String {
     let time = DateTime::from_timestamp_micros(timestamp_us.min(LAST_US) as i64);
     let time = time.expect("every year up to 9999 has a date");
     time.to_rfc3339_opts(SecondsFormat::Micros, true)
 }
 
-/// The moment that `text` names: a date, with a time or at its midnight, in UTC unless it has an
-/// offset. None where it is no such text or lies before 1970.
+/// Parses a date with an optional time (default midnight) and an optional offset (default UTC).
+/// Returns `None` if the text is invalid or the time is before 1970.
 pub fn read(text: &str) -> Option<u64> {
     let without_offset = || {
         let text = text.replacen(' ', "T", 1);

@@ -1,9 +1,12 @@
-//! Transactions, the groups that clients sign, and the batches that members spread.
+//! Transactions, the groups in which clients sign them, and the batches in which members
+//! disseminate them.
 //!
-//! Source: `docs/reference/formats.md`. In: operations.
-//! Out: signed groups, batches and their digests. Holds: a group is of one client and is never
-//! split; its signature covers chain, client and the group's digest.
-//! Elsewhere: what an operation does (`application`), whether it executes (`consortium::ledger`).
+//! A client signs up to 256 transactions at once, which spreads the cost of verifying the
+//! signature. The signature covers the chain ID, the client's key and the digest of the group, so
+//! it cannot be replayed on another ledger. A group is never split across batches or blocks.
+//!
+//! Only stateless checks are made here. `consortium::ledger` handles expiry and deduplication. The
+//! byte layout is in `docs/reference/formats.md`.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, Serializer};
@@ -15,83 +18,85 @@ use crate::crypto::{
     Check, Digest, Domain, PublicKey, SecretKey, SignBytes, Signature, Tag, Verified, Verifier,
 };
 
-/// Transactions in one group, at most.
+/// The maximum number of transactions in one group.
 pub const GROUP_TRANSACTIONS_MAX: usize = 256;
-/// Bytes that a group needs beside its operations: counts and fixed fields.
+/// The maximum size of a group's lengths and fixed fields, excluding the operations.
 pub(super) const GROUP_OVERHEAD_BYTES: usize = 8 + GROUP_TRANSACTIONS_MAX * 24;
 
-/// One operation of a client, named by (client, sequence).
+/// One operation from a client. The client's key and `sequence` together identify it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// Names the transaction among the client's; it orders nothing.
+    /// A number that is unique among the client's transactions. It does not imply an execution
+    /// order.
     pub sequence: u64,
-    /// The last height at which it may execute.
+    /// The last height at which the transaction may be executed.
     pub expiry: Height,
-    /// What the application is to do; hex in text.
+    /// The input for the application. Text formats encode it as hex.
     #[serde(with = "super::text")]
     pub operation: Bytes,
 }
 
 impl Transaction {
-    /// What tells a repeat from a conflict: the digest of the operation.
+    /// Returns the digest of the operation. If a sequence number is reused, the digest
+    /// distinguishes a retry from a conflict.
     pub fn digest(&self) -> Digest {
         Digest::of(Domain::Operation, &self.operation)
     }
 }
 
-/// Transactions of one client under one signature.
+/// Transactions from one client, with one signature over all of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignedGroup {
-    /// The client's public key, which is its name.
+    /// The public key that identifies the client.
     pub client: PublicKey,
-    /// The encoded transactions; hex in text.
+    /// The encoded transactions. Text formats encode them as hex.
     #[serde(with = "super::text")]
     pub bytes: Bytes,
-    /// The client's signature over chain, client and the digest of `bytes`.
+    /// The client's signature over the chain ID, `client` and the digest of `bytes`.
     pub signature: Signature,
 }
 
-/// Why a group is refused. Its client is at fault; nothing was taken in.
+/// The reason why a group is invalid. None of its transactions is accepted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
-    /// It cannot be decoded.
+    /// The group could not be decoded.
     #[error("group: {0}")]
     Decode(#[from] DecodeError),
-    /// No transaction, or more than [`GROUP_TRANSACTIONS_MAX`].
+    /// The group is empty or has more than [`GROUP_TRANSACTIONS_MAX`] transactions.
     #[error("a group has 1 to {GROUP_TRANSACTIONS_MAX} transactions, not {count}")]
     Count {
-        /// How many.
+        /// The number of transactions.
         count: usize,
     },
     /// An operation is empty.
     #[error("transaction {index} of the group is empty")]
     Empty {
-        /// Which.
+        /// The index of the transaction in the group.
         index: usize,
     },
-    /// An operation is over the bound of the genesis document.
+    /// An operation exceeds the genesis parameter `transaction_bytes_max`.
     #[error("transaction {index} has {bytes} bytes, at most {most} are allowed")]
     TooLong {
-        /// Which.
+        /// The index of the transaction in the group.
         index: usize,
-        /// Its bytes.
+        /// The size of the operation in bytes.
         bytes: usize,
-        /// The bound.
+        /// The limit in bytes.
         most: usize,
     },
-    /// One sequence stands twice in the group.
+    /// Two transactions in the group have the same sequence number.
     #[error("sequence {sequence} stands twice in the group")]
     Repeated {
-        /// The sequence.
+        /// The repeated sequence number.
         sequence: u64,
     },
-    /// The signature does not hold.
+    /// The client's signature is invalid.
     #[error("the client's signature does not hold")]
     BadSignature,
 }
 
 impl SignedGroup {
-    /// Signs `transactions` for `chain`.
+    /// Encodes `transactions` and signs them for the ledger `chain`.
     pub fn sign(chain: &Digest, secret: &SecretKey, transactions: &[Transaction]) -> Self {
         let bytes = Bytes::from(codec::encode(&transactions));
         let client = secret.public();
@@ -103,17 +108,18 @@ impl SignedGroup {
         }
     }
 
-    /// What names the group's bytes.
+    /// Returns the digest of the encoded transactions.
     pub fn digest(&self) -> Digest {
         Digest::of(Domain::Group, &self.bytes)
     }
 
-    /// The signature to check.
+    /// Returns the signature check that authenticates the group on the ledger `chain`.
     pub fn check(&self, chain: &Digest) -> Check {
         self.check_of(chain, &self.digest())
     }
 
-    /// What it decodes to and the signature to check; its bytes are hashed once for both.
+    /// Decodes the group and returns it with the signature that the caller must verify. The bytes
+    /// are hashed only once.
     pub(crate) fn open(
         &self,
         chain: &Digest,
@@ -137,7 +143,8 @@ impl SignedGroup {
         }
     }
 
-    /// The transactions, after every check that needs no state and no signature.
+    /// Decodes the transactions and checks their count, sizes and sequence numbers. The signature
+    /// is not verified.
     pub fn transactions(&self, bounds: &Bounds) -> Result<Vec<Transaction>, GroupError> {
         let transactions: Vec<TransactionIn> =
             codec::decode(&self.bytes, bounds.group_bytes_max())?;
@@ -174,36 +181,37 @@ fn statement(chain: &Digest, client: &PublicKey, group: &Digest) -> SignBytes {
         .digest(group)
 }
 
-/// A group that was decoded and whose signature holds.
+/// A decoded group of transactions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// The client.
+    /// The key that signed the group.
     pub client: PublicKey,
-    /// What names the signed bytes.
+    /// The digest of the signed bytes.
     pub digest: Digest,
-    /// The transactions, in order.
+    /// The transactions in execution order.
     pub transactions: Vec<Transaction>,
 }
 
-/// Groups that one member admitted and spreads together.
+/// Groups that one member admitted and disseminates together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
-    /// The groups, in order.
+    /// The groups in execution order.
     pub groups: Vec<SignedGroup>,
 }
 
-/// A batch's bytes with their digest and what they decode to; made only when all of it holds.
+/// A well-formed batch, with its encoding and digest. [`CheckedBatch::verify`] also verifies its
+/// signatures.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckedBatch {
-    /// What names the bytes.
+    /// The digest of `bytes`, by which proposals refer to the batch.
     pub digest: Digest,
     /// The encoded [`Batch`].
     pub bytes: Bytes,
-    /// The groups.
+    /// The decoded groups.
     pub groups: Vec<Group>,
 }
 
-/// A [`Transaction`] in the bytes that hold it: an operation is copied only where it leaves them.
+/// A [`Transaction`] that borrows its operation from the encoded group, to avoid a copy.
 #[derive(Serialize, Deserialize)]
 struct TransactionIn<'a> {
     sequence: u64,
@@ -222,7 +230,7 @@ impl TransactionIn<'_> {
     }
 }
 
-/// A [`SignedGroup`] in the bytes that hold it.
+/// A [`SignedGroup`] that borrows from the encoded batch.
 #[derive(Serialize, Deserialize)]
 struct SignedGroupIn<'a> {
     client: PublicKey,
@@ -241,7 +249,7 @@ impl SignedGroupIn<'_> {
     }
 }
 
-/// A [`Batch`] in its bytes.
+/// A [`Batch`] that borrows from its encoding.
 #[derive(Serialize, Deserialize)]
 struct BatchIn<'a> {
     #[serde(borrow)]
@@ -253,7 +261,7 @@ fn as_bytes<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Err
 }
 
 impl CheckedBatch {
-    /// Decodes `bytes` and gives the signatures that remain to be checked.
+    /// Decodes a batch and returns it with the signatures that the caller must verify.
     pub fn decode(
         bytes: Bytes,
         chain: &Digest,
@@ -282,7 +290,7 @@ impl CheckedBatch {
         ))
     }
 
-    /// Decodes `bytes` and checks every signature.
+    /// Decodes a batch and verifies all of its signatures.
     pub fn verify(
         bytes: Bytes,
         chain: &Digest,
@@ -296,7 +304,7 @@ impl CheckedBatch {
         Ok(Verified::vouch(batch))
     }
 
-    /// Transactions in it.
+    /// Returns the total number of transactions in the batch.
     pub fn transactions_count(&self) -> usize {
         self.groups
             .iter()

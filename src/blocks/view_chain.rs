@@ -1,11 +1,16 @@
-//! The view chain: how each committee came about, from genesis on.
+//! The view chain, which proves the current committee to a verifier that trusts only genesis.
 //!
-//! Source: `docs/reference/formats.md`, 'View chain'.
-//! In: the genesis document, reconfiguration blocks in order with their certificates.
-//! Out: the view that each of them made, or which step does not hold.
-//! Holds: a view is taken over only when a quorum of the view before certified the block that makes
-//! it, and with it every step before; a refused walk changes nothing.
-//! Elsewhere: which blocks make a view (`consortium::ledger`), who keeps them (`node`).
+//! Each view (an epoch with a fixed committee) ends with a reconfiguration block that defines the
+//! next committee and is certified by the current one. A verifier follows these blocks from view 0
+//! and needs none of the blocks between them. Light clients, offline proofs and bootstrap all rely
+//! on this.
+//!
+//! Invariants:
+//! - A view is accepted only if a quorum of the previous, already accepted view certified the block
+//!   that starts it.
+//! - A failed walk leaves the chain unchanged.
+//!
+//! The encoding is in `docs/reference/formats.md`.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -20,35 +25,39 @@ use crate::committee::{
 };
 use crate::crypto::{Check, Digest, PublicKey, Verifier};
 
-/// Steps that are walked at once, at most; whoever has more walks them in stretches.
+/// The maximum number of steps in one call to [`ViewChain::walk`]. Verify a longer chain in several
+/// calls.
 pub const STEPS_MAX: usize = 16_384;
-/// Bytes of an encoded step, at most: the largest body, its header and a certificate.
+/// The maximum size of an encoded step: the largest body, plus a header and a certificate.
 pub const STEP_BYTES_MAX: usize = PROPOSAL_BYTES_MAX + (64 << 10);
-/// Signatures that are checked as one.
+/// The number of signatures that are collected before they are verified as a batch.
 const GROUP: usize = 512;
 
-/// One step of the view chain: the block that ended a view and made the next.
+/// One step of the view chain: a certified reconfiguration block.
 ///
-/// In text it is the hex of its encoding, so it has one form there too.
+/// Text formats store a step as the hex of its binary encoding, so that it has a single canonical
+/// form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The block's header.
+    /// The header of the reconfiguration block.
     pub header: Header,
-    /// Its body.
+    /// The body, which defines the next view.
     pub body: Reconfiguration,
-    /// PERSIST votes of a quorum of the view that ends, over the header's digest.
+    /// A quorum of PERSIST votes from the ending view over the header's digest.
     pub certificate: Certificate,
 }
 
 impl Step {
-    /// Its canonical bytes.
+    /// Returns the canonical encoding.
     pub fn to_bytes(&self) -> Vec<u8> {
         codec::encode(&(&self.header, &self.body, &self.certificate))
     }
 
-    /// Reads canonical bytes; what they say is judged by [`ViewChain::walk`].
+    /// Decodes a step. Use [`ViewChain::walk`] to verify it.
     ///
-    /// Errors: [`DecodeError`].
+    /// # Errors
+    ///
+    /// Fails if `bytes` is too long or is not a canonical encoding.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (header, body, certificate) = codec::decode(bytes, STEP_BYTES_MAX)?;
         Ok(Self {
@@ -73,92 +82,94 @@ impl<'de> Deserialize<'de> for Step {
     }
 }
 
-/// Which view does not follow, and why. Whoever made or relayed the steps is at fault.
+/// An invalid step in the view chain. The party that created or relayed it is faulty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("view {view}: {why}")]
 pub struct ViewChainError {
-    /// The view that the step should have made.
+    /// The view that the step should have started.
     pub view: ViewId,
-    /// Why it does not.
+    /// The reason why the step is invalid.
     pub why: StepError,
 }
 
-/// Why a step makes no view.
+/// The reason why a step of the view chain is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StepError {
-    /// There are more than [`STEPS_MAX`].
+    /// More than [`STEPS_MAX`] steps were given at once.
     #[error("more than {STEPS_MAX} steps at once")]
     TooMany,
-    /// It speaks of another chain or in another format version.
+    /// The header has a different chain ID or format version.
     #[error("its block is of another chain or format version")]
     OtherChain,
-    /// A step is missing or out of its place.
+    /// A step is missing or out of order.
     #[error("its block is of view {got}, not of the view before")]
     OtherView {
-        /// The view of the block.
+        /// The view in the block's header.
         got: ViewId,
     },
-    /// The block does not name the one that opened its view, or does not stand above it.
+    /// The header does not link to the block that started its view, or is not above that block.
     #[error("its block does not name the block that opened the view before")]
     OtherOpening,
-    /// The body is not the one that the header binds.
+    /// The body does not match the body root in the header.
     #[error("its body is not what its header binds")]
     OtherBody,
-    /// The certificate is not one of PERSIST votes over this header.
+    /// The certificate does not consist of PERSIST votes over this header.
     #[error("its certificate is not of its header")]
     OtherHeader,
-    /// The certificate does not hold in the view before.
+    /// The certificate is not valid for the ending view.
     #[error("its certificate: {0}")]
     Certificate(#[from] CertificateError),
-    /// The body breaks a bound or names something twice.
+    /// The body exceeds a size limit or contains a duplicate.
     #[error("its body: {0}")]
     Body(#[from] BodyError),
-    /// The body makes no view.
+    /// The body does not define a valid next view.
     #[error("its body: {0}")]
     Reconfiguration(#[from] ReconfigurationError),
-    /// A fresh key lacks a proof that holds.
+    /// A proof of a fresh key is invalid.
     #[error("its body: a key proof does not hold")]
     KeyProof,
 }
 
-/// A view, and who sits in it.
+/// A view, together with the identities of its committee members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seated {
     /// The committee and its consensus keys.
     pub view: View,
-    /// Identity keys and names, in the order of seats.
+    /// The members' identity keys and names, in seat order.
     pub members: Vec<(PublicKey, String)>,
 }
 
 impl Seated {
-    /// The identity key of `member`, where it sits here.
+    /// Returns the identity key of `member` if it has a seat in this view.
     pub fn identity(&self, member: &MemberId) -> Option<PublicKey> {
         Some(self.at(self.view.seat_of(member)?)?.0)
     }
 
-    /// The identity key and the name of who sits at `seat`.
+    /// Returns the identity key and name of the member in `seat`.
     pub fn at(&self, seat: Seat) -> Option<(PublicKey, &str)> {
         let (identity, name) = self.members.get(seat.index())?;
         Some((*identity, name))
     }
 }
 
-/// Every view that is proved, from genesis on.
+/// The verified views of a ledger, starting with view 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ViewChain {
-    /// What the blocks of view 0 name as the last reconfiguration.
+    /// The genesis block, to which headers of view 0 link as their latest reconfiguration.
     genesis: Link,
-    /// By view id; never empty.
+    /// Indexed by view ID and never empty.
     seated: Vec<Seated>,
-    /// How many members the newest view lists, seated or not.
+    /// The number of members in the newest view, including those without a seat.
     members_count: usize,
     signatures: u64,
 }
 
 impl ViewChain {
-    /// The chain of view 0 alone.
+    /// Creates a chain that contains only view 0.
     ///
-    /// Errors: [`ViewError`] where the founders make no view.
+    /// # Errors
+    ///
+    /// Fails if the founders do not form a valid committee.
     pub fn of(genesis: &Genesis) -> Result<Self, ViewError> {
         let founders = genesis.founders.iter();
         let members = founders.map(|founder| (founder.identity, founder.name.clone()));
@@ -177,18 +188,18 @@ impl ViewChain {
         })
     }
 
-    /// The newest view.
+    /// Returns the newest verified view.
     pub fn newest(&self) -> &Seated {
         self.seated.last().expect("view 0 is there from the start")
     }
 
-    /// View `id`, where it is proved.
+    /// Returns view `id` if it has been verified.
     pub fn get(&self, id: ViewId) -> Option<&Seated> {
         self.seated.get(usize::try_from(id.0).ok()?)
     }
 
-    /// The view that may have certified a block at `height` under the id `id`: above the block that
-    /// opened it, and not above the one that ended it, where that is known.
+    /// Returns view `id` if it could have certified a block at `height`. The height must be above
+    /// the block that started the view, and not above the block that ended it, if that is known.
     pub fn certifier(&self, id: ViewId, height: Height) -> Option<&Seated> {
         let seated = self.get(id)?;
         let next = self.get(id.next());
@@ -197,25 +208,26 @@ impl ViewChain {
         (is_above && !is_ended).then_some(seated)
     }
 
-    /// The chain.
+    /// Returns the chain ID.
     pub fn chain(&self) -> &Digest {
         self.newest().view.chain()
     }
 
-    /// How many members the newest view lists, seated or not.
+    /// Returns the number of members in the newest view, including those without a seat.
     pub fn members_count(&self) -> usize {
         self.members_count
     }
 
-    /// Signatures that were checked on the way.
+    /// Returns the number of signatures verified by successful walks.
     pub fn signatures(&self) -> u64 {
         self.signatures
     }
 
-    /// Walks on from the newest view along `steps`.
+    /// Verifies `steps`, starting at the newest view, and appends the views that they start.
     ///
-    /// Errors: [`ViewChainError`], which names the first view that does not follow; then nothing
-    /// changes.
+    /// # Errors
+    ///
+    /// Returns the first invalid step. No view is appended in that case.
     pub fn walk(&mut self, steps: &[Step], verifier: &Verifier) -> Result<(), ViewChainError> {
         let known = self.seated.len();
         let walked = self.follow(steps, verifier);
@@ -230,7 +242,8 @@ impl ViewChain {
         walked.map(|_| ())
     }
 
-    /// Takes the steps over, and then checks their signatures in groups.
+    /// Appends the views tentatively while verifying their signatures in batches. Returns the
+    /// number of signatures.
     fn follow(&mut self, steps: &[Step], verifier: &Verifier) -> Result<u64, ViewChainError> {
         let first = self.newest().view.id().next();
         if steps.len() > STEPS_MAX {
@@ -243,7 +256,8 @@ impl ViewChain {
             let wrong = |why| ViewChainError { view, why };
             let looked = self.look(&self.newest().view, step);
             if looked.is_err() {
-                // A signature before it may be what is wrong, and the first fault is named.
+                // An earlier step may have an invalid signature, and the error must name the first
+                // invalid step.
                 group.settle(verifier)?;
             }
             let (seated, checks) = looked.map_err(wrong)?;
@@ -257,10 +271,12 @@ impl ViewChain {
         Ok(group.count)
     }
 
-    /// Whether `step` holds in the view that it ends, which is proved here; nothing changes. Where
-    /// another step was walked there, one quorum has signed two.
+    /// Verifies `step` against the view that it ends, without changing the chain. If the step is
+    /// valid but differs from the one already accepted there, that committee has certified a fork.
     ///
-    /// Errors: [`ViewChainError`], also where the view that it ends is not proved here.
+    /// # Errors
+    ///
+    /// Fails if the step is invalid or the view that it ends has not been verified.
     pub fn examine(&self, step: &Step, verifier: &Verifier) -> Result<(), ViewChainError> {
         let got = step.header.view;
         let view = got.next();
@@ -273,7 +289,8 @@ impl ViewChain {
         group.settle(verifier)
     }
 
-    /// The view that `step` makes of `ending`, and the signatures that are still to be checked.
+    /// Runs the structural checks on `step`. Returns the view that follows `ending` and the
+    /// signatures that remain to be verified.
     fn look(&self, ending: &View, step: &Step) -> Result<(Seated, StepChecks), StepError> {
         let Step {
             header,
@@ -312,12 +329,13 @@ impl ViewChain {
         Ok((Seated { view, members }, StepChecks { votes, keys }))
     }
 
-    /// The block that opened view `id`, where that view is proved; genesis for view 0.
+    /// Returns the block that started view `id` (genesis for view 0), if that view has been
+    /// verified.
     pub fn opened(&self, id: ViewId) -> Option<Link> {
         Some(self.opened_by(&self.get(id)?.view))
     }
 
-    /// What blocks of a view name as the last reconfiguration.
+    /// Returns the block to which headers of `view` link as their latest reconfiguration.
     fn opened_by(&self, view: &View) -> Link {
         let Opening { height, digest } = view.opening();
         match view.id() {
@@ -327,16 +345,16 @@ impl ViewChain {
     }
 }
 
-/// The signatures in a step.
+/// The signatures in one step.
 struct StepChecks {
     votes: Vec<Check>,
     keys: Vec<Check>,
 }
 
-/// Signatures of several steps, checked as one.
+/// The signatures of several steps, collected for batch verification.
 #[derive(Default)]
 struct Group {
-    /// Whose they are: the view, votes, key proofs.
+    /// For each step in `checks`: its view, its number of votes and its number of key proofs.
     parts: Vec<(ViewId, usize, usize)>,
     checks: Vec<Check>,
     count: u64,
@@ -349,7 +367,8 @@ impl Group {
         self.checks.extend(keys);
     }
 
-    /// Checks what is there; as error the first step with a signature that does not hold.
+    /// Verifies and clears the collected signatures. The error names the first step with an invalid
+    /// signature.
     fn settle(&mut self, verifier: &Verifier) -> Result<(), ViewChainError> {
         let (parts, checks) = (
             std::mem::take(&mut self.parts),

@@ -1,9 +1,7 @@
-//! The parameters of views: when committees change and how they are drawn.
+//! The rules for when committees rotate and how they are sampled.
 //!
-//! Source: `docs/reference/formats.md`, genesis document. In: the document, votes of the members.
-//! Out: how many blocks a view lasts, how long keys are waited for, the risk of a draw.
-//! Holds: what is checked draws a committee of some size. Elsewhere: who votes for a change
-//! (`membership::register`), who obeys it (`fsm::view`).
+//! The genesis document sets the initial rules, and members can change them by vote
+//! (`membership::register`).
 
 use std::num::NonZeroU64;
 
@@ -11,23 +9,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::committee::{EVERYONE_BELOW, Risk, RiskError, SEATS_MAX};
 
-/// The shortest rotation: a hand-over takes a few blocks itself.
+/// The minimum rotation period, because the hand-over between views itself takes a few blocks.
 pub const ROTATION_BLOCKS_MIN: u32 = 8;
-/// The longest rotation and the longest wait for keys.
+/// The upper limit for `rotation_blocks` and `assemble_blocks`.
 pub const VIEW_BLOCKS_MAX: u32 = 100_000_000;
 
-/// What the members may change by vote; a change holds from the next view on.
+/// The rules for rotating and sampling committees. A change by vote takes effect in the next view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ViewRules {
-    /// Blocks after which a view gives way to the next; 0 for never by count alone.
+    /// Start a new view, with fresh keys, after this many blocks. 0 disables periodic rotation.
     pub rotation_blocks: u32,
-    /// Blocks after an assemble block within which its committee must answer; then another one is
-    /// ordered.
+    /// The number of blocks for which to wait for the next committee's keys. If too few keys have
+    /// arrived by then, a new assemble block is ordered.
     pub assemble_blocks: u32,
-    /// What is assumed of the members when a committee is drawn.
+    /// The assumed fractions of faulty members and the accepted probability of a bad committee.
+    /// They determine the size of a sampled committee.
     pub risk: Risk,
-    /// Where fewer members may be drawn all of them sit.
+    /// If there are fewer eligible members than this, all of them form the committee. Otherwise it
+    /// is a random sample.
     pub everyone_below: u32,
 }
 
@@ -46,34 +46,34 @@ impl Default for ViewRules {
     }
 }
 
-/// Why rules are refused. Whoever wrote them is at fault.
+/// The reason why view rules are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ViewRulesError {
-    /// A view would be shorter than its hand-over, or last for ever.
+    /// `rotation_blocks` is out of range.
     #[error("rotation_blocks is 0 or {ROTATION_BLOCKS_MIN} to {VIEW_BLOCKS_MAX}, not {got}")]
     Rotation {
-        /// What is asked for.
+        /// The rejected value.
         got: u32,
     },
-    /// Nobody could answer in time, or a missing answer would never count.
+    /// `assemble_blocks` is out of range.
     #[error("assemble_blocks is 1 to {VIEW_BLOCKS_MAX}, not {got}")]
     Assemble {
-        /// What is asked for.
+        /// The rejected value.
         got: u32,
     },
-    /// More would sit than a committee has seats.
+    /// `everyone_below` is 0 or exceeds the maximum committee size.
     #[error("everyone_below is 1 to {SEATS_MAX}, not {got}")]
     Everyone {
-        /// What is asked for.
+        /// The rejected value.
         got: u32,
     },
-    /// No committee bears what is assumed.
+    /// The risk parameters are invalid.
     #[error("risk: {0}")]
     Risk(#[from] RiskError),
 }
 
 impl ViewRules {
-    /// Whether views under these rules can be made.
+    /// Checks that all values are within their allowed ranges.
     pub fn check(&self) -> Result<(), ViewRulesError> {
         let got = self.rotation_blocks;
         if got != 0 && !(ROTATION_BLOCKS_MIN..=VIEW_BLOCKS_MAX).contains(&got) {

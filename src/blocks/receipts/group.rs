@@ -1,10 +1,9 @@
-//! What binds the results of one group to one certificate.
+//! Proves the results of all transactions in a group against one certified header.
 //!
-//! Source: `docs/reference/formats.md`, receipts. In: what a member tells, headers,
-//! a path. Out: whether a certified header binds it.
-//! Holds: a client rebuilds each receipt from what it signed and what it is told, so height, place
-//! in the block, block and result are all proved or nothing is.
-//! Elsewhere: the certificate (`committee`), offline proofs of one transaction (`blocks::proof`).
+//! The client rebuilds each receipt from the group that it signed and the results that a member
+//! reports, and checks one combined Merkle path. This verifies the height, the position in the
+//! block, the block's digest and the result of each transaction together. `blocks::proof` has the
+//! self-contained offline proof of a single transaction.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,60 +12,62 @@ use crate::blocks::Header;
 use crate::committee::Height;
 use crate::crypto::{Digest, PublicKey};
 
-/// Headers in one [`GroupProof`], at most.
+/// The maximum number of headers in one [`GroupProof`].
 pub const GROUP_HEADERS_MAX: usize = 64;
 
-/// Binds results of one group, whose digest and client the reader knows, to a certified header.
+/// A proof that connects the results of a group to a certified header. The verifier must already
+/// know the group's digest and client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupProof {
-    /// Headers one behind the other: from the one before the lowest block with a result up to the
-    /// certified one, at most [`GROUP_HEADERS_MAX`].
+    /// Consecutive headers, from the parent of the lowest block with a result to the certified
+    /// header. There are at most [`GROUP_HEADERS_MAX`].
     pub headers: Vec<Header>,
-    /// Executed transactions that are not in the path, by their places in the group: another group
-    /// had them before, or their blocks lie too far below.
+    /// The indexes in the group of executed transactions that this proof does not cover, because
+    /// they were first executed in another group or their blocks are too far back.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<u32>,
-    /// The path of all other executed ones, see [`verify_several`].
+    /// The combined Merkle path for the remaining executed transactions. See [`verify_several`].
     pub path: Vec<Digest>,
 }
 
-/// What a member tells of one transaction of a group.
+/// A member's unverified report about one transaction in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Told {
-    /// Its place in the group, from 0.
+    /// The transaction's zero-based index in the group.
     pub place: u32,
-    /// The client's name for it.
+    /// The sequence number that the client gave the transaction.
     pub sequence: u64,
-    /// The block that executed it.
+    /// The height of the block that executed it.
     pub height: Height,
-    /// Its place among that block's executed transactions.
+    /// Its index among the transactions that the block executed.
     pub index: u32,
-    /// The digest of its whole result.
+    /// The digest of its complete result.
     pub outcome: Digest,
 }
 
-/// Why a [`GroupProof`] proves nothing. Whoever made it or told the results is at fault.
+/// The reason why a [`GroupProof`] is invalid. The member that sent it is faulty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupProofError {
-    /// The headers do not follow each other up to the certified one, or are too many.
+    /// There are too few or too many headers, or they do not form a chain that ends at the
+    /// certified header.
     #[error("its headers do not lead to the certified one")]
     Headers,
-    /// No header shows a block of that height with so many transactions.
+    /// The headers do not include a block with a transaction at the reported position.
     #[error("no block {height} with a transaction {index} leads to the certified one")]
     Place {
-        /// The height told.
+        /// The reported height.
         height: Height,
-        /// The place in the block told.
+        /// The reported index in the block.
         index: u32,
     },
-    /// A result is not the one in the log, or the path is wrong.
+    /// A reported result differs from the receipt log, or the path is wrong.
     #[error("its results are not those of the certified log")]
     NotInLog,
 }
 
 impl GroupProof {
-    /// The digest of the block of each of `told`, when all of them are what the header with the
-    /// digest `certified` binds for `group` of `client`.
+    /// Verifies the reports `told` about `client`'s group against the header digest `certified`.
+    /// Returns the digest of the block that executed each reported transaction.
     pub fn check(
         &self,
         (client, group): (&PublicKey, &Digest),

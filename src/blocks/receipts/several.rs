@@ -1,8 +1,8 @@
-//! One path for several leaves: each subtree that holds none of them is in it as one hash.
+//! Merkle multiproofs: one path that proves several leaves of an RFC 9162 tree.
 //!
-//! Source: the tree of RFC 9162 §2.1.1. In: leaves by their places. Out: a path, a verdict.
-//! Holds: maker and reader walk the same way, left before right, so the path needs no places of its
-//! own; one that is altered, longer or shorter fails. Elsewhere: paths of one leaf (`tree`).
+//! The path contains one hash for each maximal subtree that has none of the proved leaves. Prover
+//! and verifier both traverse the tree from left to right, so the path needs no position
+//! information.
 
 use std::slice::Iter;
 
@@ -11,10 +11,12 @@ use super::{Nodes, ReceiptError, ReceiptTree, node_hash};
 use crate::crypto::Digest;
 
 impl<N: Nodes> ReceiptTree<N> {
-    /// The path that proves the leaves at `places`, which ascend, in the tree of the first `size`
-    /// leaves.
+    /// Returns a multiproof for the leaves at the ascending indexes `places`, in the tree of the
+    /// first `size` leaves.
     ///
-    /// Errors: as [`ReceiptTree::inclusion_proof`].
+    /// # Errors
+    ///
+    /// Fails like [`ReceiptTree::inclusion_proof`], and also if `places` is empty.
     pub fn inclusion_of(&self, places: &[u64], size: u64) -> Result<Vec<Digest>, ReceiptError> {
         assert!(places.is_sorted(), "places ascend");
         self.bound(size)?;
@@ -45,8 +47,9 @@ impl<N: Nodes> ReceiptTree<N> {
     }
 }
 
-/// Whether `path` proves all `leaves`, each a place and a hash, under `root` in a tree of `size`
-/// leaves. There is at least one, and their places ascend.
+/// Returns whether `path` proves all `leaves` in the tree with `size` leaves and the given `root`.
+/// Each leaf is an index and a hash. There must be at least one, and the indexes must be strictly
+/// ascending.
 pub fn verify_several(root: &Digest, size: u64, leaves: &[(u64, Digest)], path: &[Digest]) -> bool {
     let ascend = leaves.windows(2).all(|pair| pair[0].0 < pair[1].0);
     if !ascend || leaves.last().is_none_or(|(place, _)| *place >= size) {
@@ -56,7 +59,8 @@ pub fn verify_several(root: &Digest, size: u64, leaves: &[(u64, Digest)], path: 
     folded((0, size), leaves, &mut rest) == Some(*root) && rest.next().is_none()
 }
 
-/// The hash over the leaves from `from` to `to`; at most 64 calls deep.
+/// Computes the hash of the subtree over the leaves `from..to`. The recursion is at most 64 levels
+/// deep.
 fn folded(
     (from, to): (u64, u64),
     leaves: &[(u64, Digest)],

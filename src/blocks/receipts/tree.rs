@@ -1,8 +1,7 @@
-//! The tree itself: its right edge, its complete nodes, its proofs.
+//! Builds the Merkle tree of receipts and generates its proofs (RFC 9162 §2.1.1 to §2.1.4).
 //!
-//! Source: RFC 9162 §2.1.1 to §2.1.4. In: leaf hashes, in order. Out: roots and paths.
-//! Holds: one node on the edge per set bit of the size; a node is stored when it is complete, once.
-//! Elsewhere: checking paths (`verify`), what a leaf is (`receipts`).
+//! A [`Frontier`] is enough to append leaves and compute the root. A [`ReceiptTree`] also stores
+//! the root of every complete subtree, which it needs to generate proofs.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +10,10 @@ use serde::{Deserialize, Serialize};
 use super::{ReceiptError, empty_root, node_hash};
 use crate::crypto::Digest;
 
-/// The right edge of a tree: all that is needed to append and to give the root.
+/// The right edge of a Merkle tree, which is enough to append leaves and compute the root.
 ///
-/// Holds one node per set bit of the size, the largest subtree first: at most 64.
+/// It contains the root of one complete subtree for each set bit of the size, largest first, so it
+/// has at most 64 nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "(u64, Vec<Digest>)", into = "(u64, Vec<Digest>)")]
 pub struct Frontier {
@@ -22,40 +22,41 @@ pub struct Frontier {
 }
 
 impl Frontier {
-    /// The frontier of an empty tree.
+    /// Creates the frontier of an empty tree.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Leaves so far.
+    /// Returns the number of leaves.
     pub fn size(&self) -> u64 {
         self.size
     }
 
-    /// The nodes of the right edge, the largest subtree first.
+    /// Returns the nodes of the right edge, largest subtree first.
     pub fn nodes(&self) -> &[Digest] {
         &self.nodes
     }
 
-    /// Appends one leaf by its hash.
+    /// Appends a leaf hash.
     pub fn append(&mut self, leaf: Digest) {
         self.append_with(leaf, |_, _, _| {});
     }
 
-    /// Appends one leaf by its hash and adds every node that it completes to `completed`, the leaf
-    /// first: see [`ReceiptTree::adopt`].
+    /// Appends a leaf hash, and pushes the leaf and every node that it completes onto `completed`
+    /// for [`ReceiptTree::adopt`].
     pub(crate) fn append_into(&mut self, leaf: Digest, completed: &mut Vec<Digest>) {
         self.append_with(leaf, |_, _, node| completed.push(node));
     }
 
-    /// The root of the tree so far.
+    /// Returns the current root of the tree.
     pub fn root(&self) -> Digest {
         let edge = self.nodes.iter().rev().copied();
         edge.reduce(|right, left| node_hash(&left, &right))
             .unwrap_or_else(empty_root)
     }
 
-    /// Appends one leaf and names every node that it completes, leaf first.
+    /// Appends a leaf and calls `completed` with the level, index and hash of the leaf and of every
+    /// node that it completes.
     fn append_with(&mut self, leaf: Digest, mut completed: impl FnMut(u8, u64, Digest)) {
         let (mut level, mut index, mut node) = (0, self.size, leaf);
         completed(level, index, node);
@@ -78,12 +79,11 @@ impl Frontier {
         );
     }
 
-    /// Each node of the edge with its level and index.
+    /// Returns the level, index and hash of each node on the edge.
     pub fn placed(&self) -> impl Iterator<Item = (u8, u64, Digest)> + '_ {
         let levels = (0..64u8).rev().filter(|level| self.size >> level & 1 == 1);
         levels.zip(&self.nodes).map(|(level, node)| {
-            // All leaves of higher levels stand to the left, so the node's index is the even
-            // number just below the size at its level.
+            // An edge node is the last complete subtree of its level.
             (level, (self.size >> level) - 1, *node)
         })
     }
@@ -110,15 +110,16 @@ impl TryFrom<(u64, Vec<Digest>)> for Frontier {
     }
 }
 
-/// Where complete nodes are kept: level 0 holds leaves, a node of level l covers 2^l of them.
+/// Storage for the roots of complete subtrees. Level 0 contains the leaves, and a node at level l
+/// covers 2^l leaves.
 pub trait Nodes {
-    /// The node at a place, if it is kept.
+    /// Returns the node at `level` and `index` if it is stored.
     fn get(&self, level: u8, index: u64) -> Option<Digest>;
-    /// Keeps a node; each place is written once, or again with the same value.
+    /// Stores a node. A position may be written again, but only with the same value.
     fn put(&mut self, level: u8, index: u64, node: Digest);
 }
 
-/// Nodes in memory.
+/// An in-memory implementation of [`Nodes`].
 #[derive(Clone, Debug, Default)]
 pub struct MemoryNodes(BTreeMap<(u8, u64), Digest>);
 
@@ -136,7 +137,8 @@ impl Nodes for MemoryNodes {
     }
 }
 
-/// A tree that can prove: a frontier and the complete nodes behind it.
+/// A Merkle tree that can generate proofs, because it stores complete nodes in addition to its
+/// frontier.
 #[derive(Clone, Debug, Default)]
 pub struct ReceiptTree<N> {
     frontier: Frontier,
@@ -144,10 +146,11 @@ pub struct ReceiptTree<N> {
 }
 
 impl<N: Nodes> ReceiptTree<N> {
-    /// Goes on from `frontier` over the nodes kept so far, and keeps the edge itself.
+    /// Continues a tree from `frontier` and the stored `nodes`, to which the frontier's own nodes
+    /// are added.
     ///
-    /// What lies left of the edge and is not in `nodes` can be fetched and given to
-    /// [`ReceiptTree::fill`]; until then proofs that need it fail.
+    /// Older nodes may be missing, for example after starting from a checkpoint. Proofs that need
+    /// them fail until they are supplied through [`ReceiptTree::fill`].
     pub fn resume(frontier: Frontier, mut nodes: N) -> Self {
         for (level, index, node) in frontier.placed() {
             nodes.put(level, index, node);
@@ -155,26 +158,28 @@ impl<N: Nodes> ReceiptTree<N> {
         Self { frontier, nodes }
     }
 
-    /// The right edge.
+    /// Returns the right edge of the tree.
     pub fn frontier(&self) -> &Frontier {
         &self.frontier
     }
 
-    /// The nodes kept.
+    /// Returns the node store.
     pub fn nodes(&self) -> &N {
         &self.nodes
     }
 
-    /// The nodes kept, for what their store offers besides.
+    /// Returns the node store mutably, for operations that are specific to its type.
     pub fn nodes_mut(&mut self) -> &mut N {
         &mut self.nodes
     }
 
-    /// Keeps two fetched nodes, the children of the kept node at (`level`, `index`), so that a
-    /// tree is filled from its edge down and believes nobody.
+    /// Verifies and stores the two children of the node at (`level`, `index`). Missing nodes can
+    /// thus be fetched from untrusted peers, working down from the frontier.
     ///
-    /// Errors: [`ReceiptError::Missing`] where that node is not kept or is a leaf,
-    /// [`ReceiptError::Children`] where the two do not make it.
+    /// # Errors
+    ///
+    /// Returns [`ReceiptError::Missing`] if the parent is not stored or is a leaf, and
+    /// [`ReceiptError::Children`] if the children do not hash to it.
     pub fn fill(
         &mut self,
         (level, index): (u8, u64),
@@ -190,7 +195,7 @@ impl<N: Nodes> ReceiptTree<N> {
         Ok(())
     }
 
-    /// Appends one leaf by its hash and gives its index.
+    /// Appends a leaf hash and returns its index.
     pub fn append(&mut self, leaf: Digest) -> u64 {
         let index = self.frontier.size;
         let nodes = &mut self.nodes;
@@ -199,12 +204,12 @@ impl<N: Nodes> ReceiptTree<N> {
         index
     }
 
-    /// Appends leaves without hashing: `completed` are all nodes that [`Frontier::append_into`]
-    /// gave from this size on.
+    /// Appends leaves without hashing them again. `completed` must be the output of
+    /// [`Frontier::append_into`], starting at this tree's current size.
     pub(crate) fn adopt(&mut self, mut completed: &[Digest]) {
         while !completed.is_empty() {
             let index = self.frontier.size;
-            // Each set bit at the end of the size is a subtree that the leaf makes whole.
+            // The leaf completes one subtree for each trailing one bit of its index.
             let joined = index.trailing_ones() as usize;
             let (nodes, rest) = completed.split_at(joined + 1);
             for (level, node) in (0u8..).zip(nodes) {
@@ -218,10 +223,12 @@ impl<N: Nodes> ReceiptTree<N> {
         }
     }
 
-    /// The root over the first `size` leaves.
+    /// Returns the root of the tree of the first `size` leaves.
     ///
-    /// Errors: [`ReceiptError::Range`] beyond the tree, [`ReceiptError::Missing`] where a node is
-    /// not kept.
+    /// # Errors
+    ///
+    /// Returns [`ReceiptError::Range`] if `size` exceeds the tree, and [`ReceiptError::Missing`] if
+    /// a required node is not stored.
     pub fn root_at(&self, size: u64) -> Result<Digest, ReceiptError> {
         self.bound(size)?;
         if size == 0 {
@@ -230,10 +237,12 @@ impl<N: Nodes> ReceiptTree<N> {
         self.subtree(0, size)
     }
 
-    /// The path that proves leaf `index` in the tree of the first `size` leaves, lowest node
+    /// Returns the Merkle path for leaf `index` in the tree of the first `size` leaves, lowest node
     /// first.
     ///
-    /// Errors: as [`ReceiptTree::root_at`].
+    /// # Errors
+    ///
+    /// Fails like [`ReceiptTree::root_at`], and also if `index` is not below `size`.
     pub fn inclusion_proof(&self, index: u64, size: u64) -> Result<Vec<Digest>, ReceiptError> {
         self.bound(size)?;
         if index >= size {
@@ -255,10 +264,12 @@ impl<N: Nodes> ReceiptTree<N> {
         Ok(path)
     }
 
-    /// The path that proves that the tree of `old` leaves is the beginning of that of `new`
-    /// leaves.
+    /// Returns a proof that the tree of `old` leaves is a prefix of the tree of `new` leaves. The
+    /// proof is empty if `old` is 0 or equals `new`.
     ///
-    /// Empty when `old` is 0 or equals `new`. Errors: as [`ReceiptTree::root_at`].
+    /// # Errors
+    ///
+    /// Fails like [`ReceiptTree::root_at`], and also if `old` exceeds `new`.
     pub fn consistency_proof(&self, old: u64, new: u64) -> Result<Vec<Digest>, ReceiptError> {
         self.bound(new)?;
         if old > new {
@@ -282,7 +293,7 @@ impl<N: Nodes> ReceiptTree<N> {
                 from = middle;
             }
         }
-        // A subtree that starts at 0 is the old tree itself, whose root the reader knows.
+        // A subtree that starts at 0 is the old tree itself, whose root the verifier already has.
         if from > 0 {
             path.push(self.subtree(from, to)?);
         }
@@ -300,8 +311,8 @@ impl<N: Nodes> ReceiptTree<N> {
         Ok(())
     }
 
-    /// The hash over the leaves from `from` to `to`, where `from` is a multiple of the size
-    /// rounded up to a power of two.
+    /// Returns the hash of the subtree over the leaves `from..to`. `from` must be a multiple of the
+    /// subtree's size rounded up to a power of two.
     pub(super) fn subtree(&self, from: u64, to: u64) -> Result<Digest, ReceiptError> {
         let size = to - from;
         if !size.is_power_of_two() {
@@ -322,7 +333,7 @@ impl<N: Nodes> ReceiptTree<N> {
     }
 }
 
-/// The largest power of two below `size`, which is at least 2.
+/// Returns the largest power of two that is less than `size`. `size` must be at least 2.
 pub(super) fn split(size: u64) -> u64 {
     1 << (63 - (size - 1).leading_zeros())
 }

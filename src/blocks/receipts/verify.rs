@@ -1,14 +1,10 @@
-//! Checking a path against roots that a certificate vouches for.
-//!
-//! Source: RFC 9162 §2.1.3.2 and §2.1.4.2. In: roots, sizes, a leaf, a path. Out: a verdict.
-//! Holds: a path that is altered, longer or shorter fails. Elsewhere: making paths (`tree`).
+//! Verifies Merkle inclusion and consistency proofs as specified in RFC 9162.
 
 use super::{empty_root, node_hash};
 use crate::crypto::Digest;
 
-/// Whether `path` proves leaf `index` under `root` in a tree of `size` leaves.
-///
-/// Source: RFC 9162 §2.1.3.2.
+/// Returns whether `path` proves that `leaf` is at `index` in the tree with `size` leaves and the
+/// given `root` (RFC 9162 §2.1.3.2).
 pub fn verify_inclusion(
     root: &Digest,
     size: u64,
@@ -35,10 +31,8 @@ pub fn verify_inclusion(
     last == 0 && node == *root
 }
 
-/// Whether `path` proves that the tree of `old` leaves under `old_root` is the beginning of that
-/// of `new` leaves under `new_root`.
-///
-/// Source: RFC 9162 §2.1.4.2. The empty tree is the beginning of every tree.
+/// Returns whether `path` proves that the tree of `old` leaves is a prefix of the tree of `new`
+/// leaves (RFC 9162 §2.1.4.2). The empty tree is a prefix of every tree.
 pub fn verify_consistency(
     (old, old_root): (u64, &Digest),
     (new, new_root): (u64, &Digest),
@@ -77,7 +71,7 @@ pub fn verify_consistency(
     last == 0 && old_node == *old_root && new_node == *new_root
 }
 
-/// Passes over the levels at which the right edge has no sibling.
+/// Skips the levels at which a node on the right edge has no sibling.
 fn skip(place: u64, last: u64) -> (u64, u64) {
     let levels = if place == 0 {
         0
