@@ -1,9 +1,11 @@
-//! Group commit: one thread owns the log and makes everything that waits durable with one sync.
+//! Group commit for the log (Gawlick and Kinkade, 1985).
 //!
-//! Source: Gawlick and Kinkade (1985), group commit. In: batches of records from any thread.
-//! Out: their positions, once durable. Holds: a batch is answered exactly once, in the order of
-//! submission, and with positions only after the sync that covers it.
-//! Elsewhere: what a record is (`node`).
+//! A sync is far more expensive than a write. One thread therefore owns the log, appends all
+//! batches that other threads have queued, and makes them durable with a single sync.
+//!
+//! Invariants:
+//! - Each accepted batch is completed exactly once, in submission order.
+//! - A batch is reported as successful only after the sync that covers it.
 
 use std::io;
 use std::sync::Arc;
@@ -18,12 +20,14 @@ use super::medium::{Directory, Medium};
 use super::reader::LogReader;
 use super::spare_files::Pool;
 
-/// How much a group commit takes at once.
+/// Limits for the queue and for the size of one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupOptions {
-    /// Batches that may wait; `submit` blocks and `try_submit` refuses when there are as many.
+    /// The capacity of the queue, in batches. When it is full, `submit` blocks and `try_submit`
+    /// fails.
     pub waiting_max: usize,
-    /// Payload bytes after which a group is synced though more is waiting.
+    /// Sync a group once it has this many payload bytes, even if more batches are queued. This
+    /// bounds the latency of the first batch.
     pub group_bytes_max: usize,
 }
 
@@ -36,21 +40,21 @@ impl Default for GroupOptions {
     }
 }
 
-/// A batch that was not taken; it is given back.
+/// A batch that could not be queued. It is returned to the caller.
 #[derive(Debug, thiserror::Error)]
 pub enum Rejected {
-    /// As many batches as allowed are waiting. Try again later.
+    /// The queue is full. Try again later.
     #[error("the log has {} batches waiting", .waiting)]
     Busy {
-        /// How many wait.
+        /// The number of queued batches.
         waiting: usize,
-        /// What was submitted.
+        /// The rejected batch.
         batch: Vec<(u8, Bytes)>,
     },
-    /// The thread has ended.
+    /// The commit thread has stopped.
     #[error("the log is closed")]
     Closed {
-        /// What was submitted.
+        /// The rejected batch.
         batch: Vec<(u8, Bytes)>,
     },
 }
@@ -63,7 +67,7 @@ enum Job {
     Prune(u64, Done<usize>),
 }
 
-/// Owns a log on a thread of its own. Dropping it answers everything that was submitted, then ends
+/// A handle to a thread that owns a log. Dropping it completes all submitted work and then stops
 /// the thread.
 pub struct GroupCommit<M: Medium = Directory> {
     jobs: Option<SyncSender<Job>>,
@@ -74,13 +78,16 @@ pub struct GroupCommit<M: Medium = Directory> {
 }
 
 impl<M: Medium> GroupCommit<M> {
-    /// Starts the thread, and a second one that prepares spare files.
+    /// Starts the commit thread and a second thread that prepares spare files.
     ///
-    /// Errors: [`LogError::Io`] when the system gives no thread.
+    /// # Errors
+    ///
+    /// Returns [`LogError::Io`] if a thread cannot be spawned.
     pub fn start(log: Log<M>, options: GroupOptions) -> Result<Self, LogError> {
         let waiting_max = options.waiting_max.max(1);
         let (jobs, received) = sync_channel(waiting_max);
-        // One wish is enough: a spare thread that is busy looks again when it is done.
+        // One pending wake-up is enough, because the spare thread prepares all missing files each
+        // time.
         let (wish, wished) = sync_channel(1);
         let (reader, pool, counts) = (log.reader(), log.pool(), log.counts());
         let spare = spawn("log-spare", move || prepare_spares(&pool, &wished))?;
@@ -97,13 +104,12 @@ impl<M: Medium> GroupCommit<M> {
         })
     }
 
-    /// Appends `batch` and calls `done` on the log's thread once it is durable, with one position
-    /// per record. Blocks while `waiting_max` batches wait. `done` must be quick and must not
-    /// submit.
+    /// Queues `batch`, blocking while the queue is full. Once the batch is durable, `done` is
+    /// called with the position of each record. It runs on the commit thread, so it must be quick
+    /// and must not submit.
     ///
-    /// `done` gets [`LogError::TooLarge`] or [`LogError::Full`] when the batch was refused (a part
-    /// of it may still be found at the next opening), any other error when the log has stopped for
-    /// good.
+    /// If `done` receives [`LogError::TooLarge`] or [`LogError::Full`], the log remains usable, but
+    /// a prefix of the batch may have been written. Any other error means that the log has stopped.
     pub fn submit(
         &self,
         batch: Vec<(u8, Bytes)>,
@@ -114,8 +120,8 @@ impl<M: Medium> GroupCommit<M> {
         }
     }
 
-    /// As [`GroupCommit::submit`], but gives the batch back instead of blocking; `done` is then
-    /// dropped uncalled.
+    /// Like [`GroupCommit::submit`], but returns the batch instead of blocking. In that case `done`
+    /// is not called.
     pub fn try_submit(
         &self,
         batch: Vec<(u8, Bytes)>,
@@ -138,29 +144,29 @@ impl<M: Medium> GroupCommit<M> {
         }
     }
 
-    /// Appends `batch` and waits until it is durable.
+    /// Appends `batch` and blocks until it is durable.
     pub fn commit(&self, batch: Vec<(u8, Bytes)>) -> Result<Vec<Position>, LogError> {
         let (answer, answered) = sync_channel(1);
         self.submit(batch, move |result| {
-            answer.send(result).ok(); // the waiter cannot be gone before it is answered
+            answer.send(result).ok(); // The receiver below waits for this result.
         });
         answered.recv().unwrap_or(Err(LogError::Closed))
     }
 
-    /// Gives up files below number `before`, behind everything submitted so far; `done` gets how
-    /// many.
+    /// Prunes the files numbered below `before`, after all work submitted so far. `done` receives
+    /// the number of pruned files.
     pub fn prune(&self, before: u64, done: impl FnOnce(Result<usize, LogError>) + Send + 'static) {
         if let Err(refused) = self.jobs().send(Job::Prune(before, Box::new(done))) {
             refused.0.refuse(&LogError::Closed);
         }
     }
 
-    /// A handle for reading, for any thread.
+    /// Returns a reader that any thread can use.
     pub fn reader(&self) -> LogReader<M> {
         self.reader.clone()
     }
 
-    /// What the log did, for any thread.
+    /// Returns the log's activity counters.
     pub fn counts(&self) -> Arc<LogCounts> {
         Arc::clone(&self.counts)
     }
@@ -176,7 +182,7 @@ impl<M: Medium> Drop for GroupCommit<M> {
     fn drop(&mut self) {
         drop(self.jobs.take());
         for thread in self.threads.drain(..) {
-            // A thread that panicked has already said why; dropping must not panic again.
+            // A panic in the thread has already been reported, and `drop` must not panic again.
             thread.join().ok();
         }
     }
@@ -229,7 +235,8 @@ impl<M: Medium> Writer<M> {
                 done(self.log.prune(before));
             }
             if pruned || self.log.end().file != file {
-                self.wish.try_send(()).ok(); // a wish that is already waiting serves for this one
+                // If a wake-up is already pending, it covers this one too.
+                self.wish.try_send(()).ok();
             }
         }
     }
@@ -247,8 +254,8 @@ impl<M: Medium> Writer<M> {
         }
         let synced = self.log.sync();
         for (appended, done) in group {
-            // A failed sync outweighs whatever the append said: nothing of this group is durable
-            // for sure.
+            // A sync error takes precedence, because no record in the group is then known to be
+            // durable.
             done(synced.clone().and(appended));
         }
     }
@@ -256,7 +263,8 @@ impl<M: Medium> Writer<M> {
 
 fn prepare_spares<M: Medium>(pool: &Pool<M>, wished: &Receiver<()>) {
     while wished.recv().is_ok() {
-        // On an error the writer tries the same when it needs a file, and tells who waits for it.
+        // Errors can be ignored. The writer retries when it needs a file and reports the error to
+        // its callers.
         while matches!(pool.prepare(), Ok(true)) {}
     }
 }

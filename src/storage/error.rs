@@ -1,8 +1,5 @@
-//! Why the log refuses or fails.
-//!
-//! In: what happened. Out: [`LogError`], which can be given to everybody who waits for one sync.
-//! Holds: each names the file, and the offset where there is one.
-//! Elsewhere: errors of the tables (`tables`) and of the data directory (`store`).
+//! The error type of the log. It is `Clone` because one failed sync is reported to every batch in
+//! the group.
 
 use std::io;
 use std::sync::Arc;
@@ -10,100 +7,101 @@ use std::sync::Arc;
 use super::log::Position;
 use super::store::StoreId;
 
-/// Why the log refuses or fails.
+/// An error from opening, writing or reading the log.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum LogError {
-    /// The environment failed. Unless this was a read, the log takes nothing more until it is
-    /// opened again.
+    /// An I/O operation failed. Unless it was a read, the log accepts no more writes until it is
+    /// reopened.
     #[error("log file {file}: {act}: {source}")]
     Io {
         /// The name of the file.
         file: String,
-        /// What was tried.
+        /// The operation that failed.
         act: &'static str,
-        /// What the system said.
+        /// The error from the operating system.
         source: Arc<io::Error>,
     },
-    /// The disk is full. The record was not taken, what was taken before is whole, and the log goes
-    /// on when there is room again.
+    /// The disk is full. The record was not appended, earlier records are intact, and appending
+    /// works again when space is available.
     #[error("disk full: no room for log file {file} of {bytes} bytes")]
     Full {
-        /// The name of the file that could not be made.
+        /// The name of the file that could not be created.
         file: String,
-        /// Its length in bytes.
+        /// The size of that file in bytes.
         bytes: u32,
     },
-    /// The disk is at fault: what was durable cannot be read back. Nothing was changed.
+    /// Data that was durable is now corrupt. The log was not modified.
     #[error("log file {file:08}.log is damaged at offset {offset}: {what}")]
     Damaged {
         /// The number of the file.
         file: u64,
-        /// Where, in bytes from its start.
+        /// The byte offset in the file.
         offset: u32,
-        /// What is wrong.
+        /// A description of the damage.
         what: &'static str,
     },
-    /// A file between two others is gone. Nothing was changed.
+    /// There is a gap in the numbering of the files. The log was not modified.
     #[error("log file {file:08}.log is missing")]
     Missing {
-        /// The number of the file.
+        /// The number of the missing file.
         file: u64,
     },
-    /// The operator mixed two directories. Nothing was changed.
+    /// A file belongs to a different data directory. The log was not modified.
     #[error("log file {file:08}.log belongs to store {found}, not to {expected}")]
     Foreign {
         /// The number of the file.
         file: u64,
-        /// Whose it is.
+        /// The store ID in the file's header.
         found: StoreId,
-        /// Whose it should be.
+        /// The store ID of this data directory.
         expected: StoreId,
     },
-    /// A newer program wrote it. Nothing was changed.
+    /// A file was written by a newer version of the program. The log was not modified.
     #[error("log file {file:08}.log has format {found}; this program knows {known}")]
     Newer {
         /// The number of the file.
         file: u64,
-        /// Its format.
+        /// The format version of the file.
         found: u32,
-        /// Ours.
+        /// The newest format version that this program supports.
         known: u32,
     },
-    /// The caller's record cannot fit into a file. The log is unchanged.
+    /// The record is larger than a log file. The log was not modified.
     #[error("a record of {bytes} bytes does not fit into a log file, which holds {bytes_max}")]
     TooLarge {
-        /// The length of the record.
+        /// The size of the payload in bytes.
         bytes: usize,
-        /// The longest possible.
+        /// The maximum payload size.
         bytes_max: usize,
     },
-    /// An earlier write or sync failed; what is durable is unknown until the log is opened again.
+    /// An earlier write or sync failed. The log must be reopened to find out which records are
+    /// durable.
     #[error("the log stopped after an earlier failure: {cause}")]
     Poisoned {
-        /// The earlier failure.
+        /// The message of the earlier error.
         cause: String,
     },
-    /// The caller asks for a record that was not written yet, or never.
+    /// No record has been written at the requested position.
     #[error("there is no record at {position} yet")]
     NotWritten {
-        /// What was asked for.
+        /// The requested position.
         position: Position,
     },
-    /// The caller asks for a record that was pruned.
+    /// The requested record has been pruned.
     #[error("the record at {position} was pruned")]
     Pruned {
-        /// What was asked for.
+        /// The requested position.
         position: Position,
     },
-    /// The caller wanted no more of an opening; nothing was changed.
+    /// The caller cancelled opening the log. The log was not modified.
     #[error("ended before the log was read")]
     Ended,
-    /// The group commit has ended.
+    /// The commit thread has stopped.
     #[error("the log is closed")]
     Closed,
 }
 
-/// Names the file and the act of a failure.
+/// Returns a closure that converts an I/O error from `act` on `file` into a [`LogError`].
 pub(super) fn failed(file: &str, act: &'static str) -> impl FnOnce(io::Error) -> LogError {
     move |source| LogError::Io {
         file: file.to_owned(),

@@ -1,10 +1,8 @@
-//! Follows a log that another process may be writing, record by record, without touching it.
+//! Tails a log that another process may be writing, without modifying it.
 //!
-//! In: a folder. Out: every record in order, each once.
-//! Holds: nothing is written; only whole records are given; a place in the middle of the log that
-//! cannot be read is an error, one at its end may be under way and is looked at again.
-//! Elsewhere: the layout of the log (`frame`), reading by position (`reader`), every byte of a
-//! folder (`verify`).
+//! Each complete record is delivered once, in order. Unreadable bytes at the end of the last file
+//! may be a write in progress, so they are read again on the next call. Unreadable bytes in an
+//! earlier file are an error.
 
 use std::path::Path;
 
@@ -15,19 +13,19 @@ use super::medium::{Directory, Medium, MediumFile, read_padded};
 use super::recovery::read_header;
 use super::store::StoreId;
 
-/// Bytes read at once; a longer record is read by itself.
+/// The size of the read buffer. It grows for a record that is larger.
 const READ_BYTES: u64 = 1 << 20;
 
-/// A place in a log that goes forward.
+/// A read-only cursor that moves forward through a log.
 pub struct Follower {
     medium: Directory,
     store: StoreId,
-    /// Before the next record; none before the first look.
+    /// The position of the next record, or `None` before the first read.
     at: Option<Position>,
 }
 
 impl Follower {
-    /// Before the first record of the log in `dir` of the store `store`.
+    /// Creates a cursor before the first record of the log in `dir`, which must belong to `store`.
     pub fn read_only(dir: &Path, store: StoreId) -> Self {
         Self {
             medium: Directory::read_only(dir),
@@ -36,9 +34,11 @@ impl Follower {
         }
     }
 
-    /// Bytes of log files from the first one to here, and of all of them.
+    /// Returns the number of bytes before the cursor and the total size of the log files.
     ///
-    /// Errors: [`LogError`].
+    /// # Errors
+    ///
+    /// Fails if the directory or the size of a file cannot be read.
     pub fn progress(&self) -> Result<(u64, u64), LogError> {
         let at = self.at.unwrap_or(Position { file: 0, offset: 0 });
         let (mut done, mut total) = (0, 0);
@@ -58,10 +58,14 @@ impl Follower {
         Ok((done, total))
     }
 
-    /// Gives every record that is there and was not given yet, until `visit` says stop by false.
+    /// Passes each new record to `visit`, until there are no more or `visit` returns `false`.
     ///
-    /// A log whose next file was pruned meanwhile goes on at the first that is kept; who visits
-    /// sees it by what is missing. Errors: [`LogError`].
+    /// If the file at the cursor has been pruned, reading resumes at the oldest remaining file. The
+    /// caller must detect the gap from the records themselves.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file is missing, damaged or unreadable.
     pub fn advance(&mut self, visit: &mut dyn FnMut(Record<'_>) -> bool) -> Result<(), LogError> {
         loop {
             let numbers = self.numbers()?;
@@ -77,7 +81,8 @@ impl Follower {
                 Some(_) | None => start(*first),
             };
             let next = numbers.iter().copied().find(|number| *number > at.file);
-            // The end that the next file names was there before it was.
+            // A file is complete before its successor is created, and the successor's header
+            // records where it ends.
             let end = match next {
                 None => None,
                 Some(next) if next == at.file + 1 => {
@@ -102,7 +107,8 @@ impl Follower {
         }
     }
 
-    /// Gives the records of one file; where it stopped, and whether there is no more of them.
+    /// Visits the records of one file, starting at `at`. Returns the new position, and `false` if
+    /// `visit` asked to stop.
     fn file(
         &self,
         mut at: Position,
@@ -116,7 +122,7 @@ impl Follower {
         let salt = Salt::new(self.store, at.file);
         let head = u64::from(FRAME_HEADER_BYTES);
         let (mut from, mut data) = (0, Vec::new());
-        // Bytes of the file, from memory where they are there.
+        // Reads a range of the file through the buffer.
         let mut bytes = |start: u64, length: u64| -> Result<Option<Vec<u8>>, LogError> {
             if start + length > size {
                 return Ok(None);

@@ -1,51 +1,51 @@
-//! How records lie in a log file, and how a file is read back after anything happened to it.
+//! The on-disk format of a log file, and how a torn write is distinguished from corruption.
 //!
-//! Source: Castagnoli et al. (1993), CRC32C. In: payloads, or the bytes of a file.
-//! Out: frames, or records with a verdict. Holds: a frame counts only in the store, file and place
-//! it was written for, so nothing stale is ever a record.
-//! Elsewhere: files, order of syncs (`log`), what to do about a verdict (`recovery`, `verify`).
+//! A file consists of a 64-byte header, frames aligned to 8 bytes, and zeros. A frame has a 16-byte
+//! header, the payload and zero padding. The header contains the payload length, the durable mark,
+//! the record kind, a 24-bit checksum of the header and a CRC32C of header and payload. Both
+//! checksums also cover the store ID, file number and offset, so a stale or misplaced frame is not
+//! mistaken for a record.
 //!
-//! A file is a 64-byte header, frames at multiples of 8, and zeros. A frame is a 16-byte header
-//! (payload length, durable mark, kind, 24-bit check of this header, CRC32C of header and payload),
-//! the payload, and zeros up to the next multiple of 8. The *durable mark* says how far this file
-//! was synced when the frame was written. It tells damage from a torn tail: an unreadable place
-//! below a later frame's mark once was durable. After every sync a payload-free *mark frame* is
-//! put, unsynced, where the next record will overwrite it, so that this holds for the last records
-//! too.
+//! After a crash, an unreadable frame is either a write that was never synced, which can be
+//! discarded, or damage to acknowledged data, which must be reported. The *durable mark* tells them
+//! apart. It is the offset up to which the file had been synced when the frame was written, so
+//! unreadable bytes below a later frame's mark are damage. To protect the last records too, each
+//! sync is followed by an empty *mark frame*. That frame is not synced, and the next record
+//! overwrites it.
 
 use crc32c::crc32c_append;
 
 use super::store::StoreId;
 
-/// Bytes of the header of a log file.
+/// The size of a log file's header.
 pub(super) const FILE_HEADER_BYTES: u32 = 64;
-/// Bytes of the header of a frame.
+/// The size of a frame's header.
 pub(super) const FRAME_HEADER_BYTES: u32 = 16;
-/// The layout that this code writes; a higher one is refused.
+/// The format version that this code writes. Files with a higher version are rejected.
 pub(super) const FORMAT_VERSION: u32 = 1;
 
 const ALIGN: u32 = 8;
 const MAGIC: [u8; 8] = *b"CNSRTLOG";
-/// Set in the length field of a mark frame.
+/// The bit in the length field that identifies a mark frame.
 const MARK_BIT: u32 = 1 << 31;
 
 /// The header of a log file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FileHeader {
-    /// The layout version.
+    /// The format version.
     pub(super) version: u32,
-    /// Length of the whole file in bytes.
+    /// The preallocated size of the file in bytes.
     pub(super) capacity: u32,
-    /// Whose it is.
+    /// The data directory to which the file belongs.
     pub(super) store: StoreId,
-    /// Its number.
+    /// The number of the file.
     pub(super) file: u64,
-    /// Where the records of the file before ended; 0 when there was none.
+    /// The offset at which the records of the previous file end, or 0 for the first file.
     pub(super) previous_end: u32,
 }
 
 impl FileHeader {
-    /// The bytes as written.
+    /// Encodes the header, including its checksum.
     pub(super) fn encode(&self) -> [u8; FILE_HEADER_BYTES as usize] {
         let mut bytes = [0; FILE_HEADER_BYTES as usize];
         bytes[..8].copy_from_slice(&MAGIC);
@@ -59,7 +59,7 @@ impl FileHeader {
         bytes
     }
 
-    /// Reads it back; `None` when it is not whole.
+    /// Decodes a header, or returns `None` if the magic number or checksum is wrong.
     pub(super) fn decode(bytes: &[u8; FILE_HEADER_BYTES as usize]) -> Option<Self> {
         let crc = word(bytes, 60);
         if bytes[..8] != MAGIC || crc32c::crc32c(&bytes[..60]) != crc {
@@ -77,12 +77,12 @@ impl FileHeader {
     }
 }
 
-/// What ties a frame to its store and file.
+/// A checksum seed that ties a frame to its store and file.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Salt(u32);
 
 impl Salt {
-    /// The salt of `file` in `store`.
+    /// Derives the salt for file number `file` of `store`.
     pub(super) fn new(store: StoreId, file: u64) -> Self {
         Self(crc32c_append(crc32c::crc32c(&store.0), &file.to_le_bytes()))
     }
@@ -91,13 +91,13 @@ impl Salt {
 /// The header of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FrameHeader {
-    /// Length of the payload in bytes.
+    /// The size of the payload in bytes.
     pub(super) length: u32,
-    /// How far the file was synced when the frame was written.
+    /// The durable mark: the offset up to which the file was synced when this frame was written.
     pub(super) durable: u32,
-    /// What the caller calls this record.
+    /// The record type, which the caller defines.
     pub(super) kind: u8,
-    /// Whether it only carries the durable mark.
+    /// Whether this is a mark frame, which has no record.
     pub(super) is_mark: bool,
     crc: u32,
 }
@@ -125,7 +125,8 @@ impl FrameHeader {
         bytes
     }
 
-    /// Reads a header that claims to stand at `offset`; `None` when it does not belong there.
+    /// Decodes the frame header at `offset`, or returns `None` if it is corrupt or was written for
+    /// another position.
     pub(super) fn decode(salt: Salt, offset: u32, bytes: &[u8]) -> Option<Self> {
         let length = word(bytes, 0);
         let header = Self {
@@ -140,12 +141,12 @@ impl FrameHeader {
         (bytes[9..12] == expected[..3] && shape && header.durable <= offset).then_some(header)
     }
 
-    /// Whether `payload` is what was written behind this header.
+    /// Returns whether `payload` matches the checksum in this header.
     pub(super) fn covers(&self, salt: Salt, offset: u32, payload: &[u8]) -> bool {
         self.crc == checksum(salt, offset, &self.fields(), payload)
     }
 
-    /// Bytes of the whole frame with its padding.
+    /// Returns the size of the frame, including header and padding.
     pub(super) fn frame_bytes(&self) -> u64 {
         frame_bytes(self.length as usize)
     }
@@ -155,8 +156,8 @@ fn word(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
 }
 
-/// The 24-bit check of a frame header; it makes a wrong length harmless and a search for frames
-/// quick.
+/// Computes the 24-bit header checksum. It detects a corrupt length before the payload is read,
+/// which makes searching for frames fast.
 fn check(salt: Salt, offset: u32, fields: &[u8; 9]) -> u32 {
     let mut bytes = [0; 13];
     bytes[..4].copy_from_slice(&offset.to_le_bytes());
@@ -169,12 +170,12 @@ fn checksum(salt: Salt, offset: u32, fields: &[u8; 9], payload: &[u8]) -> u32 {
     crc32c_append(crc32c_append(start, fields), payload)
 }
 
-/// Bytes of a frame with a payload of `length` bytes, padding included.
+/// Returns the size of a frame with `length` payload bytes, including header and padding.
 pub(super) fn frame_bytes(length: usize) -> u64 {
     (length as u64 + u64::from(FRAME_HEADER_BYTES)).next_multiple_of(u64::from(ALIGN))
 }
 
-/// Appends the frame of one record that will stand at `offset` to `out`.
+/// Appends to `out` the frame for a record that will be written at `offset`.
 pub(super) fn encode(
     salt: Salt,
     (offset, durable): (u32, u32),
@@ -201,7 +202,7 @@ pub(super) fn encode(
     out.resize((start + header.frame_bytes()) as usize, 0);
 }
 
-/// The mark frame that says that everything below `offset` is durable.
+/// Encodes a mark frame, which records that everything below `offset` is durable.
 pub(super) fn encode_mark(salt: Salt, offset: u32) -> [u8; FRAME_HEADER_BYTES as usize] {
     let mut header = FrameHeader {
         length: 0,
@@ -214,7 +215,7 @@ pub(super) fn encode_mark(salt: Salt, offset: u32) -> [u8; FRAME_HEADER_BYTES as
     header.encode(salt, offset)
 }
 
-/// What stands at one place of a file.
+/// The result of parsing one offset of a file.
 enum Item<'a> {
     Record(FrameHeader, &'a [u8]),
     Mark,
@@ -256,34 +257,35 @@ fn item<'a>(salt: Salt, data: &'a [u8], offset: u32) -> Item<'a> {
     }
 }
 
-/// An unreadable place.
+/// An unreadable part of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Flaw {
-    /// Where it starts.
+    /// The offset at which it starts.
     pub(super) offset: u32,
-    /// What is wrong there.
+    /// A description of the problem.
     pub(super) what: &'static str,
-    /// Whether a later frame proves that it once was durable: damage, not a torn write.
+    /// Whether a later frame proves that these bytes had been synced, which makes them damage
+    /// rather than a torn write.
     pub(super) was_durable: bool,
-    /// The next readable record behind it, in this file.
+    /// The offset of the next readable record in the file.
     pub(super) resume: Option<u32>,
 }
 
-/// What a walk over one file found.
+/// The result of scanning one file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Scan {
-    /// Behind the last record before anything unreadable.
+    /// The end of the last record before any unreadable bytes.
     pub(super) end: u32,
-    /// How far the frames themselves prove that the file was synced.
+    /// The highest durable mark that was found.
     pub(super) proven: u32,
-    /// Whether a durable mark stands behind the last record: there was no later one.
+    /// Whether a mark frame follows the last record, which proves that no later record was synced.
     pub(super) is_marked: bool,
-    /// The first unreadable place.
+    /// The first unreadable part.
     pub(super) flaw: Option<Flaw>,
 }
 
-/// Walks the frames of `data` (a whole file) from `start`, gives every record to `visit` with its
-/// offset, and judges what stands behind the last one.
+/// Scans the file contents `data` from `start`, passes the offset, kind and payload of each record
+/// to `visit`, and classifies whatever follows the last record.
 pub(super) fn scan(
     salt: Salt,
     data: &[u8],
@@ -330,8 +332,8 @@ pub(super) fn scan(
     scan
 }
 
-/// Looks behind `from` for frames: whether one proves that `from` was durable, and where the first
-/// stands.
+/// Searches for valid frames after `from`. Returns whether one of them proves that `from` was
+/// durable, and the offset of the first record found.
 fn search(salt: Salt, data: &[u8], from: u32) -> (bool, Option<u32>) {
     let (mut was_durable, mut resume) = (false, None);
     let mut offset = from + ALIGN;
@@ -353,7 +355,7 @@ fn search(salt: Salt, data: &[u8], from: u32) -> (bool, Option<u32>) {
     (was_durable, resume)
 }
 
-/// Whether every byte is zero.
+/// Returns whether all bytes are zero.
 pub(super) fn is_zero(bytes: &[u8]) -> bool {
     let (chunks, rest) = bytes.as_chunks::<64>();
     chunks.iter().all(|chunk| *chunk == [0; 64]) && rest.iter().all(|byte| *byte == 0)

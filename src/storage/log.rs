@@ -1,9 +1,14 @@
-//! The durable log: records appended to numbered files, read back after anything.
+//! The write-ahead log: opaque, checksummed records appended to numbered files.
 //!
-//! In: opaque records. Out: their positions; the records again at opening. Holds: what `sync` said
-//! is durable is read back; files below the last one are whole and name each other's end; a failed
-//! write or sync stops the log for good. Elsewhere: frames (`frame`), opening (`recovery`), reading
-//! from other threads (`reader`), one sync for everything that waits (`commit`).
+//! Files are filled with zeros in advance, so appending does not change their size and a sync does
+//! not have to update metadata. Pruning removes whole files. `frame` defines the format, `recovery`
+//! opens an existing log and `commit` batches syncs.
+//!
+//! Invariants:
+//! - A record that was appended before a successful `sync` survives a power loss.
+//! - Every file except the last is complete and durable, and the next file's header records where
+//!   its records end.
+//! - After a failed write or sync the log is poisoned, and accepts nothing until it is reopened.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,22 +21,22 @@ use super::reader::LogReader;
 use super::spare_files::{Pool, is_full};
 use super::store::StoreId;
 
-/// Bytes that wait in memory before they are written without being asked.
+/// The buffer is written to the file when it reaches this size, even without a sync.
 const BUFFER_BYTES_MAX: usize = 1 << 20;
-/// The smallest log file.
+/// The minimum size of a log file.
 pub const FILE_BYTES_MIN: u32 = 4096;
-/// The largest log file; lengths in a frame leave one bit for the mark.
+/// The maximum size of a log file. It leaves the top bit of a frame's length free to flag a mark
+/// frame.
 pub const FILE_BYTES_MAX: u32 = 1 << 30;
-/// The first file of a log, where files may be as long; each later one is twice as long as the one
-/// before, up to what is set.
+/// The size of the first file. Each later file is twice as large, up to `Options::file_bytes`.
 const FIRST_FILE_BYTES: u32 = 1 << 20;
 
-/// Where a record stands. Later records have greater positions.
+/// The location of a record. Later records have greater positions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Position {
     /// The number of the log file.
     pub file: u64,
-    /// Bytes from its start.
+    /// The byte offset in that file.
     pub offset: u32,
 }
 
@@ -41,26 +46,27 @@ impl fmt::Display for Position {
     }
 }
 
-/// One record as it is read back.
+/// A record that was read from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// Where it stands.
+    /// The location of the record.
     pub position: Position,
-    /// What the writer called it.
+    /// The record type that the writer specified.
     pub kind: u8,
-    /// The writer's bytes.
+    /// The bytes that the writer appended.
     pub payload: &'a [u8],
 }
 
-/// How a log keeps its files.
+/// The sizes and preallocation of log files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Length of a file, filled with zeros ahead; from [`FILE_BYTES_MIN`] to [`FILE_BYTES_MAX`], a
-    /// multiple of 8. The first files of a log are shorter, so that a young one takes little room.
+    /// The size of a full log file. It is clamped to [`FILE_BYTES_MIN`] and [`FILE_BYTES_MAX`] and
+    /// rounded down to a multiple of 8. The first files are smaller, so that a new log uses little
+    /// disk space.
     pub file_bytes: u32,
-    /// Spare files that [`Pool::prepare`] keeps ready.
+    /// The number of zero-filled spare files that [`Pool::prepare`] keeps ready.
     pub spares_min: usize,
-    /// Spare files kept at most; pruned files beyond are removed.
+    /// The maximum number of spare files. Beyond it, pruned files are deleted instead of recycled.
     pub spares_max: usize,
 }
 
@@ -75,27 +81,28 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The same, within the bounds of the format.
+    /// Returns the options with `file_bytes` adjusted to the limits of the format.
     pub(super) fn clamped(self) -> Self {
         let file_bytes = self.file_bytes.clamp(FILE_BYTES_MIN, FILE_BYTES_MAX) & !7;
         Self { file_bytes, ..self }
     }
 
-    /// Length of file `number`, where no record needs more.
+    /// Returns the normal size of file `number`. A large record can make the file larger.
     pub(super) fn bytes_of(&self, number: u64) -> u32 {
         let doubled = number.saturating_sub(1).min(u64::from(u32::MAX)) as u32;
         let most = FILE_BYTES_MAX.ilog2() - FIRST_FILE_BYTES.ilog2();
         (FIRST_FILE_BYTES << doubled.min(most)).min(self.file_bytes)
     }
 
-    /// Length of file `number` with room for a frame of `frame_bytes`.
+    /// Returns the size of file `number` if it must fit a frame of `frame_bytes`.
     fn bytes_for(&self, number: u64, frame_bytes: u64) -> u32 {
         let needed = u64::from(FILE_HEADER_BYTES) + frame_bytes;
         let needed = needed.next_power_of_two().min(self.file_bytes.into()) as u32;
         self.bytes_of(number).max(needed)
     }
 
-    /// Bytes of all files below `number`, where no record needed more.
+    /// Returns the total size of the files numbered below `number`, assuming that none was enlarged
+    /// for a large record.
     pub fn bytes_below(&self, number: u64) -> u64 {
         let full_from = 1 + u64::from(FILE_BYTES_MAX.ilog2() - FIRST_FILE_BYTES.ilog2());
         let first = (1..number.min(full_from)).map(|number| u64::from(self.bytes_of(number)));
@@ -104,7 +111,7 @@ impl Options {
     }
 }
 
-/// What a log did since it was opened; anybody may look.
+/// Counters of a log's activity since it was opened. Any thread can read them.
 #[derive(Debug, Default)]
 pub struct LogCounts {
     syncs: AtomicU64,
@@ -112,12 +119,12 @@ pub struct LogCounts {
 }
 
 impl LogCounts {
-    /// Syncs of files and of their folder.
+    /// Returns the number of file and directory syncs.
     pub fn syncs(&self) -> u64 {
         self.syncs.load(Ordering::Relaxed)
     }
 
-    /// Bytes of records that were appended, their frames included.
+    /// Returns the number of bytes written for records, including their framing.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -128,7 +135,7 @@ impl LogCounts {
     }
 }
 
-/// The writer of a durable log. It belongs to one thread; [`LogReader`]s go to others.
+/// The writer of a log. One thread owns it, and other threads read through a [`LogReader`].
 pub struct Log<M: Medium = Directory> {
     pub(super) medium: Arc<M>,
     pub(super) options: Options,
@@ -141,24 +148,26 @@ pub struct Log<M: Medium = Directory> {
     pub(super) counts: Arc<LogCounts>,
 }
 
-/// The file that is written now.
+/// The file to which records are currently appended.
 pub(super) struct Active<F> {
     pub(super) file: Arc<F>,
     pub(super) number: u64,
     pub(super) salt: Salt,
     pub(super) capacity: u32,
-    /// Behind the last record, buffered ones included.
+    /// The end of the last record, including buffered records.
     pub(super) end: u32,
-    /// Behind the last durable record.
+    /// The end of the last synced record.
     pub(super) durable: u32,
 }
 
 impl<M: Medium> Log<M> {
-    /// Appends a record; it may stay in memory until the next [`Log::sync`], and is durable only
-    /// after that.
+    /// Appends a record and returns its position. The record is durable only after the next
+    /// [`Log::sync`].
     ///
-    /// Errors: [`LogError::TooLarge`] and [`LogError::Full`] change nothing; after any other the
-    /// log is poisoned.
+    /// # Errors
+    ///
+    /// After [`LogError::TooLarge`] or [`LogError::Full`] the log is unchanged. Any other error
+    /// poisons it.
     pub fn append(&mut self, kind: u8, payload: &[u8]) -> Result<Position, LogError> {
         self.check_alive()?;
         let bytes = frame::frame_bytes(payload.len());
@@ -190,10 +199,12 @@ impl<M: Medium> Log<M> {
         })
     }
 
-    /// Makes everything appended so far durable: one sync of the file, none if nothing is new.
+    /// Makes all appended records durable. This does nothing if there are no new records.
     ///
-    /// Errors: any is fatal; every later call gives [`LogError::Poisoned`], because after a failed
-    /// sync nobody knows what is on the disk.
+    /// # Errors
+    ///
+    /// Any error is fatal, because the contents of the disk are unknown after a failed sync. Later
+    /// calls return [`LogError::Poisoned`].
     pub fn sync(&mut self) -> Result<(), LogError> {
         self.check_alive()?;
         if self.active.durable == self.active.end {
@@ -210,9 +221,12 @@ impl<M: Medium> Log<M> {
         Ok(())
     }
 
-    /// Gives up every file below number `before` (the last one always stays); gives how many.
+    /// Removes or recycles the files numbered below `before`, and returns their number. The active
+    /// file is never pruned.
     ///
-    /// Errors: fatal.
+    /// # Errors
+    ///
+    /// Any error poisons the log.
     pub fn prune(&mut self, before: u64) -> Result<usize, LogError> {
         self.check_alive()?;
         let first = self.reader.first_file();
@@ -226,22 +240,22 @@ impl<M: Medium> Log<M> {
         Ok((before - first) as usize)
     }
 
-    /// A handle for reading, for any thread.
+    /// Returns a reader that any thread can use.
     pub fn reader(&self) -> LogReader<M> {
         self.reader.clone()
     }
 
-    /// What this log did, for any thread.
+    /// Returns the activity counters.
     pub fn counts(&self) -> Arc<LogCounts> {
         Arc::clone(&self.counts)
     }
 
-    /// The spare files, so that another thread can prepare them ahead of need.
+    /// Returns the pool of spare files, so that another thread can prepare them in advance.
     pub fn pool(&self) -> Pool<M> {
         self.pool.clone()
     }
 
-    /// Writes what is buffered and reads one record back.
+    /// Writes out the buffer and returns the kind and payload of the record at `position`.
     pub fn read(&mut self, position: Position) -> Result<(u8, Vec<u8>), LogError> {
         if self.poison.is_none() {
             self.write()?;
@@ -249,12 +263,12 @@ impl<M: Medium> Log<M> {
         self.reader.read(position)
     }
 
-    /// The lowest file number kept.
+    /// Returns the number of the oldest file that has not been pruned.
     pub fn first_file(&self) -> u64 {
         self.reader.first_file()
     }
 
-    /// Where the next record would stand if it fits into this file.
+    /// Returns the position of the next record, provided that it fits in the active file.
     pub fn end(&self) -> Position {
         Position {
             file: self.active.number,
@@ -262,12 +276,12 @@ impl<M: Medium> Log<M> {
         }
     }
 
-    /// The longest payload that a record can have.
+    /// Returns the maximum payload size of a record.
     pub fn record_bytes_max(&self) -> usize {
         (self.options.file_bytes - FILE_HEADER_BYTES - FRAME_HEADER_BYTES) as usize
     }
 
-    /// Whose log this is.
+    /// Returns the ID of the data directory to which the log belongs.
     pub fn store(&self) -> StoreId {
         self.store
     }
@@ -293,7 +307,7 @@ impl<M: Medium> Log<M> {
         self.poisoning(named)
     }
 
-    /// Hands buffered frames to the system; readers see them from then on.
+    /// Writes the buffered frames to the file, which makes them visible to readers.
     fn write(&mut self) -> Result<(), LogError> {
         if self.buffer.is_empty() {
             return Ok(());
@@ -315,12 +329,12 @@ impl<M: Medium> Log<M> {
         Ok(())
     }
 
-    /// Goes on in a new file, with room for a frame of `frame_bytes`. The old one is durable before
-    /// the new one has its name, so that an unreadable place in any but the last file is damage.
+    /// Switches to a new file that has room for a frame of `frame_bytes`. The old file is synced
+    /// first, so unreadable records in any file but the last are always damage.
     fn rotate(&mut self, frame_bytes: u64) -> Result<(), LogError> {
         self.write()?;
-        // Even when every record is durable the mark behind them may not be, and a torn one would
-        // be damage then.
+        // Sync even if all records are durable. The mark frame after them may not be, and a torn
+        // mark would later look like damage.
         self.sync_active()?;
         let number = self.active.number + 1;
         let started = start(
@@ -333,7 +347,7 @@ impl<M: Medium> Log<M> {
             Err(full @ LogError::Full { .. }) => return Err(full),
             other => self.poisoning(other)?,
         };
-        // The header's and the name's.
+        // `start` synced the header and the directory.
         self.counts.count(2, 0);
         self.active = active;
         self.reader.started(number, Arc::clone(&self.active.file));
@@ -351,8 +365,8 @@ impl<M: Medium> Log<M> {
     }
 }
 
-/// Turns a spare into log file `number`: header, sync, name, sync. A file with a log's name thus
-/// has a whole header, and room for a frame of `frame_bytes`.
+/// Turns a spare into log file `number`, with room for a frame of `frame_bytes`. The header is
+/// synced before the rename, so a file with a log name always has a complete header.
 pub(super) fn start<M: Medium>(
     medium: &M,
     pool: &Pool<M>,
@@ -399,12 +413,12 @@ pub(super) fn start<M: Medium>(
     })
 }
 
-/// The name of log file `number`.
+/// Returns the name of log file `number`.
 pub(super) fn log_name(number: u64) -> String {
     format!("{number:08}.log")
 }
 
-/// The number in the name of a log file.
+/// Parses the number from the name of a log file.
 pub(super) fn log_number(name: &str) -> Option<u64> {
     let number = name.strip_suffix(".log")?.parse().ok()?;
     (log_name(number) == name).then_some(number)

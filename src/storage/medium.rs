@@ -1,8 +1,8 @@
-//! The folder of files that a log is written to, which tells written from durable.
+//! The file-system interface below the log, so that the same code runs on a real directory and on
+//! the simulated disk (`simulated`).
 //!
-//! Source: fsync(2). In: names, offsets, bytes. Out: the same bytes later, or an error.
-//! Holds: bytes are durable after [`MediumFile::sync`], names after [`Medium::sync_names`], and not
-//! before. Elsewhere: the in-memory twin that loses, tears and reorders (`simulated`).
+//! As with fsync(2), file contents are durable only after [`MediumFile::sync`], and directory
+//! entries only after [`Medium::sync_names`].
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -11,21 +11,21 @@ use std::path::{Path, PathBuf};
 
 use super::store::sync_dir;
 
-/// One open file.
+/// An open file on a [`Medium`].
 pub trait MediumFile: Send + Sync + 'static {
-    /// Fills `bytes` from `offset`; an end of file on the way is an error.
+    /// Fills `bytes` from `offset`. Reading past the end of the file is an error.
     fn read_at(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
-    /// Writes all of `bytes` at `offset`; durable only after `sync`.
+    /// Writes all of `bytes` at `offset`. They are durable only after `sync`.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// Makes everything written to this file durable.
+    /// Makes all earlier writes to this file durable.
     fn sync(&self) -> io::Result<()>;
-    /// Its length in bytes.
+    /// Returns the size of the file in bytes.
     fn size(&self) -> io::Result<u64>;
 }
 
-/// Fills `bytes` from `offset` of a file of `size` bytes; behind its end there are zeros.
+/// Fills `bytes` from `offset` in a file of `size` bytes, as if the file continued with zeros.
 ///
-/// Log files are filled with zeros ahead, and some tools leave those out of a copy.
+/// Log files are preallocated with zeros, and some backup tools omit trailing zeros from a copy.
 pub(super) fn read_padded<F: MediumFile>(
     file: &F,
     size: u64,
@@ -41,25 +41,25 @@ pub(super) fn read_padded<F: MediumFile>(
     }
 }
 
-/// A flat folder of files.
+/// A directory without subdirectories.
 pub trait Medium: Send + Sync + 'static {
-    /// Its open files.
+    /// The type of an open file.
     type File: MediumFile;
-    /// All names, in any order.
+    /// Returns the names of all files, in any order.
     fn names(&self) -> io::Result<Vec<String>>;
-    /// Makes an empty file; one of that name must not exist.
+    /// Creates an empty file. The name must not be in use.
     fn create(&self, name: &str) -> io::Result<Self::File>;
-    /// Opens a file for reading and writing.
+    /// Opens an existing file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Self::File>;
-    /// Gives a file another name; one of that name must not exist.
+    /// Renames a file. The name `to` must not be in use.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Makes all names as they are now durable.
+    /// Makes all earlier creations, renames and removals durable.
     fn sync_names(&self) -> io::Result<()>;
 }
 
-/// A folder of the operating system.
+/// A [`Medium`] backed by a real directory.
 #[derive(Clone, Debug)]
 pub struct Directory {
     path: PathBuf,
@@ -67,7 +67,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Uses `path`, which is made if it is missing, durably.
+    /// Opens `path` for writing. If it does not exist, it is created and its parent is synced.
     pub fn create(path: &Path) -> io::Result<Self> {
         if !path.is_dir() {
             fs::create_dir_all(path)?;
@@ -81,7 +81,7 @@ impl Directory {
         })
     }
 
-    /// Uses `path` without ever writing to it: every act that would fails.
+    /// Opens `path` for reading. Any attempt to modify it fails.
     pub fn read_only(path: &Path) -> Self {
         Self {
             path: path.into(),

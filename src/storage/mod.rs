@@ -1,9 +1,15 @@
-//! Storage: a durable log, tables that can be rebuilt, objects of an archive, and a twin of the
-//! disk for the simulator.
+//! Storage for opaque bytes that must survive a crash or power loss.
 //!
-//! In: opaque bytes. Out: the same bytes after a kill or a power loss. Holds: only what
-//! [`Log::sync`] or [`Tables::flush`] confirmed counts as durable; damage is named, never skipped.
-//! Elsewhere: what a block, a vote or a batch is (`blocks`, `node`).
+//! - [`Log`] is the write-ahead log and the source of truth. Votes and blocks are synced here
+//!   before they are sent or acknowledged.
+//! - [`Tables`] are ordered key-value maps for data that can be rebuilt, such as indexes.
+//! - [`Packs`] store snapshot segments by digest.
+//! - [`Objects`] gives access to an archive in a directory or a cloud object store.
+//! - [`simulated`] is an in-memory disk that loses and tears unsynced writes.
+//!
+//! Data counts as durable only after a sync, such as [`Log::sync`] or [`Tables::flush`], has
+//! succeeded. Corruption is reported with its location. This module does not interpret the data and
+//! makes no protocol decisions.
 
 mod commit;
 mod error;

@@ -1,12 +1,18 @@
-//! Objects: whole byte strings under names, in a folder or in an object store of a cloud.
+//! Blocking access to the objects of an archive, in a local directory or in Amazon S3, Azure Blob
+//! Storage or Google Cloud Storage.
 //!
-//! Source: crate object_store; the references of S3, Azure Blob Storage and Google Cloud Storage,
-//! for conditional writes. In: names, bytes. Out: the same bytes, or who was first.
-//! Holds: an object is there whole or not at all; of several that create one name at once,
-//! one does; what is replaced is what was looked at; an object that was created in a folder
-//! is durable; no error holds a credential; where the answer to a write got lost, reading the
-//! object settles who made it. Elsewhere: what the objects hold (`node::archive`), how a store is
-//! reached (`clouds`).
+//! Several members may write to one archive, so all writes are conditional: an object is either
+//! created if absent or replaced by compare-and-swap. The `object_store` crate implements the
+//! protocols. A local directory has no compare-and-swap, so a lock file is used there.
+//! `node::archive` defines the contents of the objects.
+//!
+//! Invariants:
+//! - An object is written atomically, and is durable in a local directory when the write returns.
+//! - If several writers create the same name at once, exactly one write takes effect.
+//! - An object is replaced only if it has not changed since the caller inspected it.
+//! - If the response to a write is lost, the object is read back to learn whether the write
+//!   succeeded.
+//! - Error messages contain no credentials.
 
 mod address;
 mod clouds;
@@ -39,118 +45,120 @@ use self::environment::Environment;
 use self::refusal::{Again, Refusal};
 use self::transport::Unanswered;
 
-/// How long one act may take, tries counted in; a stalled transfer is given up.
+/// The time limit for one operation, including retries, so that a stalled transfer is abandoned.
 const ACT_TIMEOUT: Duration = Duration::from_secs(600);
-/// How long another archiver may hold the lock of an object, which it writes once meanwhile.
+/// How long to wait for another archiver's lock. The holder only needs it for one write.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long apart a lock is tried: to wait for one would hold up the runtime, timeouts too.
+/// The polling interval for a lock. A blocking wait would stall the runtime, including its
+/// timeouts.
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
-/// How often an object is looked at that others replace before we do.
+/// The number of compare-and-swap attempts before `advance` fails.
 const LOOKS_MAX: usize = 16;
 
-/// What is done with the objects.
+/// The mode in which an archive is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// They are read; a folder must be there.
+    /// For reading. A local directory must already exist.
     Read,
-    /// They are written too; a folder is made.
+    /// For reading and writing. A local directory is created if necessary.
     Write,
 }
 
-/// A place that keeps objects.
+/// A directory or object store that contains named objects.
 ///
-/// Acts block, so it is for threads that no runtime needs.
+/// All operations block, so do not call them from an async task.
 pub struct Objects {
     store: Arc<dyn ObjectStore>,
-    /// What stands before every name.
+    /// The prefix of all object names in the store.
     prefix: Key,
-    /// The folder, where it is one: its lock stands in for a conditional write.
+    /// The local directory, if the store is one. Lock files in it emulate conditional writes.
     folder: Option<PathBuf>,
     runtime: Runtime,
-    /// Told of every act before it begins, so that a test can change what is there in between.
+    /// Called before each operation, so that a test can simulate a concurrent writer.
     #[cfg(test)]
     before: Option<Box<Before>>,
 }
 
-/// What is told of an act before it begins: its name, and that of its object.
+/// A test hook that receives the name of the operation and of the object.
 #[cfg(test)]
 type Before = dyn Fn(&'static str, &str) + Send + Sync;
 
-/// An object as a listing names it.
+/// An entry in a listing of objects.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Listed {
-    /// Its name.
+    /// The object's name, relative to the root of the archive.
     pub name: String,
-    /// Its length.
+    /// The object's size in bytes.
     pub bytes: u64,
 }
 
-/// Why objects cannot be read or written. An object that was to be created is there whole or not
-/// at all.
+/// An error from an object store. A failed write never leaves a partial object.
 #[derive(Debug, thiserror::Error)]
 pub enum ObjectsError {
-    /// The address is none; the operator's fault.
+    /// The address of the archive is invalid.
     #[error("'{address}' is no address of an archive: {what}")]
     Address {
-        /// What was given.
+        /// The address, with any secrets removed.
         address: String,
-        /// What is wrong.
+        /// The reason why it is invalid.
         what: String,
     },
-    /// The folder cannot be used.
+    /// The local directory cannot be used.
     #[error("{path}: {source}")]
     Folder {
-        /// The folder.
+        /// The path that was accessed.
         path: PathBuf,
-        /// What the system said.
+        /// The error from the operating system.
         source: std::io::Error,
     },
-    /// The object is not there.
+    /// The object does not exist.
     #[error("{name} is not there")]
     Missing {
-        /// Its name.
+        /// The name of the object.
         name: String,
     },
-    /// The object is longer than any of its kind; nothing of it was read.
+    /// The object exceeds the caller's size limit.
     #[error("{name} has {got} bytes, at most {most} are allowed")]
     TooLong {
-        /// Its name.
+        /// The name of the object.
         name: String,
-        /// Its length.
+        /// Its size in bytes.
         got: u64,
-        /// How long it may be.
+        /// The limit in bytes.
         most: u64,
     },
-    /// The store failed, or refused for now.
+    /// The operation failed, but may succeed if it is retried later.
     #[error("{act} {name}: {what}")]
     Failed {
-        /// What was tried.
+        /// The operation that failed.
         act: &'static str,
-        /// The object or the prefix.
+        /// The name of the object or prefix.
         name: String,
-        /// What the store said.
+        /// The error from the store.
         what: String,
     },
-    /// The store refused, and will until somebody has changed something.
+    /// The operation will keep failing until an operator changes the configuration or the store.
     #[error("{act} {name}: {what}")]
     Refused {
-        /// What was tried.
+        /// The operation that failed.
         act: &'static str,
-        /// The object, the prefix or the address.
+        /// The name of the object or prefix, or the address of the archive.
         name: String,
-        /// What the store said.
+        /// The error from the store.
         what: String,
-        /// What is to be changed.
+        /// Advice on what to change.
         next: String,
     },
 }
 
 impl Objects {
-    /// The place at `address`: a folder, as a path or `file:///…`, or `s3://bucket/prefix`,
-    /// `gs://bucket/prefix`, `az://container/prefix` with credentials from the environment.
+    /// Opens the archive at `address`, which is a path, `file:///…`, `s3://bucket/prefix`,
+    /// `gs://bucket/prefix` or `az://container/prefix`. Credentials come from the environment.
     ///
-    /// Errors: [`ObjectsError::Address`], [`ObjectsError::Folder`], [`ObjectsError::Refused`].
+    /// # Errors
+    ///
+    /// Fails if the address or the settings are invalid, or the local directory cannot be used.
     pub fn open(address: &str, access: Access) -> Result<Self, ObjectsError> {
         Self::open_with(address, access, &Environment::read())
     }
@@ -225,7 +233,7 @@ impl Objects {
         })
     }
 
-    /// Several doors to one place in memory.
+    /// Returns `doors` handles to one shared in-memory store.
     #[cfg(test)]
     pub(crate) fn in_memory(doors: usize) -> Vec<Self> {
         let store: Arc<dyn ObjectStore> = Arc::new(object_store::memory::InMemory::new());
@@ -233,7 +241,7 @@ impl Objects {
         (0..doors).map(door).collect()
     }
 
-    /// Has `told` called before every act, with its name and its object's.
+    /// Installs a hook that is called before each operation.
     #[cfg(test)]
     pub(crate) fn tell_before(
         &mut self,
@@ -242,9 +250,11 @@ impl Objects {
         self.before = Some(Box::new(told));
     }
 
-    /// What lies in `folder` and below it, by name.
+    /// Lists the objects under `folder` recursively, sorted by name.
     ///
-    /// Errors: [`ObjectsError::Failed`].
+    /// # Errors
+    ///
+    /// Fails if the store cannot be reached or rejects the request.
     pub fn list(&self, folder: &str) -> Result<Vec<Listed>, ObjectsError> {
         let prefix = self.key(folder)?;
         let whole = self.prefix.as_ref();
@@ -270,9 +280,11 @@ impl Objects {
         Ok(found)
     }
 
-    /// The object `name`, of at most `most` bytes.
+    /// Reads the object `name`, which must not be larger than `most` bytes.
     ///
-    /// Errors: [`ObjectsError::Missing`], [`ObjectsError::TooLong`], [`ObjectsError::Failed`].
+    /// # Errors
+    ///
+    /// Returns [`ObjectsError::Missing`], [`ObjectsError::TooLong`] or an error from the store.
     pub fn get(&self, name: &str, most: u64) -> Result<Bytes, ObjectsError> {
         let key = self.key(name)?;
         let got = self.act("read", name, async {
@@ -294,9 +306,11 @@ impl Objects {
         }
     }
 
-    /// The first `bytes` bytes of the object `name`, fewer where it is shorter.
+    /// Reads up to `bytes` bytes from the start of the object `name`.
     ///
-    /// Errors: [`ObjectsError::Missing`], [`ObjectsError::Failed`].
+    /// # Errors
+    ///
+    /// Returns [`ObjectsError::Missing`] or an error from the store.
     pub fn beginning(&self, name: &str, bytes: u64) -> Result<Bytes, ObjectsError> {
         let key = self.key(name)?;
         self.act("read", name, async {
@@ -308,28 +322,35 @@ impl Objects {
         })
     }
 
-    /// Makes the object `name`; false where there is one, which stays as it is.
+    /// Creates the object `name`. If it already exists, it is left unchanged and the result is
+    /// `false`.
     ///
-    /// Errors: [`ObjectsError::Failed`].
+    /// # Errors
+    ///
+    /// Fails if the store cannot be reached or rejects the request.
     pub fn create(&self, name: &str, bytes: Bytes) -> Result<bool, ObjectsError> {
         let key = self.key(name)?;
         self.act("create", name, self.put(&key, &bytes, PutMode::Create))
     }
 
-    /// Removes the object `name`, if it is there; in a folder its bytes are overwritten too.
+    /// Deletes the object `name` if it exists. In a local directory, its contents are also
+    /// overwritten with zeros.
     ///
-    /// Errors: [`ObjectsError::Failed`], [`ObjectsError::Refused`], [`ObjectsError::Folder`].
+    /// # Errors
+    ///
+    /// Fails if the object cannot be deleted or overwritten.
     pub(crate) fn erase(&self, name: &str) -> Result<(), ObjectsError> {
         let key = self.key(name)?;
         let path = self.folder.as_ref().map(|folder| folder.join(name));
         let open = |path| File::options().write(true).open(path).ok();
-        // Overwritten once it has no name, so that nobody finds zeros under one.
+        // Open the file now and overwrite it after unlinking, so that no reader sees a zeroed
+        // object.
         let file = path.as_ref().and_then(open);
         match self.act("remove", name, self.store.delete(&key)) {
             Ok(()) | Err(ObjectsError::Missing { .. }) => {}
             Err(error) => return Err(error),
         }
-        // A server that knows no deleting may say of the request that it is not found.
+        // A server that does not support deletion may respond with "not found".
         if self.act("look at", name, self.version(&key))?.is_some() {
             return Err(ObjectsError::Failed {
                 act: "remove",
@@ -348,11 +369,15 @@ impl Objects {
         wipe().map_err(|source| ObjectsError::Folder { path, source })
     }
 
-    /// Makes the object `name`, in the place of one that is there where `gives_way`, which reads it
-    /// itself, says so; whether that was done. It is asked again when another one wrote meanwhile,
-    /// so nothing is replaced that it was not asked about.
+    /// Creates or replaces the object `name` by compare-and-swap, and returns whether it did.
     ///
-    /// Errors: [`ObjectsError::Failed`], and those of `gives_way`.
+    /// `gives_way` must read the current object and return whether it should be replaced. If
+    /// another writer changes the object in the meantime, `gives_way` is called again, so a version
+    /// that it has not seen is never overwritten.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `gives_way` or the store fails, or if the object keeps changing.
     pub fn advance(
         &self,
         name: &str,
@@ -361,7 +386,8 @@ impl Objects {
     ) -> Result<bool, ObjectsError> {
         let key = self.key(name)?;
         for _ in 0..LOOKS_MAX {
-            // Before it is read: what is read is not older, so a change in between is seen.
+            // Get the version before `gives_way` reads the contents, so that a change in between
+            // makes the swap fail.
             let seen = self.act("look at", name, self.version(&key))?;
             if !gives_way()? {
                 return Ok(false);
@@ -377,7 +403,8 @@ impl Objects {
         })
     }
 
-    /// Makes the object `name` where it is as `seen`, or not there as then; whether it was.
+    /// Writes the object if its version is still `seen` (`None` means absent), and returns whether
+    /// it did.
     fn exchange(
         &self,
         name: &str,
@@ -399,12 +426,12 @@ impl Objects {
                 }
             };
             let put = self.put(&key, bytes, mode).await;
-            drop(lock); // held until the object is there
+            drop(lock); // The lock must be held until the write completes.
             put
         })
     }
 
-    /// Writes an object where `mode` lets it; whether it did.
+    /// Writes an object under the condition `mode`, and returns whether the condition was met.
     async fn put(&self, key: &Key, bytes: &Bytes, mode: PutMode) -> Result<bool, Error> {
         let is_new = mode == PutMode::Create;
         let unanswered = Unanswered::default();
@@ -417,14 +444,16 @@ impl Objects {
             Err(Error::NotFound { .. }) if !is_new => None,
             Err(error) => Some(error),
         };
-        // It was done before the answer got lost, or somebody wrote the very same.
+        // Either our write succeeded and its response was lost, or another writer stored identical
+        // bytes.
         if unanswered.is_set() && self.holds(key, bytes).await {
             return Ok(true);
         }
         let Some(error) = failed else {
             return Ok(false);
         };
-        // Who may not replace an object is told so before it is told that there is one.
+        // A store checks permissions first, so a key that may not overwrite gets "forbidden"
+        // instead of "already exists".
         let is_refused = is_new && Refusal::of(&error).is_some();
         match is_refused && matches!(self.version(key).await, Ok(Some(_))) {
             true => Ok(false),
@@ -432,7 +461,7 @@ impl Objects {
         }
     }
 
-    /// Whether these are the bytes of the object.
+    /// Returns whether the object contains exactly `bytes`.
     async fn holds(&self, key: &Key, bytes: &Bytes) -> bool {
         let Ok(found) = self.store.get(key).await else {
             return false;
@@ -448,7 +477,7 @@ impl Objects {
         }
     }
 
-    /// Makes the object `name`, whatever is there: as somebody does who changes it by hand.
+    /// Overwrites an object unconditionally, to simulate tampering.
     #[cfg(test)]
     pub(crate) fn replace(&self, name: &str, bytes: Bytes) -> Result<(), ObjectsError> {
         let key = self.key(name)?;
@@ -502,8 +531,8 @@ impl Objects {
     }
 }
 
-/// The lock of who replaces the object `key` in `folder`. Its file stays, and no listing has a name
-/// that ends so.
+/// Acquires the lock for replacing the object `key` in a local directory. The lock file is never
+/// removed, and `object_store` omits names that end in `#0` from listings.
 async fn locked(folder: &Path, key: &Key) -> Result<File, Error> {
     let path = folder.join(format!("{key}#0"));
     let opened = File::options()
@@ -524,7 +553,7 @@ async fn locked(folder: &Path, key: &Key) -> Result<File, Error> {
     })
 }
 
-/// Tries to lock `file` until nobody else does.
+/// Polls until it has locked `file`.
 async fn lock(file: File) -> io::Result<File> {
     loop {
         match file.try_lock() {
@@ -535,7 +564,7 @@ async fn lock(file: File) -> io::Result<File> {
     }
 }
 
-/// What an error says, with its causes, on one line and without secrets.
+/// Formats an error and its causes on one line, with secrets removed.
 fn told(error: &dyn std::error::Error) -> String {
     let mut told = error.to_string();
     let mut cause = error.source();
@@ -546,7 +575,8 @@ fn told(error: &dyn std::error::Error) -> String {
         }
         cause = error.source();
     }
-    // What was not expected is quoted: a key, where a file of credentials is malformed.
+    // A parse error quotes the unexpected value, which may be a secret from a malformed credentials
+    // file.
     if let (Some(from), Some(to)) = (told.find("string \""), told.rfind("\", expected"))
         && from < to
     {

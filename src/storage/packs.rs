@@ -1,14 +1,17 @@
-//! Segments of snapshots on disk, by digest: each is stored once, however many snapshots refer
-//! to it.
+//! Content-addressed storage for snapshot segments.
 //!
-//! In: bytes under their digest. Out: the same bytes.
-//! Holds: a pack is written from front to back and never again after its process ended; what
-//! `sync` confirmed is found at every later opening; bytes that do not match their checksum are an
-//! error and never given out; before a pack begins, all but the one before it are durable.
-//! Elsewhere: which segments a snapshot has (`node::store::snapshot_store`), the bytes of a pack
-//! (`record`).
+//! Consecutive snapshots share most of their segments, so each segment is stored once under its
+//! digest. Segments are appended to pack files (see `record` for the format), and an in-memory
+//! index is rebuilt from the record headers at startup. `node::store::snapshot_store` tracks which
+//! segments each snapshot uses.
 //!
-//! The part after the last whole record of a pack is an unfinished write: nothing refers to it.
+//! Invariants:
+//! - A pack is append-only, and only the process that created it writes to it. Bytes after its last
+//!   complete record are an unfinished write.
+//! - A segment that was stored before a successful `sync` survives a power loss.
+//! - A segment that fails its checksum is never returned.
+//! - Before a pack is created, all packs except the previous one are durable. Only the two newest
+//!   packs can therefore contain torn writes.
 
 mod record;
 
@@ -26,40 +29,40 @@ use self::record::{
 use super::medium::{Directory, Medium, MediumFile};
 use crate::crypto::Digest;
 
-/// Bytes after which the next segment goes into another pack.
+/// A new pack is started when the current one reaches this size.
 const PACK_BYTES: u64 = 64 << 20;
-/// The newest packs, which may hold what was not durable when their process ended.
+/// The number of newest packs that may contain unsynced writes after a crash.
 const UNSETTLED_MAX: usize = 2;
 
-/// Why packs cannot be used.
+/// An error from the segment store.
 #[derive(Debug, thiserror::Error)]
 pub enum PackError {
-    /// The disk is at fault: something is not as it was written.
+    /// Stored data is corrupt.
     #[error("{file} is damaged at byte {offset}: {what}")]
     Damaged {
-        /// The pack.
+        /// The name of the pack file.
         file: String,
-        /// Where.
+        /// The byte offset in the file.
         offset: u64,
-        /// What is wrong.
+        /// A description of the damage.
         what: &'static str,
     },
-    /// The environment failed.
+    /// An I/O operation failed.
     #[error("{file}: cannot {act}: {source}")]
     Io {
-        /// What was touched.
+        /// The name of the file or directory.
         file: String,
-        /// What was tried.
+        /// The operation that failed.
         act: &'static str,
-        /// What the system said.
+        /// The error from the operating system.
         source: io::Error,
     },
-    /// The caller wanted no more of it.
+    /// The caller cancelled the operation.
     #[error("ended before it was done")]
     Ended,
 }
 
-/// Where a segment lies.
+/// The location of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Place {
     pack: u64,
@@ -69,29 +72,30 @@ struct Place {
 
 struct Pack<F> {
     file: Arc<F>,
-    /// Behind the last whole record.
+    /// The end of the last complete record.
     end: u64,
-    /// Whether the disk did not give its head: while something is missing it is left as it is, for
-    /// the next process may get it.
+    /// Whether reading the pack's header failed. Such a pack is not deleted while a live segment is
+    /// missing, because the read may succeed after a restart.
     is_unread: bool,
 }
 
 struct State<F> {
     segments: BTreeMap<Digest, Place>,
-    /// Damaged ones of the newest packs, where nothing is written: damage, or an unfinished write.
+    /// In read-only mode, the corrupt segments in the newest packs. They may be unfinished writes
+    /// rather than damage.
     doubtful: BTreeSet<Digest>,
     packs: BTreeMap<u64, Pack<F>>,
-    /// The pack that this process writes to.
+    /// The pack to which this process appends.
     writing: Option<u64>,
-    /// Packs that hold what is not durable.
+    /// The packs with unsynced writes.
     dirty: BTreeSet<u64>,
-    /// Whether a sync failed: the system tells that once, and what is durable is unknown from then
-    /// on.
+    /// Whether a sync has failed. The operating system reports that only once, so a later
+    /// successful sync proves nothing.
     is_broken: bool,
 }
 
 impl<F> State<F> {
-    /// Errors: [`PackError::Io`] where a sync failed before.
+    /// Fails if an earlier sync failed.
     fn whole(&self) -> Result<(), PackError> {
         match self.is_broken {
             true => Err(failed("packs", "go on")(io::Error::other(
@@ -102,33 +106,39 @@ impl<F> State<F> {
     }
 }
 
-/// The packs of one folder; every thread may read.
+/// The segment store in one directory. It can be shared between threads.
 pub struct Packs<M: Medium = Directory> {
     medium: M,
     state: Mutex<State<M::File>>,
 }
 
 impl Packs<Directory> {
-    /// The packs in `dir`, which is made if it is missing.
+    /// Opens the packs in `dir`, creating the directory if necessary.
     ///
-    /// Errors: [`PackError`].
+    /// # Errors
+    ///
+    /// Fails if the directory or a pack cannot be opened or synced.
     pub fn open(dir: &Path) -> Result<Self, PackError> {
         Self::open_while(dir, &|| true)
     }
 
-    /// As [`Packs::open`], as long as `go_on` says so: it is asked for each pack, and for each
-    /// segment that is read.
+    /// Like [`Packs::open`], but can be cancelled. `go_on` is polled for each pack and each segment
+    /// that is read.
     ///
-    /// Errors: [`PackError`].
+    /// # Errors
+    ///
+    /// Also returns [`PackError::Ended`] if `go_on` returns `false`.
     pub fn open_while(dir: &Path, go_on: &dyn Fn() -> bool) -> Result<Self, PackError> {
         let made = Directory::create(dir);
         let made = made.map_err(failed(&dir.display().to_string(), "make the folder"))?;
         Self::open_on_while(made, go_on)
     }
 
-    /// The packs in `dir`, which is never written to.
+    /// Opens the packs in `dir` without ever writing to it.
     ///
-    /// Errors: [`PackError`].
+    /// # Errors
+    ///
+    /// Fails if the directory or a pack cannot be opened.
     pub fn read_only(dir: &Path) -> Result<Self, PackError> {
         let medium = Directory::read_only(dir);
         let mut state = load(&medium, &|| true)?;
@@ -139,16 +149,12 @@ impl Packs<Directory> {
 }
 
 impl<M: Medium> Packs<M> {
-    /// The packs on any medium.
-    ///
-    /// Errors: [`PackError`].
+    /// Like [`Packs::open`], but on any medium.
     pub fn open_on(medium: M) -> Result<Self, PackError> {
         Self::open_on_while(medium, &|| true)
     }
 
-    /// As [`Packs::open_while`], on any medium.
-    ///
-    /// Errors: [`PackError`].
+    /// Like [`Packs::open_while`], but on any medium.
     pub fn open_on_while(medium: M, go_on: &dyn Fn() -> bool) -> Result<Self, PackError> {
         let mut state = load(&medium, go_on)?;
         for digest in unfinished(&state, go_on)? {
@@ -159,24 +165,26 @@ impl<M: Medium> Packs<M> {
         Ok(Self { medium, state })
     }
 
-    /// Whether the segment is here.
+    /// Returns whether the segment is stored.
     pub fn has(&self, digest: &Digest) -> bool {
         self.state().segments.contains_key(digest)
     }
 
-    /// The digests of all segments.
+    /// Returns the digests of all stored segments.
     pub fn digests(&self) -> BTreeSet<Digest> {
         self.state().segments.keys().copied().collect()
     }
 
-    /// Bytes of all packs.
+    /// Returns the total size of the packs in bytes.
     pub fn bytes(&self) -> u64 {
         self.state().packs.values().map(|pack| pack.end).sum()
     }
 
-    /// The segment of this digest.
+    /// Reads a segment, or returns `None` if it is not stored.
     ///
-    /// Errors: [`PackError::Damaged`] where it does not match its checksum.
+    /// # Errors
+    ///
+    /// Fails if the segment cannot be read or does not match its checksum.
     pub fn read(&self, digest: &Digest) -> Result<Option<Bytes>, PackError> {
         let (place, file) = {
             let state = self.state();
@@ -188,9 +196,12 @@ impl<M: Medium> Packs<M> {
         read(&*file, &place, digest).map(Some)
     }
 
-    /// Stores a segment; false where it is here already. Durable after the next `sync`.
+    /// Stores a segment, or returns `false` if it is already stored. It is durable after the next
+    /// `sync`.
     ///
-    /// Errors: [`PackError::Io`].
+    /// # Errors
+    ///
+    /// Returns [`PackError::Io`] if the write or an earlier sync failed.
     pub fn append(&self, digest: &Digest, segment: &[u8]) -> Result<bool, PackError> {
         let mut state = self.state();
         if state.segments.contains_key(digest) {
@@ -200,18 +211,23 @@ impl<M: Medium> Packs<M> {
         Ok(true)
     }
 
-    /// Makes everything stored so far durable.
+    /// Makes all stored segments durable.
     ///
-    /// Errors: [`PackError::Io`]; what is durable is unknown then.
+    /// # Errors
+    ///
+    /// After [`PackError::Io`] it is unknown which segments are durable, and all further writes
+    /// fail.
     pub fn sync(&self) -> Result<(), PackError> {
         let mut state = self.state();
         self.sync_all_but(None, &mut state)
     }
 
-    /// Makes durable what was stored before, while others store and read: the disk writes early
-    /// what the next `sync` waits for.
+    /// Like [`Packs::sync`], but does not block concurrent reads and writes. Calling this in the
+    /// background shortens the next `sync`.
     ///
-    /// Errors: [`PackError::Io`]; what is durable is unknown then, and nothing more is stored.
+    /// # Errors
+    ///
+    /// Fails like [`Packs::sync`].
     pub fn sync_aside(&self) -> Result<(), PackError> {
         self.state().whole()?;
         let synced = self.try_sync_aside();
@@ -243,10 +259,11 @@ impl<M: Medium> Packs<M> {
         Ok(())
     }
 
-    /// Forgets the segment where it is damaged or cannot be read, so that it is stored anew.
+    /// Removes a segment from the index if it is corrupt or unreadable, so that it can be stored
+    /// again.
     pub fn forget_if_damaged(&self, digest: &Digest) {
         let mut state = self.state();
-        // It is read once more: it may have been stored anew since somebody found it damaged.
+        // Read it again, because it may have been replaced since the caller saw the damage.
         let is_damaged = state.segments.get(digest).is_some_and(|place| {
             let file = &state.packs[&place.pack].file;
             read(&**file, place, digest).is_err()
@@ -256,12 +273,15 @@ impl<M: Medium> Packs<M> {
         }
     }
 
-    /// Gives up every segment that is not in `live`: packs without any are removed, those with
-    /// less than half are written anew, but for what is damaged in them or cannot be read, which is
-    /// forgotten. Gives how many bytes became free.
+    /// Collects garbage and returns the number of bytes freed.
     ///
-    /// Errors: [`PackError::Io`] where more than a reading fails; every live segment that is whole
-    /// is still here.
+    /// A pack that is less than half used by `live` segments is deleted after its live segments
+    /// have been copied to another pack. Live segments that cannot be read from such a pack are
+    /// dropped.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`PackError::Io`] if a write, sync or removal fails. No intact live segment is lost.
     pub fn retain(&self, live: &BTreeSet<Digest>) -> Result<u64, PackError> {
         let mut state = self.state();
         let before: u64 = state.packs.values().map(|pack| pack.end).sum();
@@ -293,8 +313,8 @@ impl<M: Medium> Packs<M> {
             let file = Arc::clone(&state.packs[&place.pack].file);
             match read(&*file, &place, &digest) {
                 Ok(segment) => self.write(&mut state, &digest, &segment)?,
-                // Nobody gets it from here any more, and the next snapshot that has it stores it
-                // anew. A disk that loses one bit or sector must not fill up for it.
+                // The next snapshot that contains the segment will store it again. Failing here
+                // would let one bad sector stop garbage collection and fill the disk.
                 Err(_) => drop(state.segments.remove(&digest)),
             }
         }
@@ -314,11 +334,13 @@ impl<M: Medium> Packs<M> {
         Ok(before.saturating_sub(after))
     }
 
-    /// Reads every record and forgets those that are damaged or cannot be read, so that they are
-    /// stored anew. Gives how many there were. It goes on as long as `go_on` says so, which is
-    /// asked for each record.
+    /// Reads every segment and removes the corrupt or unreadable ones from the index, so that they
+    /// can be stored again. Returns their number.
     ///
-    /// Errors: [`PackError::Ended`]; none is forgotten then.
+    /// # Errors
+    ///
+    /// Returns [`PackError::Ended`], and removes nothing, if `go_on` returns `false`. It is polled
+    /// for each segment.
     pub fn forget_damaged(&self, go_on: &dyn Fn() -> bool) -> Result<usize, PackError> {
         let mut damaged = BTreeSet::new();
         for digest in self.digests() {
@@ -332,8 +354,8 @@ impl<M: Medium> Packs<M> {
         Ok(damaged.len())
     }
 
-    /// Reads every record of every pack and names what is wrong, but for what may be an unfinished
-    /// write: reading that names it.
+    /// Reads every segment and returns the errors. Segments that may be unfinished writes are
+    /// skipped, although [`Packs::read`] still fails for them.
     pub fn problems(&self) -> Vec<PackError> {
         let doubtful = self.state().doubtful.clone();
         let digests = self.digests();
@@ -371,7 +393,7 @@ impl<M: Medium> Packs<M> {
         Ok(())
     }
 
-    /// The pack that has room, or a new one.
+    /// Returns the number of the pack to append to, creating a new one if the current one is full.
     fn open_pack(&self, state: &mut State<M::File>) -> Result<u64, PackError> {
         let has_room = |number: &u64| state.packs[number].end < PACK_BYTES;
         if let Some(number) = state.writing.filter(has_room) {
@@ -394,7 +416,7 @@ impl<M: Medium> Packs<M> {
         Ok(number)
     }
 
-    /// Makes every pack but `other` durable.
+    /// Syncs every pack except `other`.
     fn sync_all_but(
         &self,
         other: Option<u64>,
@@ -430,7 +452,7 @@ impl<M: Medium> Packs<M> {
     }
 }
 
-/// What the packs of a medium hold, without a look at the bytes.
+/// Builds the index from the record headers, without reading the segments.
 fn load<M: Medium>(medium: &M, go_on: &dyn Fn() -> bool) -> Result<State<M::File>, PackError> {
     let names = medium.names().map_err(failed("folder", "list"))?;
     let mut state = State {
@@ -458,8 +480,8 @@ fn load<M: Medium>(medium: &M, go_on: &dyn Fn() -> bool) -> Result<State<M::File
     Ok(state)
 }
 
-/// Damaged segments of the newest packs: only those may hold what was not durable when their
-/// process ended.
+/// Returns the corrupt segments in the newest packs, which are the only packs that a crash can
+/// tear.
 fn unfinished<F: MediumFile>(
     state: &State<F>,
     go_on: &dyn Fn() -> bool,
@@ -478,7 +500,7 @@ fn unfinished<F: MediumFile>(
     Ok(damaged)
 }
 
-/// Errors: [`PackError::Ended`].
+/// Returns [`PackError::Ended`] if the caller has cancelled.
 fn ask(go_on: &dyn Fn() -> bool) -> Result<(), PackError> {
     match go_on() {
         true => Ok(()),
@@ -486,8 +508,8 @@ fn ask(go_on: &dyn Fn() -> bool) -> Result<(), PackError> {
     }
 }
 
-/// Makes durable what an earlier process wrote and did not sync: here every `sync` is of packs of
-/// our own, and says that all segments are durable.
+/// Syncs the packs that the previous process may have left unsynced. `sync` promises that all
+/// segments are durable, but only syncs packs that this process wrote.
 fn settle<M: Medium>(medium: &M, state: &State<M::File>) -> Result<(), PackError> {
     for (number, file) in unsettled(state) {
         let synced = file.sync();
@@ -502,7 +524,7 @@ fn unsettled<F: MediumFile>(state: &State<F>) -> impl Iterator<Item = (u64, &F)>
     newest.map(|(number, pack)| (*number, &*pack.file))
 }
 
-/// Whether `name` is that of a pack.
+/// Returns whether `name` is the name of a pack file.
 pub fn is_pack_name(name: &str) -> bool {
     pack_number(name).is_some()
 }
@@ -516,8 +538,8 @@ fn pack_number(name: &str) -> Option<u64> {
     (pack_name(number) == name).then_some(number)
 }
 
-/// Finds the records of a pack; gives where they end, or where one cannot be read, and `None` where
-/// the disk does not give the head of the pack.
+/// Adds a pack's records to `segments` and returns the end of the last readable one, or `None` if
+/// the pack's header cannot be read.
 fn scan<F: MediumFile>(
     file: &F,
     number: u64,
@@ -527,13 +549,14 @@ fn scan<F: MediumFile>(
     let size = file.size().map_err(failed(&name, "measure"))?;
     let mut head = [0; HEAD_BYTES as usize];
     if size < HEAD_BYTES {
-        return Ok(Some(HEAD_BYTES.min(size))); // Cut off while it was made.
+        return Ok(Some(HEAD_BYTES.min(size))); // A crash interrupted its creation.
     }
     if file.read_at(0, &mut head).is_err() {
         return Ok(None);
     }
     if head != pack_head(number) {
-        // Cut off while it was made, or damaged: whoever lists its segments misses them.
+        // The header is torn or damaged. Any snapshot that used this pack will find its segments
+        // missing.
         return Ok(Some(HEAD_BYTES));
     }
     let mut offset = HEAD_BYTES;

@@ -1,8 +1,6 @@
-//! Reads records back while the writer appends.
+//! Random access to log records, concurrently with the writer.
 //!
-//! In: positions. Out: records whose checksum matches. Holds: a record is read only when it was
-//! written for this store, file and place; at most `OPEN_FILES_MAX` files are open.
-//! Elsewhere: writing (`log`).
+//! Every read verifies the record's checksum, which also covers its store, file and offset.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,10 +12,10 @@ use super::log::{FILE_BYTES_MAX, Position, log_name};
 use super::medium::{Directory, Medium, MediumFile, read_padded};
 use super::store::StoreId;
 
-/// Files kept open for reading; the lowest is closed for the next one.
+/// The maximum number of cached file handles. The lowest-numbered file is evicted first.
 const OPEN_FILES_MAX: usize = 16;
 
-/// Reads a log from any thread. Clones share one set of open files.
+/// A reader that any thread can use. Clones share one cache of open files.
 pub struct LogReader<M: Medium = Directory> {
     shared: Arc<Shared<M>>,
 }
@@ -39,14 +37,14 @@ struct Shared<M: Medium> {
 struct State<F> {
     first: u64,
     last: u64,
-    /// How far the last file is written.
+    /// The offset up to which the last file has been written.
     written: u32,
     open: BTreeMap<u64, Arc<F>>,
 }
 
 impl LogReader {
-    /// Reads the log in `dir` of the store `store`, which another process may be writing, and
-    /// never writes. How far the log goes is not known here: what was not written yet is given as
+    /// Creates a reader for the log of `store` in `dir`, which another process may be writing. It
+    /// does not know where the log ends, so reading an unwritten position may return
     /// [`LogError::Damaged`] or [`LogError::Io`].
     pub fn read_only(dir: &Path, store: StoreId) -> Self {
         let state = State {
@@ -88,26 +86,28 @@ impl<M: Medium> LogReader<M> {
         }
     }
 
-    /// The record at `position`: its kind and payload.
+    /// Returns the kind and payload of the record at `position`.
     ///
-    /// Errors: [`LogError::NotWritten`], [`LogError::Pruned`], [`LogError::Damaged`] when it does
-    /// not match its checksum, [`LogError::Io`].
+    /// # Errors
+    ///
+    /// Returns [`LogError::NotWritten`], [`LogError::Pruned`], [`LogError::Io`], or
+    /// [`LogError::Damaged`] if the checksum does not match.
     pub fn read(&self, position: Position) -> Result<(u8, Vec<u8>), LogError> {
         let file = self.file(position)?;
         let read = self.read_in(&*file, position);
-        // A file that was pruned meanwhile holds zeros, or another file's records.
+        // If the file was pruned during the read, it may have been recycled and overwritten.
         if read.is_err() && position.file < self.first_file() {
             return Err(LogError::Pruned { position });
         }
         read
     }
 
-    /// The lowest file number that is kept.
+    /// Returns the number of the oldest file that has not been pruned.
     pub fn first_file(&self) -> u64 {
         self.state().first
     }
 
-    /// Behind the last record that can be read.
+    /// Returns the position after the last readable record.
     pub fn end(&self) -> Position {
         let state = self.state();
         Position {
@@ -144,7 +144,8 @@ impl<M: Medium> LogReader<M> {
         Ok((header.kind, payload))
     }
 
-    /// The file at `position`. It is opened outside of the lock, which the writer takes too.
+    /// Returns the file that contains `position`. It is opened without holding the lock, so that
+    /// the writer is not blocked.
     fn file(&self, position: Position) -> Result<Arc<M::File>, LogError> {
         if let Some(file) = self.open_file(position)? {
             return Ok(file);
@@ -153,7 +154,7 @@ impl<M: Medium> LogReader<M> {
         let opened = self.shared.medium.open(&name);
         let mut state = self.state();
         if position.file < state.first {
-            return Err(LogError::Pruned { position }); // meanwhile
+            return Err(LogError::Pruned { position }); // It was pruned while we opened it.
         }
         let file = Arc::new(opened.map_err(failed(&name, "open"))?);
         if state.open.len() >= OPEN_FILES_MAX {
@@ -163,7 +164,7 @@ impl<M: Medium> LogReader<M> {
         Ok(file)
     }
 
-    /// The file at `position` where it is open.
+    /// Checks that `position` is within the log, and returns its file if that is already open.
     fn open_file(&self, position: Position) -> Result<Option<Arc<M::File>>, LogError> {
         let state = self.state();
         if position.file < state.first {

@@ -1,17 +1,16 @@
-//! Opens a log after anything: a clean end, a kill, a power loss, a failing disk.
+//! Opens a log after a clean shutdown, a crash or a power loss, and replays its records.
 //!
-//! In: a folder, the first file to read. Out: every record from there in order, then a log to
-//! append to. Holds: everything that was synced there is given; nothing is given that was not
-//! appended here; a torn tail (only in the last file, below no durable mark) is wiped before
-//! anything is appended; damage is an error with file and offset; a file may lack zeros at
-//! its end, and never a record. Elsewhere: frames and verdicts (`frame`), looking without
-//! touching (`verify`).
+//! Invariants:
+//! - Every synced record in the replayed files is delivered, in order, and no record is invented.
+//! - A torn tail is zeroed before anything is appended. It can occur only in the last file, above
+//!   all durable marks.
+//! - Any other unreadable record is an error that names its file and offset.
+//! - A file may have lost trailing zeros, for example in a copy, but not records.
 //!
-//! Of files below the first one only the headers are read, so an opening costs what is above, not
-//! what was ever written. That none is missing, foreign or cut short is known from the headers;
-//! records in them were durable before the next file had its name, are checked one by one whenever
-//! they are read (`reader`), and all together by `verify`. A caller that opens a log in this way
-//! must need no record below: a lost or damaged one would not be noticed here.
+//! The caller can skip old files, so that startup time does not grow with the size of the log. Only
+//! the headers of skipped files are checked, which detects missing and foreign files. Damage to
+//! their records is found when they are read (`reader`) or verified (`verify`), so the caller's
+//! recovery must not depend on them.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,26 +23,26 @@ use super::reader::LogReader;
 use super::spare_files::Pool;
 use super::store::StoreId;
 
-/// Bytes of a log file between two questions whether to go on.
+/// The number of bytes replayed between two checks for cancellation.
 const ASK_BYTES: u32 = 1 << 20;
 
-/// What is read when a log is opened.
+/// Selects the records to replay when a log is opened.
 #[derive(Clone, Copy)]
 pub struct Reading<'a> {
-    /// The first file of which records are read, or the last one where none is as high.
+    /// The first file to replay. The last file is always replayed.
     pub file: u64,
-    /// Whether the opening goes on. It is asked for each file, and for every MiB of records.
+    /// Returns `false` to cancel. It is polled for each file and for each MiB of records.
     pub go_on: &'a dyn Fn() -> bool,
 }
 
 impl Reading<'_> {
-    /// Everything.
+    /// Replays the whole log and never cancels.
     pub const ALL: Self = Self {
         file: 0,
         go_on: &|| true,
     };
 
-    /// Errors: [`LogError::Ended`].
+    /// Returns [`LogError::Ended`] if the caller has cancelled.
     fn ask(self) -> Result<(), LogError> {
         match (self.go_on)() {
             true => Ok(()),
@@ -52,26 +51,28 @@ impl Reading<'_> {
     }
 }
 
-/// What opening a log found.
+/// A summary of opening a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
-    /// Whether the folder held no log file: this log starts empty.
+    /// Whether the directory had no log files.
     pub is_new: bool,
-    /// How many records were given to the caller.
+    /// The number of replayed records.
     pub records: u64,
-    /// The lowest file number.
+    /// The number of the oldest file.
     pub first_file: u64,
-    /// Behind the last record.
+    /// The position after the last record.
     pub end: Position,
-    /// Where an unfinished write was wiped: nothing that was ever durable stood there.
+    /// The position of a torn write that was discarded, if there was one.
     pub torn: Option<Position>,
 }
 
 impl Log<Directory> {
-    /// Opens the log in `dir` of the store `store` and gives every record, in order, to `visit`.
+    /// Opens or creates the log of `store` in `dir`, and passes every record to `visit` in order.
     ///
-    /// On an error what `visit` saw so far is of no use. Nothing in the folder was changed by then,
-    /// unless the error is [`LogError::Io`] or [`LogError::Full`].
+    /// # Errors
+    ///
+    /// After an error, discard the records that `visit` has seen. The directory is unchanged unless
+    /// the error is [`LogError::Io`] or [`LogError::Full`].
     pub fn open(
         dir: &Path,
         store: StoreId,
@@ -81,8 +82,7 @@ impl Log<Directory> {
         Self::open_from(Reading::ALL, (dir, store), options, visit)
     }
 
-    /// As [`Log::open`], but gives the records that `reading` names alone. Of lower files no record
-    /// is read.
+    /// Like [`Log::open`], but replays only the files that `reading` selects.
     pub fn open_from(
         reading: Reading<'_>,
         (dir, store): (&Path, StoreId),
@@ -96,7 +96,7 @@ impl Log<Directory> {
 }
 
 impl<M: Medium> Log<M> {
-    /// As [`Log::open`], on any medium.
+    /// Like [`Log::open`], but on any medium.
     pub fn open_on(
         medium: Arc<M>,
         store: StoreId,
@@ -106,7 +106,7 @@ impl<M: Medium> Log<M> {
         Self::open_from_on(Reading::ALL, medium, (store, options), visit)
     }
 
-    /// As [`Log::open_from`], on any medium.
+    /// Like [`Log::open_from`], but on any medium.
     pub fn open_from_on(
         reading: Reading<'_>,
         medium: Arc<M>,
@@ -129,7 +129,7 @@ impl<M: Medium> Log<M> {
             Some((header, scan)) => reopen(&*medium, header, scan)?,
             None => (start(&*medium, &pool, (store, 1, 0), 0)?, None),
         };
-        // Names that a killed process made may still be on their way to the disk.
+        // A killed process may have left directory entries that are not yet durable.
         medium.sync_names().map_err(failed("folder", "sync"))?;
         let end = Position {
             file: active.number,
@@ -163,8 +163,8 @@ impl<M: Medium> Log<M> {
     }
 }
 
-/// The headers of all log files among `names`, in order; each is whole, of `store` if given, and
-/// none is missing.
+/// Reads the headers of the log files among `names`, in order. Fails if a file is missing, has a
+/// corrupt header or does not belong to `store`.
 pub(super) fn read_headers<M: Medium>(
     medium: &M,
     names: &[String],
@@ -187,8 +187,8 @@ pub(super) fn read_headers<M: Medium>(
     Ok(headers)
 }
 
-/// The header of one log file, checked. The file may be shorter than its header says: see
-/// [`is_cut`].
+/// Reads and checks the header of one log file. The file may be shorter than the header states (see
+/// [`is_cut`]).
 pub(super) fn read_header<M: Medium>(
     medium: &M,
     file: u64,
@@ -224,23 +224,23 @@ pub(super) fn read_header<M: Medium>(
     Ok(header)
 }
 
-/// Bytes of a log file that are there.
+/// Returns the actual size of a log file.
 fn size_of<M: Medium>(medium: &M, header: &FileHeader) -> Result<u64, LogError> {
     let name = log_name(header.file);
     let file = medium.open(&name).map_err(failed(&name, "open"))?;
     file.size().map_err(failed(&name, "measure"))
 }
 
-/// Whether the last file, of which `size` bytes are there, may have lost records with its end: only
-/// behind a durable mark is it known that there were none.
+/// Returns whether the last file, whose actual size is `size`, may have lost records by truncation.
+/// Only a mark frame after the last record rules that out.
 pub(super) fn is_cut(size: u64, header: &FileHeader, scan: &Scan) -> bool {
     size < u64::from(header.capacity) && !scan.is_marked
 }
 
-/// What is said of it.
+/// The error text for a file for which [`is_cut`] is true.
 pub(super) const CUT: &str = "the file is cut short, maybe within its records";
 
-/// All bytes of a log file, with the zeros that a copy may have left out.
+/// Reads a whole log file, restoring any trailing zeros that a copy omitted.
 pub(super) fn read_whole<M: Medium>(medium: &M, header: &FileHeader) -> Result<Vec<u8>, LogError> {
     let name = log_name(header.file);
     let file = medium.open(&name).map_err(failed(&name, "open"))?;
@@ -250,15 +250,17 @@ pub(super) fn read_whole<M: Medium>(medium: &M, header: &FileHeader) -> Result<V
     Ok(data)
 }
 
-/// Where the records of each file must end, as the next one names it; `None` for the last.
+/// Returns the end of a file's records according to the next file's header, or `None` for the last
+/// file.
 pub(super) fn known_end(headers: &[FileHeader], index: usize) -> Option<u32> {
     headers.get(index + 1).map(|next| next.previous_end)
 }
 
-/// The flaw of a scanned file that makes records unreadable, if any.
+/// Returns the offset and description of any damage that has destroyed durable records in a scanned
+/// file.
 pub(super) fn lost_records(scan: &Scan, known_end: Option<u32>) -> Option<(u32, &'static str)> {
     match (known_end, scan.flaw) {
-        // Behind the end that the next file names there is nothing to lose.
+        // All records up to the known end were read, so any later flaw is harmless.
         (Some(end), _) if scan.end == end => None,
         (Some(_), Some(flaw)) => Some((flaw.offset, flaw.what)),
         (Some(_), None) => Some((scan.end, "records are missing up to the end of this file")),
@@ -282,7 +284,7 @@ fn scan_files<M: Medium>(
     visit: &mut dyn FnMut(Record<'_>),
 ) -> Result<Option<(FileHeader, Scan)>, LogError> {
     let mut last = None;
-    // The last one always: it is written on.
+    // Always scan the last file, because appending continues there.
     let below = headers.partition_point(|header| header.file < reading.file);
     let below = below.min(headers.len().saturating_sub(1));
     for (index, header) in headers.iter().enumerate().skip(below) {
@@ -324,8 +326,7 @@ fn scan_files<M: Medium>(
     Ok(last)
 }
 
-/// Makes the last file ready for appending: nothing but zeros behind the records, and all of it
-/// durable.
+/// Prepares the last file for appending, by zeroing everything after its records and syncing it.
 fn reopen<M: Medium>(
     medium: &M,
     header: FileHeader,
@@ -337,15 +338,17 @@ fn reopen<M: Medium>(
     let mut data = vec![0; header.capacity as usize];
     read_padded(&file, size, 0, &mut data).map_err(failed(&name, "read"))?;
     if size < u64::from(header.capacity) {
-        // Records are written over zeros that are on the disk already.
+        // Restore the preallocation, so that appends do not grow the file.
         let missing = &data[size as usize..];
         let filled = file.write_at(size, missing);
         filled.map_err(failed(&name, "fill with zeros"))?;
-        // Before the mark goes that proves that nothing else is missing.
+        // Sync before wiping the mark frame, which is the only proof that the short file lost no
+        // records.
         file.sync().map_err(failed(&name, "sync"))?;
     }
-    // A sync that failed before the last process died may have left pages that are in memory only
-    // and count as clean. Writing again what no mark proves makes the sync below a real one.
+    // If a sync failed in the previous process, the kernel may consider pages clean that never
+    // reached the disk. Rewrite the records above the last durable mark, so that the sync below
+    // really writes them.
     let unproven = scan.proven as usize..scan.end as usize;
     file.write_at(u64::from(scan.proven), &data[unproven])
         .map_err(failed(&name, "write"))?;
@@ -355,7 +358,8 @@ fn reopen<M: Medium>(
         offset: scan.end,
     });
     if let Some(dirty) = rest.iter().rposition(|byte| *byte != 0) {
-        // Left in place, an unfinished record could line up with later ones and come back.
+        // If a torn record stayed, a later append could end exactly where it starts and bring it
+        // back.
         let rest = &mut rest[..=dirty];
         rest.fill(0);
         file.write_at(u64::from(scan.end), rest)

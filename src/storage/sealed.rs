@@ -1,8 +1,6 @@
-//! Small whole files with a checksum: written at once, read at once.
+//! Small checksummed files that are replaced atomically.
 //!
-//! In: a name and bytes. Out: the same bytes. Holds: after a power loss a file is absent, the
-//! earlier one, or whole; what does not match its checksum is an error.
-//! Elsewhere: what the bytes mean (`node::store::snapshot_store`).
+//! After a power loss, such a file has either its previous state or its complete new contents.
 
 use std::fs;
 use std::io;
@@ -10,32 +8,34 @@ use std::path::{Path, PathBuf};
 
 use super::store::write_durably;
 
-/// Behind the bytes: their checksum and the format.
+/// The size of the trailer: a CRC32C of the contents and the magic string.
 const TAIL_BYTES: usize = 12;
 const MAGIC: &[u8; 8] = b"sealed 1";
 
-/// Why a sealed file cannot be used.
+/// An error from reading or writing a sealed file.
 #[derive(Debug, thiserror::Error)]
 pub enum SealedError {
-    /// The disk is at fault: it is not as it was written.
+    /// The file does not match its checksum.
     #[error("{path} is damaged: it does not match its checksum")]
     Damaged {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
     },
-    /// The environment failed.
+    /// An I/O operation failed.
     #[error("{path}: {source}")]
     Io {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system said.
+        /// The error from the operating system.
         source: io::Error,
     },
 }
 
-/// Writes the file `name` in `dir`, which is made if it is missing; durable on return.
+/// Atomically and durably writes the file `name` in `dir`, creating `dir` if necessary.
 ///
-/// Errors: [`SealedError::Io`].
+/// # Errors
+///
+/// Returns [`SealedError::Io`] if the file cannot be written.
 pub fn write_sealed(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), SealedError> {
     let mut sealed = bytes.to_vec();
     sealed.extend_from_slice(&crc32c::crc32c(bytes).to_le_bytes());
@@ -45,9 +45,11 @@ pub fn write_sealed(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), SealedEr
     written.map_err(|source| SealedError::Io { path, source })
 }
 
-/// Reads the file `name` in `dir`; nothing where there is none.
+/// Reads the file `name` in `dir`, or returns `None` if it does not exist.
 ///
-/// Errors: [`SealedError`].
+/// # Errors
+///
+/// Fails if the file cannot be read or does not match its checksum.
 pub fn read_sealed(dir: &Path, name: &str) -> Result<Option<Vec<u8>>, SealedError> {
     let path = dir.join(name);
     let mut bytes = match fs::read(&path) {

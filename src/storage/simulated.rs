@@ -1,13 +1,9 @@
-//! The simulated disk: it keeps written and durable apart, and loses power on command.
+//! An in-memory [`Medium`] that simulates power loss and disk faults.
 //!
-//! In: the acts of a [`Medium`], and chance. Out: what a disk would hold. Holds: what was synced
-//! survives every crash; what was not may survive whole, in part, or not at all, in any order.
-//! Elsewhere: the log on top, which is the real one ([`Log::open_on`](super::Log::open_on)).
-//!
-//! A crash keeps, of each file, what was synced and then, of the writes since, whatever [`Crash`]
-//! says: none, all, a prefix, or any subset of their sectors. Of the names made, changed or removed
-//! since the last [`Medium::sync_names`], it keeps a prefix, because file systems journal names in
-//! order.
+//! The real log runs on top of it ([`Log::open_on`](super::Log::open_on)). Synced data survives
+//! every crash. Of the unsynced writes to each file, [`Crash`] selects none, all, a prefix or a
+//! random subset of sectors. Of the directory changes since the last [`Medium::sync_names`], a
+//! prefix survives, because file systems journal them in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,39 +13,40 @@ use rand::{Rng, RngExt};
 
 use super::medium::{Medium, MediumFile};
 
-/// The unit in which a disk writes.
+/// The unit in which writes are reordered or lost.
 const SECTOR_BYTES: usize = 512;
 
-/// What a power loss does to writes that were not synced.
+/// The effect of a crash on unsynced writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
     /// All are lost.
     Lose,
-    /// All survive, as after a kill of the process alone.
+    /// All survive, as when only the process is killed.
     Keep,
-    /// The first survive; one of them is cut at any byte.
+    /// A prefix of the writes survives, and the last of them may be cut at any byte.
     Prefix,
-    /// Any sectors of any writes survive: reordered and torn.
+    /// A random subset of sectors survives, which models reordered and torn writes.
     Subset,
 }
 
 impl Crash {
-    /// Every kind.
+    /// All kinds of crash.
     pub const ALL: [Crash; 4] = [Crash::Lose, Crash::Keep, Crash::Prefix, Crash::Subset];
 }
 
-/// When the simulated disk fails. All count acts from now on.
+/// Faults to inject. Operations are counted from the call to [`SimulatedDisk::set_faults`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Faults {
-    /// Fail every act that changes anything after this many, as if power were gone.
+    /// After this many modifying operations, fail all further ones, as if the power had been cut.
     pub power_after: Option<u64>,
-    /// Fail the sync after this many.
+    /// After this many file syncs, fail all further ones.
     pub sync_after: Option<u64>,
-    /// Bytes that all files together may have.
+    /// The capacity of the disk in bytes.
     pub bytes_max: Option<u64>,
 }
 
-/// A folder in memory. Clones share it, so that it outlives the log that is dropped in a crash.
+/// A directory in memory. Clones share its contents, so it outlives a log that is dropped in a
+/// simulated crash.
 #[derive(Clone, Default)]
 pub struct SimulatedDisk {
     shared: Arc<Mutex<Disk>>,
@@ -72,7 +69,7 @@ struct Inode {
     written: Vec<u8>,
     durable: Vec<u8>,
     pending: Vec<(u64, Vec<u8>)>,
-    /// Sectors that cannot be read any more.
+    /// The sectors for which reads fail.
     unreadable: BTreeSet<usize>,
 }
 
@@ -82,20 +79,20 @@ enum NameChange {
     Remove(String),
 }
 
-/// An open file of a [`SimulatedDisk`].
+/// An open file on a [`SimulatedDisk`].
 pub struct SimulatedFile {
     disk: SimulatedDisk,
     inode: usize,
 }
 
 impl SimulatedDisk {
-    /// An empty folder.
+    /// Creates an empty disk.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Loses power and comes back: what was not synced is treated as `crash` says, by `chance`.
-    /// Drop the log on it first; files that are still open go on naming what they named.
+    /// Simulates a crash and restart, using `chance` to choose the surviving writes. Drop the log
+    /// first, because open files are not invalidated.
     pub fn crash(&self, crash: Crash, chance: &mut impl Rng) {
         let mut disk = self.disk();
         let changes = std::mem::take(&mut disk.name_changes);
@@ -117,7 +114,7 @@ impl SimulatedDisk {
         (disk.acts, disk.syncs, disk.power_lost) = (0, 0, false);
     }
 
-    /// Another folder that holds what a power loss at this moment would leave of this one at least.
+    /// Returns an independent disk that contains only the data that has been synced.
     pub fn durable_copy(&self) -> Self {
         let disk = self.disk();
         let settled = |inode: &Inode| Inode {
@@ -137,24 +134,25 @@ impl SimulatedDisk {
         }
     }
 
-    /// Plans failures; counting starts anew.
+    /// Sets the faults to inject and resets the operation counters.
     pub fn set_faults(&self, faults: Faults) {
         let mut disk = self.disk();
         disk.faults = faults;
         (disk.acts, disk.syncs) = (0, 0);
     }
 
-    /// Acts that changed anything since the last crash or [`SimulatedDisk::set_faults`].
+    /// Returns the number of modifying operations since the last crash or
+    /// [`SimulatedDisk::set_faults`].
     pub fn acts(&self) -> u64 {
         self.disk().acts
     }
 
-    /// Syncs of files since then.
+    /// Returns the number of file syncs since the last crash or [`SimulatedDisk::set_faults`].
     pub fn syncs(&self) -> u64 {
         self.disk().syncs
     }
 
-    /// Flips one bit of a file, durable copy and all.
+    /// Flips one bit in both the written and the durable contents of a file.
     pub fn flip(&self, name: &str, offset: u64, bit: u8) {
         let mut disk = self.disk();
         let Some(inode) = disk.names.get(name).copied() else {
@@ -170,7 +168,7 @@ impl SimulatedDisk {
         }
     }
 
-    /// Makes the sector of a file unreadable that holds the byte at `offset`, for good.
+    /// Makes the sector that contains `offset` permanently unreadable.
     pub fn wear_out(&self, name: &str, offset: u64) {
         let mut disk = self.disk();
         if let Some(inode) = disk.names.get(name).copied() {
@@ -179,7 +177,7 @@ impl SimulatedDisk {
         }
     }
 
-    /// The bytes of a file as they are written now.
+    /// Returns the contents of a file, including unsynced writes.
     pub fn bytes(&self, name: &str) -> Option<Vec<u8>> {
         let disk = self.disk();
         let inode = disk.names.get(name)?;
@@ -199,7 +197,7 @@ impl SimulatedDisk {
 }
 
 impl Disk {
-    /// Counts one act; fails it when the power is gone.
+    /// Counts a modifying operation, or fails it if the power has been cut.
     fn act(&mut self) -> io::Result<()> {
         if self.power_lost
             || self
@@ -278,7 +276,7 @@ impl Inode {
     }
 }
 
-/// Puts some sectors of one write, each by a throw of a coin, and some of those only in part.
+/// Applies a random subset of the sectors of one write, some of them only partially.
 fn tear(file: &mut Vec<u8>, offset: u64, bytes: &[u8], chance: &mut impl Rng) {
     let mut at = 0;
     while at < bytes.len() {
@@ -349,7 +347,7 @@ impl Medium for SimulatedDisk {
         disk.act()?;
         disk.name_changes.clear();
         disk.durable_names = disk.names.clone();
-        // Nothing names them any more; a long simulation must not keep them.
+        // Free the contents of deleted files, so that long simulations do not run out of memory.
         let named: BTreeSet<usize> = disk.names.values().copied().collect();
         for (index, inode) in disk.inodes.iter_mut().enumerate() {
             if !named.contains(&index) {
@@ -401,7 +399,7 @@ impl MediumFile for SimulatedFile {
             .sync_after
             .is_some_and(|after| disk.syncs >= after)
         {
-            // As Linux does: the pages stay readable and count as clean, so no later sync writes
+            // Like Linux, keep the pages readable but mark them clean, so that no later sync writes
             // them.
             disk.inodes[self.inode].pending.clear();
             return Err(io::Error::other("the disk failed to sync"));

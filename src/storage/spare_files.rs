@@ -1,12 +1,11 @@
-//! Spare log files: zeroed, synced, waiting for their number.
+//! A pool of preallocated log files.
 //!
-//! In: files that pruning no longer needs. Out: files of zeros. Holds: a spare is called ready only
-//! after its zeros are durable; there are never more than `spares_max` files here.
-//! Elsewhere: when a file is needed (`log`), the thread that runs [`Pool::prepare`] ahead of
-//! need (`commit`).
+//! Overwriting allocated blocks makes syncs cheaper than growing a file. A background thread
+//! therefore fills the next file with zeros in advance ([`Pool::prepare`]), reusing a pruned file
+//! if there is one. A spare is named `*.stale` until its zeros are durable, and then `*.ready`.
 //!
-//! Recycled files are zeroed again, off the commit path, rather than left with old frames: a
-//! flipped bit anywhere in a log folder is then found, and the end of the records is plain to see.
+//! Recycled files are zeroed even though checksums would reject their old frames. This makes the
+//! end of the records obvious, and lets verification detect a flipped bit anywhere in a file.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +17,7 @@ use super::medium::{Medium, MediumFile};
 
 static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
 
-/// The spare files of one log folder. Clones share them.
+/// The spare files of one log directory. Clones share the pool.
 pub struct Pool<M: Medium> {
     shared: Arc<Shared<M>>,
 }
@@ -39,17 +38,18 @@ struct Shared<M> {
 
 #[derive(Default)]
 struct Names {
-    /// With their lengths.
+    /// The names and sizes of the zeroed spares.
     ready: Vec<(String, u32)>,
     stale: Vec<String>,
     preparing: usize,
     next: u64,
-    /// How long the next log file is.
+    /// The size of the next log file.
     bytes: u32,
 }
 
 impl<M: Medium> Pool<M> {
-    /// Takes over the spares among `names`, for log file `number` and those behind it.
+    /// Creates the pool from the spare files among `names`. `number` is the number of the next log
+    /// file.
     pub(super) fn open(
         medium: Arc<M>,
         options: Options,
@@ -87,10 +87,12 @@ impl<M: Medium> Pool<M> {
         })
     }
 
-    /// Makes one spare ready if fewer than `spares_min` are; gives whether it did. It may run on
-    /// any thread.
+    /// Prepares one spare if fewer than `spares_min` are ready, and returns whether it did. Any
+    /// thread can call this.
     ///
-    /// Errors: [`LogError::Full`] or [`LogError::Io`]; the log itself is untouched.
+    /// # Errors
+    ///
+    /// Returns [`LogError::Full`] or [`LogError::Io`]. The log itself is not affected.
     pub fn prepare(&self) -> Result<bool, LogError> {
         let (stale, bytes) = {
             let mut names = self.names();
@@ -108,7 +110,7 @@ impl<M: Medium> Pool<M> {
         Ok(true)
     }
 
-    /// The name of a ready spare of `bytes`: one that waits, or one made now.
+    /// Returns the name of a zeroed spare of size `bytes`, preparing one now if none is ready.
     pub(super) fn take(&self, bytes: u32) -> Result<String, LogError> {
         let stale = {
             let mut names = self.names();
@@ -122,7 +124,7 @@ impl<M: Medium> Pool<M> {
         self.make(stale, bytes)
     }
 
-    /// The next spare is for log file `number`.
+    /// Sets the size of future spares to that of log file `number`.
     pub(super) fn expect(&self, number: u64) {
         self.names().bytes = self.shared.options.bytes_of(number);
     }
@@ -131,12 +133,13 @@ impl<M: Medium> Pool<M> {
         &self.shared.options
     }
 
-    /// Gives a spare back whose use failed.
+    /// Puts back a spare that could not be turned into a log file.
     pub(super) fn give_back(&self, name: String) {
         self.names().stale.push(name);
     }
 
-    /// Takes a log file out of use: it becomes a spare, or is removed when there are enough.
+    /// Turns a pruned log file into a spare, or deletes it if it has the wrong size or the pool is
+    /// full.
     pub(super) fn recycle(&self, file: &str, bytes: u64) -> Result<(), LogError> {
         let medium = &self.shared.medium;
         let spare = {
@@ -167,8 +170,8 @@ impl<M: Medium> Pool<M> {
             if recycled {
                 self.give_back(name.clone());
             } else {
-                // The half-made file would keep the disk full; if even this fails, the next opening
-                // removes it.
+                // Remove the partial file so that it does not keep the disk full. If that fails,
+                // the pool finds it as a stale spare after a restart.
                 self.shared.medium.remove(&name).ok();
             }
             if is_full(&source) {
@@ -178,8 +181,8 @@ impl<M: Medium> Pool<M> {
         })
     }
 
-    /// The stale spare `name`, unless it is longer than `bytes`: then it is removed, for no file is
-    /// longer than its header says.
+    /// Returns the spare `name`, marked as stale, if it is at most `bytes` long. A longer one is
+    /// deleted, because a log file must not be longer than its header states.
     fn no_longer_than(&self, bytes: u32, name: String) -> Result<Option<String>, LogError> {
         let medium = &self.shared.medium;
         let size = medium.open(&name).and_then(|file| file.size());
@@ -228,7 +231,7 @@ impl<M: Medium> Pool<M> {
 }
 
 impl Names {
-    /// Ready spares of another length than the next file's are of no use as they are.
+    /// Marks as stale the ready spares whose size differs from that of the next file.
     fn retire(&mut self) {
         let bytes = self.bytes;
         let others = self.ready.extract_if(.., |(_, length)| *length != bytes);
@@ -242,7 +245,7 @@ impl Names {
     }
 }
 
-/// Whether the system says that there is no room.
+/// Returns whether `error` means that the disk or quota is full.
 pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -250,7 +253,7 @@ pub(super) fn is_full(error: &io::Error) -> bool {
     )
 }
 
-/// The number in a spare's name.
+/// Parses the number from the name of a spare file.
 pub(super) fn spare_number(name: &str) -> Option<u64> {
     let stem = name.strip_prefix("spare-")?;
     stem.strip_suffix(".ready")
@@ -259,8 +262,8 @@ pub(super) fn spare_number(name: &str) -> Option<u64> {
         .ok()
 }
 
-/// Whether a spare that claims to be ready has the right length and no header from an interrupted
-/// use.
+/// Returns whether a `*.ready` file has the right size and has no header left by an interrupted
+/// rotation.
 fn is_blank<M: Medium>(medium: &M, name: &str, bytes: u32) -> Result<bool, LogError> {
     let file = medium.open(name).map_err(failed(name, "open"))?;
     if file.size().map_err(failed(name, "measure"))? != u64::from(bytes) {

@@ -1,9 +1,8 @@
-//! The data directory: one random id, one owner at a time.
+//! A member's data directory, with its lock and its random ID.
 //!
-//! In: a path and a fresh id. Out: [`Store`], which holds the lock.
-//! Holds: the id is written once and never changes; two processes never own one directory.
-//! Elsewhere: the key file that names the same id (`node`), the log that carries it in every
-//! file (`log`).
+//! The lock prevents two processes from using the directory at once. The ID is written once and is
+//! repeated in every log file and in the member's consensus key files. This detects a key that is
+//! used without the log of its votes, which could make the member contradict itself.
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -14,8 +13,8 @@ const STORE_FILE: &str = "STORE";
 const LOCK_FILE: &str = "LOCK";
 const STORE_HEAD: &str = "consortium store 1";
 
-/// The random name of one data directory. A key that was used with one store is unusable with
-/// another.
+/// The random ID of a data directory. A consensus key that was used with one directory cannot be
+/// used with another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StoreId(pub [u8; 16]);
 
@@ -31,46 +30,46 @@ impl fmt::Debug for StoreId {
     }
 }
 
-/// Why a data directory cannot be used. Nothing was changed in it.
+/// The reason why a data directory cannot be used. Its data was not modified.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The operator started a second process, or the first still ends.
+    /// Another process holds the lock. It may still be shutting down.
     #[error("{dir} is in use by another process")]
     InUse {
         /// The data directory.
         dir: PathBuf,
     },
-    /// The disk is at fault: the id cannot be read back as it was written.
+    /// The ID file is corrupt.
     #[error("{path} is damaged: it does not hold a store id with its checksum")]
     Damaged {
-        /// The id file.
+        /// The path of the ID file.
         path: PathBuf,
     },
-    /// There is no id: nobody has opened this directory for writing yet, or the file was lost.
+    /// The ID file does not exist. Either the directory has never been used or the file was lost.
     #[error("{path} is missing")]
     Missing {
-        /// The id file.
+        /// The path of the ID file.
         path: PathBuf,
     },
-    /// A program of another version made the directory.
+    /// The directory was created by an incompatible version of the program.
     #[error("{path} is of format '{found}', this program reads '{STORE_HEAD}'")]
     OtherFormat {
-        /// The id file.
+        /// The path of the ID file.
         path: PathBuf,
-        /// What its first line says.
+        /// The file's first line, which names the format.
         found: String,
     },
-    /// The environment failed.
+    /// An I/O operation failed.
     #[error("{path}: {source}")]
     Io {
-        /// What was touched.
+        /// The path that was accessed.
         path: PathBuf,
-        /// What the system said.
+        /// The error from the operating system.
         source: io::Error,
     },
 }
 
-/// A data directory that this process owns until it is dropped.
+/// A locked data directory. Dropping it releases the lock.
 #[derive(Debug)]
 pub struct Store {
     dir: PathBuf,
@@ -80,11 +79,13 @@ pub struct Store {
 }
 
 impl Store {
-    /// Makes `dir` if it is missing, locks it, and reads its id; an empty directory gets `fresh`,
-    /// durably.
+    /// Creates `dir` if necessary, locks it and reads its ID. If it has no ID yet, `fresh` is
+    /// durably written as the ID.
     ///
-    /// Errors: [`StoreError::InUse`] when another process owns it, [`StoreError::Damaged`] when the
-    /// id is, [`StoreError::OtherFormat`] when another version wrote it.
+    /// # Errors
+    ///
+    /// Fails if another process holds the lock, or if the ID file is corrupt, unreadable or in an
+    /// unknown format.
     pub fn open(dir: &Path, fresh: StoreId) -> Result<Self, StoreError> {
         fs::create_dir_all(dir).map_err(failed(dir))?;
         let lock = lock(dir)?;
@@ -95,7 +96,8 @@ impl Store {
                 fresh: false,
                 _lock: lock,
             }),
-            // Every log file names its store as well, so a log of another one is found.
+            // If the directory does contain a log, opening it will fail, because its files have the
+            // old ID.
             Err(StoreError::Missing { .. }) => {
                 write_id(dir, fresh)?;
                 Ok(Self {
@@ -109,14 +111,17 @@ impl Store {
         }
     }
 
-    /// Owns `dir` until the file is dropped, whatever its id says: for who moves it away.
+    /// Locks `dir` until the returned file is dropped, without reading its ID. Use this to move a
+    /// damaged directory away.
     ///
-    /// Errors: [`StoreError::InUse`] when another process owns it, [`StoreError::Io`].
+    /// # Errors
+    ///
+    /// Returns [`StoreError::InUse`] if another process holds the lock, or [`StoreError::Io`].
     pub fn hold(dir: &Path) -> Result<File, StoreError> {
         lock(dir)
     }
 
-    /// Reads the id of `dir` without owning it.
+    /// Reads the ID of `dir` without locking it.
     pub fn read_id(dir: &Path) -> Result<StoreId, StoreError> {
         let path = dir.join(STORE_FILE);
         let text = match fs::read(&path) {
@@ -132,7 +137,7 @@ impl Store {
         }
     }
 
-    /// Whether some process owns `dir` now.
+    /// Returns whether any process currently holds the lock on `dir`.
     pub fn is_owned(dir: &Path) -> bool {
         match File::open(dir.join(LOCK_FILE)) {
             Ok(file) => matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)),
@@ -140,27 +145,27 @@ impl Store {
         }
     }
 
-    /// Its id.
+    /// Returns the ID of the directory.
     pub fn id(&self) -> StoreId {
         self.id
     }
 
-    /// Whether this opening made the id: there was no data before.
+    /// Returns whether [`Store::open`] has just created the ID.
     pub fn is_fresh(&self) -> bool {
         self.fresh
     }
 
-    /// The directory.
+    /// Returns the path of the directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Where its log files live.
+    /// Returns the path of the subdirectory for the log.
     pub fn log_dir(&self) -> PathBuf {
         self.dir.join("log")
     }
 
-    /// Where its tables live.
+    /// Returns the path of the subdirectory for the tables.
     pub fn tables_dir(&self) -> PathBuf {
         self.dir.join("tables")
     }
@@ -191,11 +196,13 @@ fn parse_id(text: &[u8]) -> Option<StoreId> {
     let line = std::str::from_utf8(text).ok()?.lines().nth(1)?.to_owned();
     let mut id = [0; 16];
     hex::decode_to_slice(line, &mut id).ok()?;
-    // Comparing the whole text finds a flipped bit anywhere in the file, letter case included.
+    // Comparing the whole text detects any flipped bit, even one that only changes the case of a
+    // hex digit.
     (id_text(StoreId(id)).as_bytes() == text).then_some(StoreId(id))
 }
 
-/// Why `text` is no id: of another format when its checksum fits, else damaged.
+/// Classifies an ID file that could not be parsed. It has another format if its checksum is valid,
+/// and is damaged otherwise.
 fn unreadable(path: PathBuf, text: &[u8]) -> StoreError {
     let whole = std::str::from_utf8(text).ok().and_then(|text| {
         let (head, crc) = text.trim_end().rsplit_once('\n')?;
@@ -213,8 +220,7 @@ fn write_id(dir: &Path, id: StoreId) -> Result<(), StoreError> {
     write_durably(dir, STORE_FILE, id_text(id).as_bytes()).map_err(failed(&dir.join(STORE_FILE)))
 }
 
-/// Writes a small file so that after a power loss it is either absent (or the earlier one) or
-/// whole.
+/// Replaces a small file atomically and durably, by syncing a temporary file and renaming it.
 pub(super) fn write_durably(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let draft = draft(dir, name);
     let mut file = File::create(&draft)?;
@@ -224,12 +230,13 @@ pub(super) fn write_durably(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<
     sync_dir(dir)
 }
 
-/// Where [`write_durably`] writes first; it stays behind where a write fails.
+/// Returns the path of the temporary file that [`write_durably`] uses. A failed write leaves it
+/// behind.
 pub(super) fn draft(dir: &Path, name: &str) -> PathBuf {
     dir.join(format!("{name}.tmp"))
 }
 
-/// Removes a file that may not be there; gives whether it was.
+/// Removes a file if it exists, and returns whether it did.
 pub(super) fn remove(path: &Path) -> io::Result<bool> {
     match fs::remove_file(path) {
         Ok(()) => Ok(true),
@@ -238,7 +245,7 @@ pub(super) fn remove(path: &Path) -> io::Result<bool> {
     }
 }
 
-/// Makes names created, renamed or removed in `dir` durable.
+/// Makes all creations, renames and removals in `dir` durable.
 pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }

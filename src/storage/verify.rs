@@ -1,12 +1,8 @@
-//! Looks at every byte of a log folder without touching it.
+//! Checks every byte of a log directory without modifying it.
 //!
-//! In: a folder. Out: every readable record and every problem, by file and offset.
-//! Holds: nothing is written; any flipped bit in a log file or a ready spare is a problem, whether
-//! it is in a header, a record, padding, a mark or the zeros ahead.
-//! Elsewhere: what the records mean (`blocks`), the tables' own check (`tables`).
-//!
-//! Not looked at are `spare-*.stale` files: pruned and on their way to be zeroed, they hold
-//! nothing.
+//! A flipped bit is detected anywhere in a log file or a ready spare: in headers, records, padding,
+//! marks or preallocated zeros. Only `spare-*.stale` files are skipped, because they contain pruned
+//! data that is about to be zeroed.
 
 use std::io;
 use std::path::Path;
@@ -18,40 +14,43 @@ use super::medium::{Directory, Medium, MediumFile};
 use super::recovery::{CUT, is_cut, read_header};
 use super::store::StoreId;
 
-/// Bytes read at once.
+/// The size of one read.
 const READ_BYTES: usize = 1 << 20;
 
-/// Something that is not as it was written.
+/// A corrupt or missing part of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// The name of the file in the folder.
+    /// The name of the file within the directory.
     pub file: String,
-    /// Bytes from its start.
+    /// The byte offset in the file.
     pub offset: u64,
-    /// What is wrong there.
+    /// A description of the problem.
     pub what: String,
-    /// Whether it can be an unfinished write: behind the last record of the last file, where
-    /// nothing proves that it ever was durable, or in the header of a spare that was about to be
-    /// used. Opening the log wipes it. A running writer leaves such places for a moment.
+    /// Whether this may be an unfinished write rather than damage. That applies after the last
+    /// provably durable record of the last file, and to the header of a spare. A running writer
+    /// causes such problems briefly, and opening the log removes them.
     pub is_tail: bool,
 }
 
-/// What a look at a log found.
+/// The result of verifying a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Readable records.
+    /// The number of readable records.
     pub records: u64,
-    /// Log files.
+    /// The number of log files.
     pub files: u64,
-    /// Everything that is wrong, in order of file and offset.
+    /// All problems, ordered by file and offset.
     pub problems: Vec<Problem>,
 }
 
-/// Reads every file in `dir`, gives every readable record in order to `visit`, and reports what is
-/// wrong.
+/// Verifies the log in `dir` and passes every readable record to `visit`, in order.
 ///
-/// A running writer may go on meanwhile: the records are then a consistent prefix of the log, and
-/// only problems that are a tail may come from it. Errors: only when the folder cannot be listed.
+/// The log may be written concurrently. The records are then a consistent prefix of it, and the
+/// writer can only cause problems with [`Problem::is_tail`] set.
+///
+/// # Errors
+///
+/// Fails only if the directory cannot be listed.
 pub fn verify_log(
     dir: &Path,
     store: StoreId,
@@ -61,7 +60,7 @@ pub fn verify_log(
     verify_on(&medium, store, &mut visit)
 }
 
-/// As [`verify_log`], on any medium.
+/// Like [`verify_log`], but on any medium.
 pub(super) fn verify_on<M: Medium>(
     medium: &M,
     store: StoreId,
@@ -109,8 +108,8 @@ impl Check<'_> {
         });
     }
 
-    /// Drops the problems from `before` on if the file is gone: a running writer pruned it or took
-    /// it into use while it was read, so what was seen in it says nothing.
+    /// Discards the problems from index `before` on if the file no longer exists. A running writer
+    /// then pruned or renamed it while we read it, so they are not real.
     fn forgive<M: Medium>(&mut self, medium: &M, name: &str, before: usize) {
         if medium.open(name).is_err_and(|error| is_gone(&error)) {
             self.report.problems.truncate(before);
@@ -142,13 +141,13 @@ impl Check<'_> {
         }
         let there = data.len() as u64;
         if let Ok(header) = &header {
-            // Zeros that a copy left out are none the less there.
+            // Restore any trailing zeros that a copy omitted.
             data.resize((header.capacity as usize).max(data.len()), 0);
         }
         let mut start = FILE_HEADER_BYTES;
         loop {
             let scan = self.stretch(file, &data, start, is_last);
-            // A known end is not missed where a flaw was already told.
+            // If a flaw was reported, do not also report the records after it as missing.
             let end = scan.flaw.map_or(scan.end, |_| u32::MAX);
             let Some(at) = scan.flaw.and_then(|flaw| flaw.resume) else {
                 if is_last && header.is_ok_and(|header| is_cut(there, &header, &scan)) {
@@ -164,7 +163,7 @@ impl Check<'_> {
         }
     }
 
-    /// Walks to the next flaw, and tells it.
+    /// Visits the records from `start` up to the next flaw, and reports that flaw.
     fn stretch(&mut self, file: u64, data: &[u8], start: u32, is_last: bool) -> Scan {
         let salt = Salt::new(self.store, file);
         let Self { visit, report, .. } = self;
@@ -193,7 +192,8 @@ impl Check<'_> {
         if let Some(bytes) = data.get(..head.len()) {
             head.copy_from_slice(bytes);
         }
-        // A kill between the header and the name leaves a whole header in a spare.
+        // A crash between writing the header and renaming the file leaves a valid header in a
+        // spare.
         let whole = FileHeader::decode(&head).is_some_and(|header| header.store == self.store);
         let flaw = if is_zero(&head) || whole {
             body.iter()
@@ -212,7 +212,7 @@ impl Check<'_> {
     fn read<M: Medium>(&mut self, medium: &M, name: &str) -> Option<Vec<u8>> {
         match read_backwards(medium, name) {
             Ok(data) => Some(data),
-            // A running writer pruned it, or took it into use, since the folder was listed.
+            // A running writer pruned or renamed the file after we listed the directory.
             Err(error) if is_gone(&error) => None,
             Err(error) => {
                 self.problem(name.into(), 0, error.to_string(), false);
@@ -226,8 +226,8 @@ fn is_gone(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound
 }
 
-/// The whole file, its last bytes read first. A writer that goes on meanwhile writes forwards, so
-/// whatever a later frame proves to be durable was there when the earlier bytes were read.
+/// Reads a whole file from back to front. A concurrent writer moves forward, so any bytes that a
+/// frame marks as durable were already written when we read them.
 fn read_backwards<M: Medium>(medium: &M, name: &str) -> io::Result<Vec<u8>> {
     let file = medium.open(name)?;
     let mut data = vec![0; file.size()?.min(u64::from(super::FILE_BYTES_MAX)) as usize];

@@ -1,26 +1,25 @@
-//! Addresses of archives: what they name, and how they are told without secrets.
+//! Parses archive addresses and removes secrets from them for display.
 //!
-//! Source: RFC 8089 for `file:`; `docs/operate/archive.md`. In: text. Out: a folder, or a place in
-//! a store. Holds: no credential comes from an address, and none is told.
-//! Elsewhere: how a store is reached (`clouds`).
+//! An address must not contain credentials, because it appears in logs and in the process list. The
+//! syntax is described in `docs/operate/archive.md`, and `file:` addresses follow RFC 8089.
 
 use std::path::PathBuf;
 
 use object_store::path::Path as Key;
 use url::Url;
 
-/// What addresses begin with, but for paths.
+/// The supported URL schemes.
 const SCHEMES: [&str; 8] = ["file", "s3", "s3a", "gs", "az", "azure", "abfs", "abfss"];
 
-/// What an address names.
+/// The location to which an address refers.
 pub(super) enum Place {
-    /// A folder.
+    /// A local directory.
     Folder(PathBuf),
-    /// A store of a cloud, by its scheme, and what stands before every name there.
+    /// A cloud store, given by the URL scheme and the prefix of all object names.
     Cloud(String, Key),
 }
 
-/// Reads an address; the error says what is wrong with it.
+/// Parses an address. The error is a message for the user.
 pub(super) fn place(address: &str) -> Result<Place, String> {
     let begun = address.split_once(':');
     let begun = begun.map(|(scheme, rest)| (scheme.to_ascii_lowercase(), rest));
@@ -52,9 +51,10 @@ pub(super) fn place(address: &str) -> Result<Place, String> {
     Ok(Place::Cloud(scheme, prefix))
 }
 
-/// The folder behind `file:`; nothing where it is another machine's.
+/// Converts the part after `file:` to a path, or returns `None` if it names another host.
 fn folder(rest: &str) -> Option<PathBuf> {
-    // A folder may have these signs in its name, and nothing is asked of one.
+    // These characters may occur in directory names, and a `file:` address has no query or
+    // fragment.
     let signs = [('?', "%3F"), ('#', "%23"), ('\\', "%5C")];
     let plain = signs.iter().fold(rest.to_owned(), |rest, (sign, code)| {
         rest.replace(*sign, code)
@@ -63,7 +63,7 @@ fn folder(rest: &str) -> Option<PathBuf> {
         .ok()?
         .to_file_path()
         .ok()?;
-    // A folder that was made when addresses were taken as they stand is still the archive.
+    // Earlier versions did not percent-decode addresses. Keep using a directory that they created.
     let literal = PathBuf::from(rest.strip_prefix("//").unwrap_or(rest));
     match literal.is_dir() && !decoded.exists() {
         true => Some(literal),
@@ -71,8 +71,9 @@ fn folder(rest: &str) -> Option<PathBuf> {
     }
 }
 
-/// The address without what people put passwords into: what stands behind a `?`, and everything
-/// where a `:` and an `@` stand around one, which may itself hold a `/`.
+/// Returns `address` without the parts that may contain a secret. The query string is removed. If
+/// there appears to be a `user:password@` part, only the scheme is kept, because the password may
+/// itself contain `/`.
 pub fn without_secrets(address: &str) -> String {
     let plain = address.split_once('?').map_or(address, |(plain, _)| plain);
     let Some((scheme, rest)) = address.split_once("://") else {

@@ -1,10 +1,9 @@
-//! Opens the object stores of clouds as their settings say.
+//! Configures the clients for S3, Azure Blob Storage and Google Cloud Storage from the environment.
 //!
-//! Source: crate object_store, whose settings these are; the references of AWS, Azure and Google
-//! Cloud for those that it does not know. In: an address, the environment. Out: a store.
-//! Holds: nothing is asked of a store here; what is written to S3 has a checksum; without leave
-//! nothing goes over plain HTTP. Elsewhere: HTTP (`transport`), files of AWS (`profile`), the
-//! manual (`docs/operate/archive.md`).
+//! Most settings are those of the `object_store` crate. This module adds the ones that the
+//! providers' own tools accept and the crate does not. It sends no requests. Plain HTTP is allowed
+//! only if the environment explicitly enables it. The settings are listed in
+//! `docs/operate/archive.md`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,12 +21,12 @@ use super::refusal::Refusal;
 use super::signing::Signing;
 use super::transport::{Peer, Transport};
 
-/// How often a request is tried again.
+/// The maximum number of retries for one request.
 const RETRIES: usize = 5;
-/// How long a request is tried again.
+/// The maximum time spent retrying one request.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The region where none is set.
+/// The default S3 region.
 const REGION: &str = "us-east-1";
 
 const AZURE_PLACES: &str = "AZURE_STORAGE_ACCOUNT_KEY; AZURE_STORAGE_SAS_TOKEN; \
@@ -36,7 +35,7 @@ const AZURE_PLACES: &str = "AZURE_STORAGE_ACCOUNT_KEY; AZURE_STORAGE_SAS_TOKEN; 
 const GOOGLE_PLACES: &str = "GOOGLE_SERVICE_ACCOUNT or GOOGLE_APPLICATION_CREDENTIALS, each with \
     a file; what 'gcloud auth application-default login' leaves; the account of this machine";
 
-/// The store at `address`.
+/// Creates a client for the store at `address`.
 pub(super) fn open(
     scheme: &str,
     address: &str,
@@ -83,7 +82,7 @@ fn s3(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore>, 
     builder = with_credentials(builder, &profile, environment).map_err(wrong)?;
     let region = builder.get_config_value(&S3::Region);
     let region = region.unwrap_or_else(|| REGION.into());
-    // The crate knows the endpoints of one of AWS's partitions.
+    // `object_store` does not know the endpoints of the AWS China partition.
     if region.starts_with("cn-") && !is_any_set(&builder, &[S3::Endpoint, S3::S3Endpoint]) {
         builder = builder.with_endpoint(format!("https://s3.{region}.amazonaws.com.cn"));
     }
@@ -94,7 +93,7 @@ fn s3(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore>, 
         places: places(&profile),
     });
     let peer = match is_on(&builder, S3::S3Express) {
-        // Its requests are signed for a session, and it knows no such checksums.
+        // S3 Express signs requests with session credentials and does not support `Content-MD5`.
         true => Peer::Store,
         false => Peer::S3(Arc::new(Signing::new(Arc::clone(&credentials), region))),
     };
@@ -103,7 +102,7 @@ fn s3(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore>, 
     Ok(Arc::new(builder.with_http_connector(transport).build()?))
 }
 
-/// Adds those of the profile where the environment has none.
+/// Adds the credentials from the AWS profile, unless the environment provides some.
 fn with_credentials(
     mut builder: AmazonS3Builder,
     profile: &Profile,
@@ -118,7 +117,8 @@ fn with_credentials(
     if has_any(&builder) {
         return Ok(builder);
     }
-    // A profile that nobody named says nothing against the role of this machine.
+    // If no profile was requested, an unusable default profile must not prevent the use of the
+    // instance role.
     let is_named = environment.get("AWS_PROFILE").is_some();
     let found = match profile.credentials() {
         Err(_) if !is_named => Vec::new(),
@@ -169,7 +169,7 @@ fn azure(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore
     for (key, value) in connection.map(connected).unwrap_or_default() {
         builder = builder.with_config(key, value);
     }
-    // As the Azure CLI and App Service call them.
+    // The names that the Azure CLI and App Service use.
     for (key, name) in [
         (Azure::AccountName, "AZURE_STORAGE_ACCOUNT"),
         (Azure::AccessKey, "AZURE_STORAGE_KEY"),
@@ -199,7 +199,7 @@ fn azure(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore
     Ok(Arc::new(builder.with_http_connector(transport).build()?))
 }
 
-/// What a connection string of Azure says.
+/// Parses an Azure connection string into settings.
 fn connected(connection: &str) -> Vec<(Azure, String)> {
     let parts = connection
         .split(';')
@@ -227,7 +227,7 @@ fn connected(connection: &str) -> Vec<(Azure, String)> {
 
 fn google(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore>, Error> {
     let permission = "GOOGLE_ALLOW_HTTP";
-    // The crate permits it unless it is told otherwise, and a token would go in the clear.
+    // `object_store` allows plain HTTP by default here, which would expose the bearer token.
     let plain = GoogleConfigKey::Client(ClientConfigKey::AllowHttp);
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_url(address)

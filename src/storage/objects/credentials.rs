@@ -1,9 +1,7 @@
-//! Bounds the time that credentials of a cloud may take to come.
+//! Adds a timeout and a helpful error to the credential providers of `object_store`.
 //!
-//! In: the credentials of the crate object_store, which asks where the settings point to, or else
-//! the machine's metadata service. Out: the same, or where they were looked for.
-//! Holds: a service that does not answer holds nobody up for longer than [`ANSWER_TIMEOUT`].
-//! Elsewhere: which settings there are (`clouds`, `profile`).
+//! Without configured credentials, the crate queries the cloud's instance metadata service. Outside
+//! that cloud, the query may never be answered.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,14 +13,14 @@ use tokio::time::timeout;
 use super::refusal::{Again, Refusal};
 use super::told;
 
-/// How long credentials may take, tries counted in: where no service is, nothing answers.
+/// The time limit for obtaining credentials, including retries.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Credentials, and where they are looked for.
+/// A credential provider whose errors list the places in which it looked.
 #[derive(Debug)]
 pub(super) struct Sought<C> {
     pub(super) inner: Arc<dyn CredentialProvider<Credential = C>>,
-    /// The settings that lead to some.
+    /// A description of the settings that can provide credentials.
     pub(super) places: String,
 }
 
@@ -42,7 +40,7 @@ impl<C: std::fmt::Debug + Send + Sync> CredentialProvider for Sought<C> {
             };
             Err(Error::Generic {
                 store: "credentials",
-                // The service may be starting, like this machine.
+                // Retry later, because the service may still be starting after a boot.
                 source: Refusal {
                     again: Again::Later,
                     ..Refusal::no_credentials(&what, &self.places)

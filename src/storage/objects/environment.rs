@@ -1,18 +1,16 @@
-//! Settings from the environment, read as the tools of the clouds read them.
-//!
-//! Holds: a variable that is set to nothing is not set.
-//! Elsewhere: what they mean (`clouds`).
+//! Reads environment variables as the cloud providers' tools do, which treat an empty variable as
+//! unset.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-/// Variables that are set.
+/// The environment variables that have a non-empty value.
 #[derive(Clone, Default)]
 pub(super) struct Environment(BTreeMap<String, String>);
 
 impl Environment {
-    /// That of this process.
+    /// Reads the environment of this process.
     pub(super) fn read() -> Self {
         let variables = std::env::vars_os();
         let text = variables.filter_map(|(name, value)| {
@@ -26,14 +24,15 @@ impl Environment {
         self.0.get(name).map(String::as_str)
     }
 
-    /// Whether it is set to a word for yes.
+    /// Returns whether the variable is `1`, `true`, `yes` or `on`, in any case.
     pub(super) fn is_on(&self, name: &str) -> bool {
         let value = self.get(name).unwrap_or_default();
         ["1", "true", "yes", "on"].contains(&value.to_ascii_lowercase().as_str())
     }
 
-    /// Those whose names begin so, as far as the crate object_store knows them. An address ends
-    /// without a slash: the crate adds one.
+    /// Returns the key, name and value of each variable that starts with `begin` and that
+    /// `object_store` recognizes. Trailing slashes are removed from URLs, because the crate adds
+    /// its own.
     pub(super) fn known<K: FromStr>(&self, begin: &str) -> impl Iterator<Item = (K, &str, &str)> {
         let begun = self
             .0
@@ -50,7 +49,7 @@ impl Environment {
         })
     }
 
-    /// A path, which may begin with `~/`.
+    /// Expands a leading `~/` in `path`.
     pub(super) fn path(&self, path: &str) -> PathBuf {
         match (path.strip_prefix("~/"), std::env::home_dir()) {
             (Some(rest), Some(home)) => home.join(rest),

@@ -1,11 +1,9 @@
-//! Profiles of AWS: reads `~/.aws/config` and `~/.aws/credentials`.
+//! Reads an AWS profile from `~/.aws/config` and `~/.aws/credentials`.
 //!
-//! Source: the AWS SDKs and Tools reference, pages 'shared config and credentials files', 'standard
-//! settings' and 'service-specific endpoints'; the AWS CLI's order of precedence.
-//! In: the environment. Out: settings that it leaves open.
-//! Holds: what the environment says is never replaced; credentials of a kind that is not read here
-//! are named; the caller settles whether others are taken in their place.
-//! Elsewhere: credentials that come over the network (`credentials`).
+//! The syntax and precedence follow the AWS CLI (see "Shared config and credentials files" in the
+//! AWS SDKs and Tools Reference Guide), so environment variables override the profile. Static keys
+//! and web identity tokens are supported. Other kinds of credentials, such as SSO, are detected so
+//! that the error can explain how to export them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,38 +14,38 @@ use object_store::aws::AmazonS3ConfigKey as Key;
 use super::environment::Environment;
 use super::refusal::Refusal;
 
-/// Settings as the crate object_store takes them.
+/// Settings for the `object_store` crate.
 type Settings = Vec<(Key, String)>;
 
-/// Settings of one section by their names; those below another one as `s3.endpoint_url`.
+/// The settings of one section. Nested settings have names such as `s3.endpoint_url`.
 type Section = BTreeMap<String, String>;
 
-/// Settings that show credentials of kinds which are not read here. AWS looks for these before it
-/// does for keys in the file of credentials,
+/// Settings that select unsupported kinds of credentials and take precedence over all static keys.
 const BEFORE_KEYS: [&str; 3] = ["role_arn", "sso_account_id", "sso_role_name"];
-/// and for these after them, before keys in the file of settings.
+/// Settings that select unsupported kinds of credentials, and rank below keys in the credentials
+/// file but above keys in the config file.
 const AFTER_KEYS: [&str; 2] = ["login_session", "credential_process"];
 
-/// What the files say for the profile that the environment names.
+/// The profile that `AWS_PROFILE` selects, or the default profile.
 pub(super) struct Profile {
     name: String,
     is_named: bool,
-    /// The file of credentials, and that of settings.
+    /// The credentials file and the config file, in that order.
     files: [File; 2],
 }
 
-/// One of the two files.
+/// A parsed credentials file or config file.
 struct File {
     path: PathBuf,
-    /// Why it cannot be read, where it is there: then it says nothing.
+    /// The error if the file exists but cannot be read. It is then treated as empty.
     error: Option<io::Error>,
     sections: BTreeMap<String, Section>,
-    /// What the profile's section is called, the one that counts last.
+    /// The possible names of the profile's section. The last one takes precedence.
     names: Vec<String>,
 }
 
 impl Profile {
-    /// Reads the files, which need not be there.
+    /// Reads both files. Missing files are treated as empty.
     pub(super) fn read(environment: &Environment) -> Self {
         let named = environment.get("AWS_PROFILE");
         let name = named.unwrap_or("default").to_owned();
@@ -83,14 +81,14 @@ impl Profile {
         }
     }
 
-    /// Whether AWS's own settings of endpoints do not count.
+    /// Returns whether the profile or the environment disables the standard AWS endpoint settings.
     pub(super) fn ignores_endpoints(&self, environment: &Environment) -> bool {
         let ignored = self.get("ignore_configured_endpoint_urls");
         ignored.is_some_and(|ignored| ignored.eq_ignore_ascii_case("true"))
             || environment.is_on("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS")
     }
 
-    /// Region and endpoint, where the environment has none.
+    /// Returns the profile's region and endpoint, unless the environment sets them.
     pub(super) fn place(&self, environment: &Environment) -> Settings {
         let region = ["AWS_REGION", "AWS_DEFAULT_REGION"];
         let endpoint = ["AWS_ENDPOINT", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"];
@@ -112,7 +110,8 @@ impl Profile {
             .collect()
     }
 
-    /// Credentials, for an environment that has none; none where the profile has none.
+    /// Returns the profile's credentials, which may be empty. Fails if a requested profile does not
+    /// exist or its kind of credentials is unsupported.
     pub(super) fn credentials(&self) -> Result<Settings, Refusal> {
         if self.is_named && self.files.iter().all(|file| !file.has_profile()) {
             let what = format!("there is no profile {}", self.places());
@@ -147,7 +146,7 @@ impl Profile {
         Ok(holder.map(held).unwrap_or_default())
     }
 
-    /// The setting that shows that its credentials are of a kind which is not read here.
+    /// Returns the setting that selects an unsupported kind of credentials, if there is one.
     fn unread(&self) -> Option<&'static str> {
         if self.get("web_identity_token_file").is_some() {
             return None;
@@ -158,8 +157,8 @@ impl Profile {
         kinds.find(|name| self.get(name).is_some()).copied()
     }
 
-    /// The profile and its files, as messages say where credentials were looked for; with the
-    /// remedy where they are there and of a kind that is not read here.
+    /// Describes the profile for a "no credentials" error, with advice if it has credentials of an
+    /// unsupported kind.
     pub(super) fn sought(&self) -> String {
         let places = self.places();
         match self.unread() {
@@ -172,13 +171,14 @@ impl Profile {
         }
     }
 
-    /// The command that puts the profile's keys into the environment, whatever kind they are of.
+    /// Returns a shell command that exports the profile's credentials, of any kind, to the
+    /// environment.
     fn export(&self) -> String {
         let name = &self.name;
         format!("eval \"$(aws configure export-credentials --profile '{name}' --format env)\"")
     }
 
-    /// The profile and its files, as messages name them.
+    /// Describes the profile and its files for an error message.
     fn places(&self) -> String {
         let [credentials, config] = self.files.each_ref().map(|file| {
             let path = file.path.display();
@@ -209,7 +209,8 @@ impl Profile {
         values.flatten().collect()
     }
 
-    /// A setting of the profile: the file of credentials comes first.
+    /// Looks up a setting of the profile, first in the credentials file and then in the config
+    /// file.
     fn get(&self, name: &str) -> Option<&str> {
         self.files.iter().find_map(|file| file.get(name))
     }
@@ -236,8 +237,8 @@ impl File {
     }
 }
 
-/// The sections of a file of AWS. Its dialect has settings below settings, which readers of INI
-/// files take for settings of the profile.
+/// Parses an AWS config file. An ordinary INI parser would mistake its indented, nested settings
+/// for top-level ones.
 fn sections(text: &str) -> BTreeMap<String, Section> {
     let mut sections = BTreeMap::<String, Section>::new();
     let (mut section, mut above) = (None, String::new());

@@ -1,10 +1,8 @@
-//! What stores say when they do not do what they are asked, and what to do about it.
+//! Translates the error responses of S3, Azure Blob Storage and Google Cloud Storage into a retry
+//! policy and advice for the operator.
 //!
-//! Source: the error codes of S3, Azure Blob Storage and Google Cloud Storage, as their references
-//! list them. In: an answer that is no success, or an error with one in it. Out: a [`Refusal`].
-//! Holds: what the crate object_store deals with itself is no refusal: an object that is not there,
-//! a condition that is not met, a store that is overloaded.
-//! Elsewhere: HTTP (`transport`), what is asked again (crate object_store).
+//! Responses that `object_store` handles itself are not translated. These are a missing object, a
+//! failed precondition and an overloaded store.
 
 use std::error::Error as StdError;
 use std::io;
@@ -13,28 +11,28 @@ use hyper::{HeaderMap, StatusCode};
 
 use self::Again::{Later, Never, Now};
 
-/// When the same request may go well.
+/// When a failed request may succeed if it is repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Again {
-    /// At once.
+    /// Immediately.
     Now,
-    /// Later, without anybody doing anything.
+    /// After some time, without intervention.
     Later,
-    /// Once somebody has changed something.
+    /// Only after an operator has changed something.
     Never,
 }
 
-/// Why something is not done.
+/// A rejected request or an unusable configuration, with advice.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{what}")]
 pub(super) struct Refusal {
-    /// When it may be.
+    /// When a retry may succeed.
     pub(super) again: Again,
-    /// What was said.
+    /// The error message.
     pub(super) what: String,
-    /// What to do next.
+    /// Advice for the operator.
     pub(super) next: String,
-    /// Where the bucket is, if that is why.
+    /// The bucket's actual region, if the request went to the wrong one.
     pub(super) region: Option<String>,
 }
 
@@ -50,7 +48,7 @@ const LEASED: &str = "somebody holds a lease on it: end the lease";
 const PLAIN: &str = "the store must know conditional writes: docs/operate/archive.md";
 const BUSY: &str = "the store works on it: try again in a minute";
 
-/// Codes, when asking again may help, and what to do next.
+/// Known error codes, with their retry policy and advice.
 const KNOWN: [(&[&str], Again, &str); 11] = [
     (
         &[
@@ -127,7 +125,7 @@ const KNOWN: [(&[&str], Again, &str); 11] = [
 ];
 
 impl Refusal {
-    /// What cannot become better by itself.
+    /// Creates a refusal that retrying will not resolve.
     pub(super) fn lasting(what: impl Into<String>, next: impl Into<String>) -> Self {
         Self {
             again: Never,
@@ -137,14 +135,14 @@ impl Refusal {
         }
     }
 
-    /// No credentials were found in any of these places.
+    /// Creates the refusal for missing credentials. `places` lists the sources that were tried.
     pub(super) fn no_credentials(why: &str, places: &str) -> Self {
         let what = format!("there are no credentials: {why}");
         let next = format!("set one of these, which were looked for: {places}");
         Self::lasting(what, next)
     }
 
-    /// What an answer says that is no success; nothing where the crate knows what to do.
+    /// Interprets an error response, or returns `None` if `object_store` should handle it.
     pub(super) fn read(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Option<Self> {
         let body = String::from_utf8_lossy(body);
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
@@ -196,7 +194,7 @@ impl Refusal {
         })
     }
 
-    /// What stands in an error of the crate object_store.
+    /// Extracts or derives a refusal from an error of `object_store`.
     pub(super) fn of(error: &object_store::Error) -> Option<Self> {
         if let Some(refusal) = cause::<Self>(error) {
             return Some(refusal.clone());
@@ -214,13 +212,13 @@ impl Refusal {
     }
 }
 
-/// What stands in the first element of this name.
+/// Returns the text of the first XML element called `name`.
 fn element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     let (_, rest) = text.split_once(&format!("<{name}>"))?;
     rest.split_once("</").map(|(value, _)| value.trim())
 }
 
-/// The cause of this type, wherever it stands in `error`.
+/// Searches the chain of causes of `error` for an error of type `E`.
 pub(super) fn cause<'a, E: StdError + 'static>(
     error: &'a (dyn StdError + 'static),
 ) -> Option<&'a E> {
@@ -229,7 +227,7 @@ pub(super) fn cause<'a, E: StdError + 'static>(
         if let Some(found) = error.downcast_ref() {
             return Some(found);
         }
-        // What an I/O error wraps is not its source.
+        // `io::Error::source` skips the wrapped error itself, so use `get_ref`.
         let wrapped = error
             .downcast_ref::<io::Error>()
             .and_then(io::Error::get_ref);

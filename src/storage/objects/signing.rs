@@ -1,8 +1,7 @@
-//! Signs requests to S3 once more, where the signature of the crate object_store does not do.
+//! Amends and re-signs the S3 requests that `object_store` has built.
 //!
-//! Source: the reference of S3, 'authenticating requests' and 'request redirection'. In: a request
-//! as the crate made it. Out: the same, with a checksum where it writes, to the bucket's region.
-//! Holds: whatever is added is signed. Elsewhere: how a signature is made (crate object_store).
+//! A `Content-MD5` header is added to writes, and requests are redirected if the bucket is in
+//! another region than the configured one. Both changes require a new signature.
 
 use std::sync::Mutex;
 
@@ -15,16 +14,16 @@ use md5::{Digest, Md5};
 use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::{HttpError, HttpErrorKind, HttpRequest};
 
-/// Where AWS itself answers: the region stands before it.
+/// The suffix that follows the region in an AWS host name.
 const AWS: &str = ".amazonaws.com";
 
-/// Signs for one bucket.
+/// The signing state for one bucket.
 #[derive(Debug)]
 pub(super) struct Signing {
     credentials: AwsCredentialProvider,
-    /// The region of the settings, for which the crate signs.
+    /// The configured region, for which `object_store` signs.
     region: String,
-    /// The bucket's, where the store said that it is another.
+    /// The bucket's actual region, if the store has reported a different one.
     told: Mutex<Option<String>>,
 }
 
@@ -37,7 +36,7 @@ impl Signing {
         }
     }
 
-    /// Takes in the region that the store names; whether that is news.
+    /// Records the region that the store reported, and returns whether it is valid and new.
     pub(super) fn learn(&self, region: &str) -> bool {
         let is_name = |sign: char| sign.is_ascii_alphanumeric() || sign == '-';
         let mut told = self.told.lock().expect("no panic while it is held");
@@ -49,8 +48,8 @@ impl Signing {
         is_new
     }
 
-    /// Adds `Content-MD5` to a write, which every store of this kind knows and a bucket with Object
-    /// Lock wants, and sends to the region where the bucket is.
+    /// Directs a request to the bucket's region and adds `Content-MD5` to a write. All
+    /// S3-compatible stores accept that header, and buckets with Object Lock require it.
     pub(super) async fn prepare(&self, mut request: HttpRequest) -> Result<HttpRequest, HttpError> {
         let unknown = |error| HttpError::new(HttpErrorKind::Unknown, error);
         let told = self.told.lock().expect("no panic while it is held").clone();
@@ -70,7 +69,7 @@ impl Signing {
         }
         let credential = self.credentials.get_credential().await.map_err(unknown)?;
         let signed = request.headers().get("x-amz-content-sha256");
-        // Anything else there says that the content is not signed.
+        // A value that is not hex, such as `UNSIGNED-PAYLOAD`, means that the body is not signed.
         let signed = signed.and_then(|signed| hex::decode(signed).ok());
         AwsAuthorizer::new(&credential, "s3", told.as_ref().unwrap_or(&self.region))
             .with_sign_payload(signed.is_some())
@@ -80,7 +79,7 @@ impl Signing {
     }
 }
 
-/// The same place in another region, where AWS itself is asked; another server has one address.
+/// Replaces the region in an AWS host name. Other hosts are left unchanged.
 fn elsewhere(uri: &Uri, from: &str, to: &str) -> Uri {
     let mut parts = uri.clone().into_parts();
     if let Some(authority) = parts.authority.take() {

@@ -1,10 +1,10 @@
-//! How a store of a cloud is reached: HTTP/1.1 over TLS with ring and the system's roots.
+//! The HTTP client for cloud stores: HTTP/1.1 over rustls, with ring and the system's root
+//! certificates.
 //!
-//! Source: hyper, rustls. In: requests of the object store.
-//! Out: its answers, or a [`Refusal`] that says what to do. Holds: without `allow_http` a request
-//! that TLS does not carry is refused; ring is the only provider of cryptography; a write on a
-//! condition is asked again when its answer gets lost, and that is noted.
-//! Elsewhere: what is asked and how often (crate object_store), what an answer means (`refusal`).
+//! `object_store` builds the requests and retries them. This layer enforces timeouts, rejects plain
+//! HTTP unless it is allowed, and turns error responses into a [`Refusal`] with advice. If the
+//! response to a conditional write is lost, it has the write retried and sets a flag, because the
+//! retry may then conflict with the first attempt.
 
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -35,22 +35,23 @@ use tokio::time::{sleep, timeout};
 use super::refusal::{Again, Refusal, cause};
 use super::signing::Signing;
 
-/// How long a connection may take to open.
+/// The time limit for opening a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an answer may take to begin where nothing is uploaded, and to go on.
+/// The time limit for the response to a request without a body, and for each further chunk of any
+/// response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long an answer to an upload may take, the upload counted in.
+/// The time limit for an upload, up to the start of its response.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long a store that is asked too much is left alone, where it does not say.
+/// The pause after a 429 or 503 response that has no `Retry-After` header.
 const BUSY_PAUSE: Duration = Duration::from_secs(2);
-/// How long it is at most.
+/// The upper limit for a pause that `Retry-After` requests.
 const BUSY_PAUSE_MAX: Duration = Duration::from_secs(10);
-/// Bytes of what a store says instead of what was asked.
+/// The maximum size of an error response that is read.
 const REFUSAL_BYTES_MAX: usize = 64 << 10;
 
-/// Names the file of certificates that are trusted, as other programs read it.
+/// The conventional environment variable for the file of trusted root certificates.
 const ROOTS_VARIABLE: &str = "SSL_CERT_FILE";
-/// Where systems keep the certificates that are trusted: Debian, Fedora, SUSE, Alpine and macOS.
+/// The locations of the root certificates on Debian, Fedora, SUSE, Alpine and macOS.
 const ROOTS: [&str; 5] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
@@ -59,29 +60,29 @@ const ROOTS: [&str; 5] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// Who is reached.
+/// The kind of server to which a transport connects.
 #[derive(Clone, Debug)]
 pub(super) enum Peer {
-    /// Who gives credentials: the crate reads its answers itself.
+    /// A credentials service, whose responses `object_store` interprets itself.
     Credentials,
-    /// A store.
+    /// An object store.
     Store,
-    /// One of S3, whose requests are signed once more.
+    /// An S3 store, whose requests are amended and signed again.
     S3(Arc<Signing>),
 }
 
-/// Whether the answer to a write got lost: it may have been done all the same. A request carries
-/// it, and who sent it looks.
+/// A flag on a write request that is set if its outcome is unknown, so that the sender can read the
+/// object back.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Unanswered(Arc<AtomicBool>);
 
-/// Makes the transport.
+/// The factory that `object_store` uses to create HTTP clients.
 #[derive(Debug)]
 pub(super) struct Transport {
-    /// The variable of the environment that permits plain HTTP; errors name it.
+    /// The environment variable that allows plain HTTP, for use in error messages.
     permission: &'static str,
     peer: Peer,
-    /// [`ANSWER_TIMEOUT`], but for tests.
+    /// [`ANSWER_TIMEOUT`], except in tests.
     pub(super) answer_timeout: Duration,
 }
 
@@ -90,7 +91,7 @@ struct Service {
     client: Client<HttpsConnector<Sockets>, HttpRequestBody>,
     is_plain_allowed: bool,
     permission: &'static str,
-    /// The file of the certificates that are trusted; none where there is none.
+    /// The file from which the root certificates were loaded, if one was found.
     trusted: Option<PathBuf>,
     peer: Peer,
     answer_timeout: Duration,
@@ -106,8 +107,8 @@ impl Unanswered {
     }
 }
 
-/// The system's certificates and where they are; none where there are none: a store without TLS
-/// needs none.
+/// Loads the system's root certificates and returns them with their path. Finding none is not an
+/// error, because a store on plain HTTP does not need them.
 fn roots() -> (RootCertStore, Option<PathBuf>) {
     let named = std::env::var_os(ROOTS_VARIABLE).map(PathBuf::from);
     let mut files = named.into_iter().chain(ROOTS.map(PathBuf::from));
@@ -220,7 +221,8 @@ impl Service {
             }
             (Err(error), Some(unanswered)) if lost.contains(&error.kind()) => {
                 unanswered.set();
-                // On its condition it is done once, however often it is sent.
+                // This error kind makes `object_store` retry. That is safe because a conditional
+                // write takes effect at most once.
                 return Err(HttpError::new(HttpErrorKind::Request, error));
             }
             (Err(error), _) => return Err(error),
@@ -248,7 +250,7 @@ impl Service {
         Ok(HttpResponse::from_parts(head, said.into()))
     }
 
-    /// What kind of failure it was: that decides whether it is tried again.
+    /// Classifies a connection error, which determines whether the request is retried.
     fn broken(&self, error: hyper_util::client::legacy::Error) -> HttpError {
         let Some(tls) = cause::<rustls::Error>(&error) else {
             let kind = match error.is_connect() {
@@ -261,7 +263,7 @@ impl Service {
             Some(file) => format!("trusted is who signed for {}", file.display()),
             None => "this machine has no list of whom to trust".into(),
         };
-        // What does not hold will not hold a second later.
+        // An immediate retry would not fix a TLS error.
         let next = match matches!(tls, rustls::Error::InvalidCertificate(_)) {
             true => format!(
                 "the store's certificate must be valid today and bear the name in the endpoint; \
@@ -273,7 +275,7 @@ impl Service {
             ),
         };
         let refusal = Refusal::lasting(format!("TLS: {tls}"), next);
-        // This machine may not have the time yet.
+        // The clock may not have been set yet after a boot.
         let is_early = matches!(
             tls,
             rustls::Error::InvalidCertificate(
@@ -290,8 +292,8 @@ impl Service {
     }
 }
 
-/// What comes of an answer, which breaks off where nothing comes for so long: the crate asks for
-/// the rest.
+/// Wraps a response body so that it fails if no data arrives for `limit`. `object_store` then
+/// requests the remainder.
 fn steady(body: Incoming, limit: Duration) -> HttpResponseBody {
     let frames = stream::try_unfold(body, move |mut body| async move {
         let frame = timeout(limit, body.frame()).await;

@@ -1,18 +1,16 @@
-//! The bytes of a pack: its head, and the heads of its records.
+//! The on-disk format of a pack file.
 //!
-//! In: numbers, places, segments. Out: heads, and what they say.
-//! Holds: a head is read only in the place that it was made for.
-//! Elsewhere: files (`packs`).
-//!
-//! A pack is a head of 32 bytes (name of the format, number, checksum) and records: digest, length,
-//! checksum of this and of the place, checksum of the bytes, the bytes.
+//! A pack has a 32-byte header (magic string, pack number and checksum), followed by records. A
+//! record has a 48-byte header (digest, length, checksum of the segment and checksum of the
+//! header), followed by the segment. The header's checksum also covers the pack number and offset,
+//! so a record is valid only where it was written.
 
 use crate::crypto::Digest;
 
 const MAGIC: &[u8; 16] = b"consortium pack1";
 pub(super) const HEAD_BYTES: u64 = 32;
 pub(super) const RECORD_HEAD_BYTES: usize = 48;
-/// Bytes of one segment, at most.
+/// The maximum size of a segment.
 pub(super) const SEGMENT_BYTES_MAX: u32 = 1 << 20;
 
 pub(super) fn record_bytes(segment: u32) -> u64 {
@@ -49,7 +47,8 @@ fn head_crc(pack: u64, offset: u64, head: &[u8; RECORD_HEAD_BYTES]) -> u32 {
     crc32c::crc32c_append(place, &head[..40])
 }
 
-/// The digest and the length that a record's head names; nothing where it is none of this place.
+/// Returns the digest and length in a record header, or `None` if it is corrupt or was written for
+/// another position.
 pub(super) fn parse_head(
     pack: u64,
     offset: u64,

@@ -1,9 +1,9 @@
-//! What every engine has in common: table names, checksums, bounds, and stopping after a failed
-//! flush.
+//! Implements [`Tables`] on top of any storage engine.
 //!
-//! In: acts on named tables. Out: acts on one ordered map of bytes.
-//! Holds: a value is given only if it is the one that was put there.
-//! Elsewhere: the engines (`memory`, `redb`, `sled`), which directory belongs to which (`marker`).
+//! An engine provides a single ordered map. This layer adds named tables (as a one-byte key
+//! prefix), size limits and a checksum on every value, so that corruption is detected whichever
+//! engine is used. It rejects writes after damage has been found, and all access after a failed
+//! flush.
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -14,25 +14,25 @@ use super::{
 use super::{damage, free_below, guard, seal};
 
 const CHECKSUM_BYTES: usize = 4;
-/// Rows read at once when everything is checked.
+/// The number of rows that `check` reads at a time.
 const CHECK_ROWS: usize = 1024;
 
-/// A change to the one map of an engine.
+/// A change to an engine's map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Edit {
-    /// Sets a key.
+    /// Sets a key to a value.
     Put(Vec<u8>, Vec<u8>),
     /// Removes a key.
     Delete(Vec<u8>),
-    /// Removes keys from the first on and below the second.
+    /// Removes the keys from the first bound (inclusive) to the second (exclusive).
     DeleteRange(Vec<u8>, Vec<u8>),
 }
 
-/// One ordered map of bytes on disk.
+/// A storage engine that provides one ordered map of bytes.
 pub(super) trait Engine: Send + Sync {
-    /// The value of a key.
+    /// Returns the value of `key`.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TableError>;
-    /// At most `limit` rows from `from` on and below `to`.
+    /// Returns at most `limit` rows with keys in `from..to`.
     fn scan(
         &self,
         from: &[u8],
@@ -40,42 +40,42 @@ pub(super) trait Engine: Send + Sync {
         direction: Direction,
         limit: usize,
     ) -> Result<Vec<Row>, TableError>;
-    /// Makes all edits in order and as one.
+    /// Applies the edits in order and atomically.
     fn apply(&self, edits: Vec<Edit>) -> Result<(), TableError>;
-    /// Makes all edits so far durable.
+    /// Makes all applied edits durable.
     fn flush(&self) -> Result<(), TableError>;
-    /// The name of the engine.
+    /// Returns the name of the engine.
     fn id(&self) -> &'static str;
-    /// Whether new rows take the room of removed ones before the files grow.
+    /// Returns whether the engine reuses the space of deleted rows before it grows its files.
     fn fills_gaps(&self) -> bool {
         true
     }
-    /// Reads all that was ever committed and compares it with the engine's own checksums. Called
-    /// before anything else, and where nobody closed the files.
+    /// Verifies all committed data against the engine's own checksums. This is called right after
+    /// opening if the files were not closed cleanly.
     fn prove(&mut self) -> Result<(), TableError> {
         Ok(())
     }
-    /// Makes everything durable and lets go of all files; gives whether nothing touches them any
-    /// more.
+    /// Flushes and closes the engine. Returns `true` if that succeeded and the files will not
+    /// change any more, so that they can be sealed.
     fn close(self: Box<Self>) -> bool {
         self.flush().is_ok()
     }
 }
 
-/// An engine with names, checks and bounds.
+/// An engine wrapped with table names, checksums and size limits.
 pub(super) struct Checked {
     dir: PathBuf,
-    /// Taken only when this is dropped.
+    /// `None` only during `drop`.
     engine: Option<Box<dyn Engine>>,
-    /// The place of a name is the first byte of its keys.
+    /// The table names. A name's index is the prefix byte of its keys.
     names: Vec<String>,
     poison: OnceLock<String>,
-    /// What was found to be damaged first.
+    /// The first damage that was found.
     damage: OnceLock<TableError>,
 }
 
 impl Checked {
-    /// Puts the checks before `engine`.
+    /// Wraps `engine`, whose files are in `dir`.
     pub(super) fn new(dir: &Path, engine: Box<dyn Engine>, names: Vec<String>) -> Self {
         Self {
             dir: dir.into(),
@@ -86,7 +86,7 @@ impl Checked {
         }
     }
 
-    /// Has the engine do something; damage that it meets is remembered, also for the next opening.
+    /// Calls the engine, treating a panic as damage and recording any damage.
     fn ask<T>(
         &self,
         act: impl FnOnce(&dyn Engine) -> Result<T, TableError>,
@@ -95,8 +95,7 @@ impl Checked {
         self.heed(guard::guarded(place, || act(self.engine())))
     }
 
-    /// As [`Checked::ask`], for what changes something: an engine that met damage is not trusted
-    /// with more.
+    /// Like [`Checked::ask`], but for writes, which are rejected once damage has been found.
     fn change(
         &self,
         act: impl FnOnce(&dyn Engine) -> Result<(), TableError>,
@@ -106,7 +105,7 @@ impl Checked {
         }
         self.ask(act).inspect_err(|error| {
             if !matches!(error, TableError::Damaged { .. }) {
-                // Where that fails as well the disk spoils more than tables.
+                // Best effort, since the disk is already rejecting writes.
                 damage::forgive(&self.dir).ok();
             }
         })
@@ -115,7 +114,7 @@ impl Checked {
     fn heed<T>(&self, found: Result<T, TableError>) -> Result<T, TableError> {
         if let Err(error @ TableError::Damaged { .. }) = &found {
             self.damage.get_or_init(|| {
-                // A disk that does not take the note is found damaged again by who reads it.
+                // If the note cannot be written, the damage will be found again on the next read.
                 damage::note(&self.dir, &error.to_string()).ok();
                 error.clone()
             });
@@ -183,10 +182,10 @@ impl Drop for Checked {
         };
         let is_whole = self.poison.get().is_none() && self.damage.get().is_none();
         let place = || self.dir.display().to_string();
-        // What an engine says of a disk that fails was told by then.
+        // Earlier operations have already reported any disk errors.
         let is_closed = guard::guarded(place, || Ok(engine.close()));
         if is_whole && matches!(is_closed, Ok(true)) {
-            // Without a seal the next check reads every row instead; nothing else is lost.
+            // The seal is optional. Without it, the next open checks every row instead.
             seal::write(&self.dir).ok();
         }
     }
@@ -311,12 +310,12 @@ fn checksum(key: &[u8], value: &[u8]) -> [u8; CHECKSUM_BYTES] {
     crc32c::crc32c_append(start, value).to_le_bytes()
 }
 
-/// Bytes of all files below `dir`.
+/// Returns the total size of the files under `dir`.
 pub(super) fn bytes_below(dir: &Path) -> std::io::Result<u64> {
     let mut bytes = 0;
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
-        // An engine may remove a file or a folder between the listing and the look at it.
+        // The engine may delete a file or directory after we have listed it.
         let Ok(data) = entry.metadata() else { continue };
         bytes += match data.is_dir() {
             true => match bytes_below(&entry.path()) {

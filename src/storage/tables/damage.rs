@@ -1,9 +1,9 @@
-//! Remembers in a directory of tables that damage was found there, and how often.
+//! Records that the tables in a directory are damaged, and how often they have been rebuilt.
 //!
-//! In: a directory. Out: two small files in it. Holds: damage that was found once is found by every
-//! later opening, whatever the engine says, until nothing of the tables is left; neither file is
-//! needed, and a disk that does not take one loses nothing.
-//! Elsewhere: who finds it (`checked`), who makes tables anew (`node`).
+//! The file `DAMAGED` makes every later open fail until the tables have been removed completely,
+//! even if the engine does not notice the damage again. The file `REMADE` lets `node` recognize a
+//! disk that keeps corrupting data. Both files are advisory, and no data is lost if they cannot be
+//! written.
 
 use std::fs;
 use std::io;
@@ -12,19 +12,19 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::super::store::{remove, sync_dir, write_durably};
 
-/// Says what was found to be damaged.
+/// Contains a description of the damage.
 pub(super) const DAMAGED_FILE: &str = "DAMAGED";
-/// Says when tables were made anew because earlier ones were damaged; a line each.
+/// Contains one line with a Unix time for each rebuild after damage.
 pub(super) const REMADE_FILE: &str = "REMADE";
-/// What lies further back does not count.
+/// Rebuilds older than this are not counted.
 const RECENT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Notes that the tables in `dir` are damaged.
+/// Durably marks the tables in `dir` as damaged.
 pub(super) fn note(dir: &Path, what: &str) -> io::Result<()> {
     write_durably(dir, DAMAGED_FILE, what.as_bytes())
 }
 
-/// What was noted; none where they are not known to be damaged.
+/// Returns the recorded description of the damage, if there is one.
 pub(super) fn noted(dir: &Path) -> io::Result<Option<String>> {
     match fs::read(dir.join(DAMAGED_FILE)) {
         Ok(what) => Ok(Some(String::from_utf8_lossy(&what).into_owned())),
@@ -33,23 +33,26 @@ pub(super) fn noted(dir: &Path) -> io::Result<Option<String>> {
     }
 }
 
-/// Whether the tables in `dir` are known to be damaged: the next opening refuses them.
+/// Returns whether the tables in `dir` are marked as damaged, in which case they cannot be opened.
 pub fn damaged_tables(dir: &Path) -> bool {
     matches!(noted(dir), Ok(Some(_)))
 }
 
-/// Removes damaged tables from `dir`, so that they are made anew; gives how often that happened
-/// within a day, this time counted.
+/// Deletes damaged tables so that they can be rebuilt. Returns the number of rebuilds in the last
+/// 24 hours, including this one.
 ///
-/// Errors: a part of them is left; the next opening refuses it.
+/// # Errors
+///
+/// Fails if the directory cannot be cleared. The remaining files stay marked as damaged, provided
+/// that the mark could be written.
 pub fn remove_tables(dir: &Path) -> io::Result<usize> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let now = now.unwrap_or_default().as_secs();
     let mut remade = remade(dir, now);
     remade.push(now);
     if noted(dir)?.is_none() {
-        // An engine may take for whole what a power cut leaves. A full disk takes no note, and
-        // needs the room.
+        // Mark the tables first, because an engine might accept partly deleted files after a power
+        // loss. Continue if that fails, because a full disk needs the space.
         note(dir, "they were being removed").ok();
     }
     for entry in fs::read_dir(dir)? {
@@ -62,25 +65,25 @@ pub fn remove_tables(dir: &Path) -> io::Result<usize> {
     }
     let lines: String = remade.iter().map(|at| format!("{at}\n")).collect();
     write_durably(dir, REMADE_FILE, lines.as_bytes())?;
-    // Last, behind the sync of the folder.
+    // Remove the mark last, after the write above has synced the deletions.
     remove(&dir.join(DAMAGED_FILE))?;
     sync_dir(dir)?;
     Ok(remade.len())
 }
 
-/// The system refused a write, as a full disk does, and whoever asked was told. What that spoils is
-/// no sign of a disk that spoils by itself: the tables in `dir` were never made anew.
+/// Clears the rebuild history after a write has failed, for example on a full disk. Damage caused
+/// by a reported failure is no evidence that the disk silently corrupts data.
 pub(super) fn forgive(dir: &Path) -> io::Result<()> {
     remove(&dir.join(REMADE_FILE)).map(drop)
 }
 
-/// How often the tables in `dir` were made anew within the last day.
+/// Returns how often the tables in `dir` were rebuilt in the last 24 hours.
 pub fn remade_tables(dir: &Path) -> usize {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     remade(dir, now.unwrap_or_default().as_secs()).len()
 }
 
-/// When they were, as far as it counts at `now`, in seconds; what cannot be read does not.
+/// Returns the Unix times of the recent rebuilds. Unreadable entries are ignored.
 fn remade(dir: &Path, now: u64) -> Vec<u64> {
     let text = fs::read_to_string(dir.join(REMADE_FILE)).unwrap_or_default();
     let times = text.lines().filter_map(|line| line.parse().ok());

@@ -1,8 +1,7 @@
-//! Turns a panic of an engine over a damaged file into an error, and keeps it quiet.
+//! Converts panics in a storage engine into errors.
 //!
-//! In: acts on an engine. Out: what they gave, or damage. Holds: only panics of engines are kept
-//! quiet, everybody else's are told as before; what an engine said of its panic is in the answer.
-//! Elsewhere: what follows from damage (`checked`, `node`).
+//! An engine may panic when it reads a corrupt file. Tables can be rebuilt, so such a panic is
+//! reported as damage and is not printed. Panics in all other code are printed as usual.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -12,17 +11,17 @@ use std::thread;
 
 use super::TableError;
 
-/// What names of threads begin with that sled starts.
+/// The name prefix of sled's background threads.
 const THREADS_OF_SLED: &str = "sled-io-";
 
 static HUSHED: Once = Once::new();
 
 thread_local! {
-    /// Whether this thread is inside of an engine.
+    /// Whether this thread is currently executing engine code.
     static IS_INSIDE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `act`; a panic in it is damage at `place`.
+/// Runs `act` and converts a panic into [`TableError::Damaged`] for `place`.
 pub(super) fn guarded<T>(
     place: impl FnOnce() -> String,
     act: impl FnOnce() -> Result<T, TableError>,
@@ -38,7 +37,7 @@ pub(super) fn guarded<T>(
     })
 }
 
-/// Keeps panics of engines out of standard error from now on: they are answers.
+/// Installs a panic hook that logs engine panics at debug level instead of printing them.
 pub(super) fn hush() {
     HUSHED.call_once(|| {
         let tell = panic::take_hook();
@@ -59,7 +58,7 @@ fn is_of_engine() -> bool {
     is_sled || IS_INSIDE.get()
 }
 
-/// What a panic said.
+/// Returns the message of a panic.
 fn words(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied());

@@ -1,8 +1,8 @@
-//! The file that says which engine made a directory of tables, and the place of each table's name.
+//! The marker file, which records the engine, the format version and the table names of a
+//! directory.
 //!
-//! In: an engine and names. Out: the names in their places.
-//! Holds: another engine or a newer format never touches the directory; a name keeps its place.
-//! Elsewhere: what the place is for (`checked`).
+//! It prevents a different engine or an older program from opening the files. Names are only ever
+//! appended, because a name's index is the key prefix of its table (see `checked`).
 
 use std::fs;
 use std::io;
@@ -11,12 +11,13 @@ use std::path::Path;
 use super::super::store::write_durably;
 use super::{TableError, failed};
 
-/// The name of the file.
+/// The name of the marker file.
 pub(super) const MARKER_FILE: &str = "ENGINE";
 const HEAD: &str = "consortium tables";
 const TABLES_MAX: usize = 255;
 
-/// Reads or makes the marker of `dir`; gives every name in its place, those of `tables` among them.
+/// Checks or creates the marker in `dir` and adds any new names from `tables`. Returns all table
+/// names in prefix order.
 pub(super) fn check(
     dir: &Path,
     (engine, version): (&'static str, u32),
@@ -63,7 +64,7 @@ pub(super) fn check(
     Ok(names)
 }
 
-/// The engine that made `dir`; none when there is no marker.
+/// Returns the name of the engine that created `dir`, or `None` if there is no marker.
 pub(super) fn read(dir: &Path) -> Result<Option<String>, TableError> {
     let path = dir.join(MARKER_FILE);
     let text = match fs::read(&path) {

@@ -1,7 +1,4 @@
-//! The engine for tests: a map in memory, gone when it is dropped.
-//!
-//! In: edits. Out: rows. Holds: the same answers as the other engines.
-//! Elsewhere: engines that last.
+//! An in-memory engine for tests. Its contents are lost when it is dropped.
 
 use std::collections::BTreeMap;
 use std::sync::{PoisonError, RwLock};
@@ -9,10 +6,9 @@ use std::sync::{PoisonError, RwLock};
 use super::checked::{Edit, Engine};
 use super::{Direction, Row, TableError};
 
-/// The engine's name.
+/// The name of this engine.
 pub(super) const ENGINE: &str = "memory";
 
-/// A map in memory.
 #[derive(Default)]
 pub(super) struct Memory {
     map: RwLock<BTreeMap<Vec<u8>, Vec<u8>>>,
@@ -73,6 +69,6 @@ impl Engine for Memory {
     }
 
     fn close(self: Box<Self>) -> bool {
-        false // there are no files to seal
+        false // There are no files to seal.
     }
 }

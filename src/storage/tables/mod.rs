@@ -1,10 +1,12 @@
-//! Tables: ordered maps of bytes on disk, for everything that can be rebuilt from the log and the
-//! chain.
+//! Ordered key-value tables for data that can be rebuilt from the log and the chain.
 //!
-//! In: batches over several tables. Out: values and ranges in key order.
-//! Holds: a batch is seen whole or not at all, also after a crash; what `flush` confirmed is
-//! durable; every value carries a checksum of its table, key and bytes.
-//! Elsewhere: what was promised to others (`log`).
+//! Promises to other members, such as votes, belong in the log instead. The engine is redb, sled or
+//! an in-memory map, and `checked` gives all of them the same behaviour.
+//!
+//! Invariants:
+//! - A batch is atomic across all tables, even in a crash.
+//! - A batch that was committed before a successful `flush` is durable.
+//! - Every value is stored with a checksum over its table, key and contents.
 
 mod checked;
 mod damage;
@@ -30,23 +32,24 @@ pub use verify::{TablesReport, verify_tables};
 
 use checked::{Checked, Engine, bytes_below};
 
-/// Tables of more bytes are not read whole when they are opened: a start must not take minutes.
+/// Tables above this size are not verified when they are opened, because startup would take
+/// minutes.
 const PROVED_BYTES_MAX: u64 = 1 << 30;
 
-/// The longest key in bytes.
+/// The maximum size of a key in bytes.
 pub const KEY_BYTES_MAX: usize = 1024;
-/// The longest value in bytes.
+/// The maximum size of a value in bytes.
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
 
 /// A key and its value.
 pub type Row = (Vec<u8>, Vec<u8>);
 
-/// Ordered tables of bytes.
+/// A set of named, ordered key-value tables.
 pub trait Tables: Send + Sync {
-    /// The value of `key`.
+    /// Returns the value of `key` in `table`.
     fn get(&self, table: &str, key: &[u8]) -> Result<Option<Vec<u8>>, TableError>;
 
-    /// At most `limit` rows of `range`, in key order or against it.
+    /// Returns at most `limit` rows in `range`, in ascending or descending key order.
     fn scan(
         &self,
         table: &str,
@@ -55,61 +58,60 @@ pub trait Tables: Send + Sync {
         limit: usize,
     ) -> Result<Vec<Row>, TableError>;
 
-    /// Makes all changes of `batch`, in their order and as one; durable after the next `flush`.
+    /// Applies `batch` atomically. It is durable after the next `flush`.
     fn commit(&self, batch: Batch) -> Result<(), TableError>;
 
-    /// Makes every batch committed so far durable. An error is fatal: every later act gives it
-    /// again.
+    /// Makes all committed batches durable. An error is fatal, and all later reads and writes fail.
     fn flush(&self) -> Result<(), TableError>;
 
-    /// Bytes of all files.
+    /// Returns the total size of the files in bytes.
     fn size_on_disk(&self) -> Result<u64, TableError>;
 
-    /// Bytes that the disk can still take, where rows of `removed` bytes left the files as long as
-    /// they were; any number where nobody asks the disk.
+    /// Estimates how many more bytes can be stored: the free disk space, plus `removed` bytes of
+    /// deleted rows if the engine reuses their space. The default is unlimited.
     fn room(&self, removed: u64) -> Result<u64, TableError> {
         let _ = removed;
         Ok(u64::MAX)
     }
 
-    /// Reads every row and checks it; gives how many there are.
+    /// Verifies the checksum of every row and returns the number of rows.
     fn check(&self) -> Result<u64, TableError>;
 
-    /// The name of the engine.
+    /// Returns the name of the engine.
     fn engine_id(&self) -> &'static str;
 
-    /// What was found to be damaged since the tables were opened; none where nothing was. Such
-    /// tables take no changes any more, and the next opening refuses them.
+    /// Describes any damage found since the tables were opened. Damaged tables reject writes and
+    /// cannot be opened again.
     fn damage(&self) -> Option<String> {
         None
     }
 }
 
-/// Which way a scan goes.
+/// The order of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// From the lowest key up.
+    /// Ascending key order.
     Forward,
-    /// From the highest key down.
+    /// Descending key order.
     Reverse,
 }
 
-/// Keys from `from` on and below `to`.
+/// A half-open range of keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Range {
-    /// The lowest key in it.
+    /// The inclusive lower bound.
     pub from: Vec<u8>,
-    /// The lowest key above it; none: up to the end.
+    /// The exclusive upper bound, or `None` for no bound.
     pub to: Option<Vec<u8>>,
 }
 
 impl Range {
-    /// Every key.
+    /// Returns the range of all keys.
     pub fn all() -> Self {
         Self::default()
     }
 
-    /// Keys from `from` on and below `to`.
+    /// Returns the range `from..to`.
     pub fn between(from: &[u8], to: &[u8]) -> Self {
         Self {
             from: from.to_vec(),
@@ -117,7 +119,7 @@ impl Range {
         }
     }
 
-    /// Keys from `from` on.
+    /// Returns the range `from..`.
     pub fn starting_at(from: &[u8]) -> Self {
         Self {
             from: from.to_vec(),
@@ -125,7 +127,7 @@ impl Range {
         }
     }
 
-    /// Keys that start with `prefix`.
+    /// Returns the range of keys that start with `prefix`.
     pub fn prefix(prefix: &[u8]) -> Self {
         let kept = prefix.iter().rposition(|byte| *byte != u8::MAX);
         let to = kept.map(|last| {
@@ -139,13 +141,13 @@ impl Range {
         }
     }
 
-    /// Whether no key can be in it.
+    /// Returns whether the range cannot contain any key.
     pub fn is_empty(&self) -> bool {
         self.to.as_ref().is_some_and(|to| *to <= self.from)
     }
 }
 
-/// Changes that are made as one, in their order.
+/// A list of changes that are applied in order and atomically.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
     changes: Vec<(String, Change)>,
@@ -159,128 +161,128 @@ enum Change {
 }
 
 impl Batch {
-    /// No changes.
+    /// Creates an empty batch.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Sets `key` to `value`.
+    /// Sets `key` to `value` in `table`.
     pub fn put(&mut self, table: &str, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) {
         self.changes
             .push((table.into(), Change::Put(key.into(), value.into())));
     }
 
-    /// Removes `key`, present or not.
+    /// Removes `key` from `table` if it is present.
     pub fn delete(&mut self, table: &str, key: impl Into<Vec<u8>>) {
         self.changes
             .push((table.into(), Change::Delete(key.into())));
     }
 
-    /// Removes every key in `range`.
+    /// Removes all keys in `range` from `table`.
     pub fn delete_range(&mut self, table: &str, range: Range) {
         self.changes
             .push((table.into(), Change::DeleteRange(range)));
     }
 
-    /// Whether there is nothing to do.
+    /// Returns whether the batch has no changes.
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty()
     }
 
-    /// How many changes.
+    /// Returns the number of changes.
     pub fn len(&self) -> usize {
         self.changes.len()
     }
 }
 
-/// How tables are opened.
+/// Options for [`open_tables`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableOptions {
-    /// Names of all tables that will be used; at most 255 over the life of a directory.
+    /// The names of all tables that will be used. A directory supports at most 255 names over its
+    /// lifetime.
     pub tables: Vec<String>,
-    /// Memory that the engine may use as a cache, in bytes.
+    /// The size of the engine's cache in bytes.
     pub cache_bytes: u64,
 }
 
-/// Why tables refuse or fail.
+/// An error from opening, reading or writing tables.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum TableError {
-    /// The operator asks for an engine that this program was not built with. Nothing was changed.
+    /// The requested engine is not part of this build.
     #[error("no table engine '{asked}' in this program; there are: {known}")]
     NoEngine {
-        /// What was asked for.
+        /// The name of the requested engine.
         asked: String,
-        /// What there is.
+        /// The names of the available engines.
         known: String,
     },
-    /// The operator asks for another engine than the one that made the directory. Nothing was
-    /// changed.
+    /// The directory was created by a different engine. It was not modified.
     #[error("tables in {dir} were made by engine '{found}', not by '{asked}'")]
     OtherEngine {
-        /// The directory.
+        /// The directory of the tables.
         dir: String,
-        /// Whose it is.
+        /// The engine that created it.
         found: String,
-        /// What was asked for.
+        /// The requested engine.
         asked: String,
     },
-    /// A newer program made the directory. Nothing was changed.
+    /// The directory was written by a newer version of the program. It was not modified.
     #[error(
         "tables in {dir} by engine '{engine}' have format {found}; '{engine}' here knows {known}"
     )]
     Newer {
-        /// The directory.
+        /// The directory of the tables.
         dir: String,
-        /// The engine.
+        /// The name of the engine.
         engine: String,
-        /// Its format there.
+        /// The format version of the directory.
         found: u32,
-        /// The newest we know.
+        /// The newest format version that this program supports.
         known: u32,
     },
-    /// The caller names a table that was not given at opening.
+    /// The table was not listed in [`TableOptions::tables`].
     #[error("no table '{table}'")]
     NoTable {
-        /// What was asked for.
+        /// The name of the table.
         table: String,
     },
-    /// The caller's key or value is too long, or there are too many tables. Nothing was changed.
+    /// A key or value is too long, or there are too many tables. Nothing was changed.
     #[error("a {what} of {bytes} is more than {bytes_max}")]
     TooLarge {
-        /// Key, value or number of tables.
+        /// The quantity that exceeds its limit: a key, a value or the number of tables.
         what: &'static str,
-        /// How much.
+        /// The actual size or count.
         bytes: usize,
-        /// The bound.
+        /// The limit.
         bytes_max: usize,
     },
-    /// The disk is at fault: a value or a file is not as it was written.
+    /// A value or a file is corrupt.
     #[error("{place} is damaged: {what}")]
     Damaged {
-        /// Which table and key, or which file.
+        /// The affected file, or the table and key.
         place: String,
-        /// What is wrong.
+        /// A description of the damage.
         what: String,
     },
-    /// The environment failed, or the engine.
+    /// An I/O operation or the engine failed.
     #[error("tables ({engine}): {act}: {what}")]
     Engine {
-        /// The engine.
+        /// The name of the engine.
         engine: &'static str,
-        /// What was tried.
+        /// The operation that failed.
         act: &'static str,
-        /// What it said.
+        /// The underlying error message.
         what: String,
     },
-    /// An earlier flush failed; what is durable is unknown until the tables are opened again.
+    /// An earlier flush failed. The tables must be reopened to find out which batches are durable.
     #[error("the tables stopped after an earlier failure: {cause}")]
     Poisoned {
-        /// The earlier failure.
+        /// The message of the earlier error.
         cause: String,
     },
 }
 
-/// The engines of this program, sorted.
+/// Returns the sorted names of the engines in this build.
 pub fn engines() -> Vec<&'static str> {
     let mut engines = vec![memory::ENGINE, redb::ENGINE];
     #[cfg(feature = "sled")]
@@ -289,11 +291,13 @@ pub fn engines() -> Vec<&'static str> {
     engines
 }
 
-/// Opens the tables in `dir` with `engine`, or makes them. The directory remembers which engine
-/// made it. Up to [`PROVED_BYTES_MAX`] every byte that counts is read: a changed one is found here.
+/// Opens or creates the tables in `dir` with `engine`. Tables of up to 1 GiB are verified in full,
+/// so that corruption is found at startup.
 ///
-/// Errors: [`TableError::NoEngine`], [`TableError::OtherEngine`], [`TableError::Newer`],
-/// [`TableError::Damaged`], [`TableError::Engine`].
+/// # Errors
+///
+/// Fails if the engine is unknown or did not create the directory, if the format is too new, or if
+/// the files are damaged or inaccessible.
 pub fn open_tables(
     dir: &Path,
     engine: &str,
@@ -310,7 +314,7 @@ pub fn open_tables(
     guard::hush();
     let is_proved = prove_closed(dir, id)?;
     seal::break_open(dir).map_err(failed(id, "break the seal"))?;
-    // An engine may panic over a damaged file; tables can be rebuilt, so that is an answer here.
+    // An engine may panic on a corrupt file. Report that as damage, so that the tables are rebuilt.
     let place = || dir.display().to_string();
     let store = guard::guarded(place, || {
         let mut store = open_engine(dir, id, options.cache_bytes)?;
@@ -322,10 +326,12 @@ pub fn open_tables(
     Ok(Box::new(Checked::new(dir, store, names)))
 }
 
-/// Whether the files in `dir` need no look by their engine: they are as they were when they were
-/// closed, or too long.
+/// Returns whether the engine's own integrity check can be skipped, because the files match their
+/// seal or are too large to check.
 ///
-/// Errors: [`TableError::Damaged`] where they are not, or where damage was found before.
+/// # Errors
+///
+/// Returns [`TableError::Damaged`] if the files differ from their seal or are marked as damaged.
 fn prove_closed(dir: &Path, id: &'static str) -> Result<bool, TableError> {
     let damaged = |what| TableError::Damaged {
         place: dir.display().to_string(),
@@ -364,13 +370,13 @@ fn open_engine(dir: &Path, id: &str, cache_bytes: u64) -> Result<Box<dyn Engine>
     }
 }
 
-/// Bytes that are free on the disk under `dir`.
+/// Returns the free space on the file system that contains `dir`.
 fn free_below(dir: &Path) -> std::io::Result<u64> {
     let disk = rustix::fs::statvfs(dir)?;
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
-/// Names the engine and the act of a failure.
+/// Returns a closure that converts an error from `act` into [`TableError::Engine`].
 fn failed<E: std::fmt::Display>(
     engine: &'static str,
     act: &'static str,
@@ -382,7 +388,7 @@ fn failed<E: std::fmt::Display>(
     }
 }
 
-/// Whether an engine that met `error` met what is wrong in a file, not a system that refuses.
+/// Returns whether an engine's I/O error indicates a corrupt file rather than a failed system call.
 fn tells_damage(error: &std::io::Error) -> bool {
     use std::io::ErrorKind;
     matches!(

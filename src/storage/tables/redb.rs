@@ -1,9 +1,7 @@
-//! The engine redb: one file, copy-on-write trees.
+//! The redb engine, which stores copy-on-write B-trees in one file.
 //!
-//! Source: crate redb, version 4. In: edits. Out: rows.
-//! Holds: a batch is one transaction; `flush` is a transaction that syncs; after a kill every page
-//! is compared with its checksum, and nothing is walked through to find what is free.
-//! Elsewhere: the guard that sled needs (`sled`); redb syncs its file itself.
+//! Each batch is one transaction without durability, and `flush` commits an empty transaction that
+//! syncs the file.
 
 use std::path::Path;
 
@@ -16,23 +14,23 @@ use super::super::store::sync_dir;
 use super::checked::{Edit, Engine};
 use super::{Direction, Row, TableError, failed};
 
-/// The engine's name.
+/// The name of this engine.
 pub(super) const ENGINE: &str = "redb";
-/// With the second one the application's entries left their table: a program that knows the first
-/// alone would go on with old ones.
+/// Version 2 moved the application's entries out of their table. A program that only knows version
+/// 1 would continue with stale entries.
 pub(super) const VERSION: u32 = 2;
 
 const FILE: &str = "tables.redb";
 const ROWS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("rows");
 
-/// An open redb file.
+/// An open redb database.
 pub(super) struct Redb {
     database: Database,
 }
 
-/// Why the file at `path` does not open: damaged, unless it is the system that refuses.
+/// Classifies a failure to open `path` as damage or as an ordinary error.
 fn not_opened(path: &Path, error: DatabaseError) -> TableError {
-    // Both enums may grow; what is unknown is not called damage.
+    // Both enums may gain variants. Unknown errors are not treated as damage.
     let is_damage = if let DatabaseError::Storage(StorageError::Io(source)) = &error {
         super::tells_damage(source)
     } else {
@@ -50,12 +48,12 @@ fn not_opened(path: &Path, error: DatabaseError) -> TableError {
     }
 }
 
-/// Names the act of a failure; a file that does not hold together is damage.
+/// Returns a closure that classifies an error from `act` as damage or as an ordinary error.
 fn broken<E: Into<::redb::Error>>(act: &'static str) -> impl FnOnce(E) -> TableError {
     use ::redb::Error;
     move |error| {
         let error = error.into();
-        // The enum may grow; what is unknown is not called damage.
+        // The enum may gain variants. Unknown errors are not treated as damage.
         let is_damage = if let Error::Io(source) = &error {
             super::tells_damage(source)
         } else {
@@ -78,7 +76,7 @@ fn broken<E: Into<::redb::Error>>(act: &'static str) -> impl FnOnce(E) -> TableE
 }
 
 impl Redb {
-    /// Opens or makes the file in `dir`.
+    /// Opens or creates the database in `dir`.
     pub(super) fn open(dir: &Path, cache_bytes: u64) -> Result<Self, TableError> {
         let path = dir.join(FILE);
         let database = Database::builder()
@@ -90,7 +88,7 @@ impl Redb {
         Ok(engine)
     }
 
-    /// Opens it on something else than a file.
+    /// Opens the database on a custom backend instead of a file.
     #[cfg_attr(
         not(test),
         expect(dead_code, reason = "only tests bring a disk that crashes")
@@ -111,8 +109,8 @@ impl Redb {
     fn transact(&self, durability: Durability, edits: Vec<Edit>) -> Result<(), TableError> {
         let mut write = self.database.begin_write().map_err(broken("begin"))?;
         write.set_durability(durability).map_err(broken("begin"))?;
-        // A start after a kill then reads what is free, instead of walking through all rows to
-        // find it.
+        // Save the allocator state, so that recovery after a crash does not have to walk all rows
+        // to find the free pages.
         write.set_quick_repair(matches!(durability, Durability::Immediate));
         {
             let mut table = write.open_table(ROWS).map_err(broken("open a table"))?;
@@ -176,7 +174,8 @@ impl Engine for Redb {
     }
 
     fn prove(&mut self) -> Result<(), TableError> {
-        // Whether something was put in order on the way says nothing of the rows.
+        // Ignore whether redb repaired its own metadata, because that does not mean that rows are
+        // damaged.
         let proved = self.database.check_integrity().map(drop);
         proved.map_err(broken("compare its checksums"))
     }

@@ -1,9 +1,8 @@
-//! A checksum of every stretch of every file, written when tables are closed in good order.
+//! The seal: checksums of all table files, written after a clean shutdown.
 //!
-//! In: a closed directory of tables. Out: the seal, or what differs from it.
-//! Holds: a sealed directory shows any flipped bit, also where the engine itself would not look; a
-//! seal is durably gone before an engine may write.
-//! Elsewhere: the checksum of each value (`checked`), which serves when there is no seal.
+//! Comparing the files with the seal detects a flipped bit anywhere, even in space that the engine
+//! would not read. The seal is durably removed before the engine opens the files. After a crash
+//! there is no seal, and the per-value checksums (`checked`) are used instead.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -16,25 +15,25 @@ use super::marker::MARKER_FILE;
 
 const SEAL_FILE: &str = "SEAL";
 const HEAD: &str = "consortium seal 1";
-/// How much of a file one checksum covers; a flipped bit is named to within this.
+/// The number of bytes that one checksum covers, and so the precision with which damage is located.
 const STRETCH_BYTES: usize = 64 * 1024;
-/// Larger directories are left unsealed, so that closing them stays quick.
+/// Larger directories are not sealed.
 const SEALED_BYTES_MAX: u64 = 4 << 30;
 
-/// What is said of a file that the seal does not name.
+/// The description of a file that is not listed in the seal.
 const UNSEALED: &str = "the file was not there when the tables were closed";
 
-/// Length and checksums of one file.
+/// The size and checksums of one file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Sums {
     bytes: u64,
     sums: Vec<u32>,
 }
 
-/// What differs from a seal: file, offset, and how.
+/// A difference from the seal: the file, the offset and a description.
 pub(super) type Difference = (String, u64, String);
 
-/// Removes the seal, durably: from now on files may change.
+/// Durably removes the seal, after which the files may be modified.
 pub(super) fn break_open(dir: &Path) -> io::Result<()> {
     match remove(&dir.join(SEAL_FILE))? {
         true => sync_dir(dir),
@@ -42,9 +41,10 @@ pub(super) fn break_open(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Seals the files in `dir`, which nobody may have open; gives whether it did.
+/// Seals the files in `dir`, which must not be open. Returns `false` if they are too large.
 pub(super) fn write(dir: &Path) -> io::Result<bool> {
-    // A draft whose sync failed is no file of the tables: it goes when the seal takes its name.
+    // Remove a temporary file left by a failed attempt. Otherwise the seal would list it, and then
+    // replace it.
     remove(&draft(dir, SEAL_FILE))?;
     let mut files = BTreeMap::new();
     sum_folder(dir, "", &mut files)?;
@@ -55,7 +55,7 @@ pub(super) fn write(dir: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Compares the files in `dir` with its seal; none when there is no seal.
+/// Returns the differences between the files in `dir` and the seal, or `None` if there is no seal.
 pub(super) fn compare(dir: &Path) -> io::Result<Option<Vec<Difference>>> {
     let sealed = match fs::read(dir.join(SEAL_FILE)) {
         Ok(bytes) => bytes,
@@ -81,9 +81,11 @@ pub(super) fn compare(dir: &Path) -> io::Result<Option<Vec<Difference>>> {
     Ok(Some(differences))
 }
 
-/// The first difference that an engine would meet, or that there is none; nothing where there is no
-/// seal that can be read. The marker has a checksum of its own; a file more does no harm, nor does
-/// it when nobody knows any more how often tables were made anew.
+/// Returns the first difference that affects the engine. The outer `None` means that there is no
+/// readable seal, and the inner `None` that the files are intact.
+///
+/// Extra files and the rebuild history do not affect the engine, and the marker has its own
+/// checksum.
 pub(super) fn changed(dir: &Path) -> io::Result<Option<Option<Difference>>> {
     let Some(differences) = compare(dir)? else {
         return Ok(None);
@@ -160,7 +162,7 @@ fn parse(bytes: &[u8]) -> Option<BTreeMap<String, Sums>> {
         let mut words = line.splitn(3, ' ');
         let (Some(bytes), Some(sums), Some(name)) = (words.next(), words.next(), words.next())
         else {
-            break; // the last line, which is the checksum of the others
+            break; // The last line is the checksum of the others.
         };
         let (sums, _) = sums.as_bytes().as_chunks::<8>();
         let sums = sums
@@ -172,6 +174,6 @@ fn parse(bytes: &[u8]) -> Option<BTreeMap<String, Sums>> {
         };
         files.insert(name.to_owned(), sums);
     }
-    // Comparing the whole text finds a flipped bit anywhere in it.
+    // Comparing the whole text detects any flipped bit in it.
     (text(&files) == sealed).then_some(files)
 }

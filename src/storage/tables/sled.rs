@@ -1,16 +1,18 @@
-//! The engine sled 0.34, with the sync that it lacks, and with files that do not grow for ever.
+//! The sled 0.34 engine, with workarounds for its durability and space problems.
 //!
-//! Source: `docs/internals/decisions.md`. In: edits. Out: rows.
-//! Holds: `flush` of sled returns before data is safe from a power loss, so this syncs as well:
-//! what was flushed is durable in the database that counts; a failure of that one is told; a
-//! renewal that fails changes nothing but the disk space.
-//! Elsewhere: one database and its sync (`space`), long values in pieces (`draft`), engines that
-//! sync themselves (`redb`).
+//! - sled's `flush` returns before the data is safe from power loss, so `space` also syncs the
+//!   files.
+//! - sled leaks files for large pages, so `draft` splits large values into pieces.
+//! - sled's main file grows with every write. When it has become too large, the database is
+//!   compacted online, which is called a *renewal*. Each batch copies some rows to a new database
+//!   (`renewal`), and that database takes over once it is complete and marked (`generation`). Both
+//!   have a cache of the configured size in the meantime.
 //!
-//! The file of a sled database grows by some bytes with every put, for ever. One that is long for
-//! its rows is renewed: with each batch some rows are copied to a next database (`renewal`), which
-//! takes the place of the old one once it has them all and is marked (`generation`). Meanwhile
-//! there are two caches of the given size.
+//! Invariants:
+//! - Flushed data is durable in the current database, and errors of that database are reported.
+//! - A failed renewal affects only disk usage.
+//!
+//! `docs/internals/decisions.md` has the background.
 
 mod draft;
 mod generation;
@@ -30,16 +32,17 @@ use generation::Generation;
 use renewal::{Failure, Renewal};
 use space::{Remains, Space};
 
-/// The engine's name.
+/// The name of this engine.
 pub(super) const ENGINE: &str = "sled";
-/// The first one kept every value whole, the second one all in one folder; this one reads both.
-/// With the fourth the application's entries left their table, as with the second one of redb.
+/// Version 1 stored values unsplit and version 2 used a single directory. Both can still be read.
+/// Version 4 moved the application's entries out of their table, like version 2 of the redb engine.
 pub(super) const VERSION: u32 = 4;
 
-/// How much longer than [`SPREAD`] says a file may be.
+/// The growth that is allowed in addition to [`SPREAD`], so that small databases are not renewed
+/// constantly.
 const FLOOR_BYTES: u64 = 64 << 20;
-/// How many times as long a file may be as it was when it was whole: some twice its rows, or three
-/// times where they are short.
+/// The factor by which the file may grow after a renewal. A fresh file is about twice the size of
+/// its rows, or three times if they are short.
 const SPREAD: u64 = 2;
 
 /// An open sled database.
@@ -47,32 +50,34 @@ pub(super) struct Sled {
     dir: PathBuf,
     cache_bytes: u64,
     floor_bytes: u64,
-    /// The one that counts. Whoever reads holds it, so that a value in pieces is read as one; it is
-    /// taken to write only for as long as a batch goes in.
+    /// The current database. Readers hold the lock so that they see all pieces of a value
+    /// consistently. The write lock is held only while a batch is applied or the database is
+    /// switched.
     current: RwLock<Arc<Space>>,
-    /// Makes a batch that reads before it writes one act.
+    /// Serializes batches, which read before they write.
     writer: Mutex<Writer>,
-    /// Why nothing is written any more: two databases may count, which have the same rows.
+    /// Set if a failed switch left it unclear which database is current. Both have the same rows,
+    /// and writes are rejected so that this stays true.
     stopped: OnceLock<TableError>,
 }
 
 struct Writer {
-    /// No generation above it was begun.
+    /// The highest generation that has been started.
     latest: Generation,
-    /// A longer file is renewed.
+    /// A renewal starts when the file exceeds this size.
     length_max: u64,
     renewal: Option<Renewal>,
-    /// Of a database that is not used any more. No renewal begins before it is gone.
+    /// An obsolete database that has not been deleted yet. No renewal starts until it is gone.
     remains: Option<Remains>,
 }
 
 impl Sled {
-    /// Opens or makes the database in `dir`.
+    /// Opens or creates the database in `dir`.
     pub(super) fn open(dir: &Path, cache_bytes: u64) -> Result<Self, TableError> {
         Self::open_with_floor(dir, cache_bytes, FLOOR_BYTES)
     }
 
-    /// Opens it with another floor of the file's length.
+    /// Like `open`, but with `floor_bytes` in place of [`FLOOR_BYTES`].
     fn open_with_floor(dir: &Path, cache_bytes: u64, floor_bytes: u64) -> Result<Self, TableError> {
         let found = generation::find(dir)?;
         let current = Space::open(dir, found.newest.folder(dir), cache_bytes)?;
@@ -97,14 +102,14 @@ impl Sled {
         Arc::clone(&current.unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// What sled itself calls a flush; only for the test that shows why it is not enough.
+    /// Runs sled's own flush without our sync, for the test that shows that it is not durable.
     #[cfg(test)]
     pub(super) fn flush_unguarded(&self) -> Result<(), TableError> {
         self.current().flush_unguarded()
     }
 }
 
-/// Names the act of a failure; a file that does not hold together is damage.
+/// Returns a closure that classifies an error from `act` as damage or as an ordinary error.
 fn broken(act: &'static str) -> impl FnOnce(::sled::Error) -> TableError {
     move |error| {
         let is_damage = match &error {
@@ -129,13 +134,14 @@ fn length_max(whole_bytes: u64, floor_bytes: u64) -> u64 {
 }
 
 impl Sled {
-    /// Begins a renewal where the file of `current` is long.
+    /// Starts a renewal if the file of `current` has grown too large.
     fn begin(&self, writer: &mut Writer, current: &Space) -> Result<(), TableError> {
         let length = current.length()?;
         if writer.remains.is_some() || length <= writer.length_max {
             return Ok(());
         }
-        // A number is used once: helper threads of a copy that was given up cannot reach another.
+        // Never reuse a directory, because sled's threads for an abandoned copy may still write to
+        // it.
         writer.latest = writer.latest.next();
         match Renewal::begin(&self.dir, writer.latest, self.cache_bytes, length) {
             Ok(renewal) => writer.renewal = Some(renewal),
@@ -144,7 +150,7 @@ impl Sled {
         Ok(())
     }
 
-    /// Goes on with `renewal` after a batch that changed `raw`.
+    /// Advances `renewal` after a batch that changed the rows in `raw`.
     fn renew(
         &self,
         writer: &mut Writer,
@@ -160,7 +166,7 @@ impl Sled {
             Err(failure) => {
                 let remains = renewal.next.remains();
                 drop(renewal);
-                // Soon: it may be what fills the disk.
+                // Delete the failed copy promptly, because it may be what filled the disk.
                 remains.wait();
                 writer.remains = Some(remains);
                 self.clear(writer);
@@ -173,7 +179,7 @@ impl Sled {
         Ok(())
     }
 
-    /// Lets `next` count, which has every row of `current` durably.
+    /// Makes `next` the current database. It must durably contain every row of `current`.
     fn change_over(
         &self,
         writer: &mut Writer,
@@ -182,7 +188,8 @@ impl Sled {
         whole_bytes: u64,
     ) -> Result<(), TableError> {
         if let Err(error) = generation::mark(next.folder(), whole_bytes) {
-            // A mark that comes back after a power loss would hide what is written from here on.
+            // If the mark reappeared after a power loss, it would hide all later writes to the old
+            // database.
             if let Err(error) = generation::unmark(next.folder()) {
                 let error = failed(ENGINE, "take back a mark")(error);
                 return Err(self.stopped.get_or_init(|| error).clone());
@@ -200,7 +207,7 @@ impl Sled {
         Ok(())
     }
 
-    /// Goes on without a renewal until the file has grown by another floor.
+    /// Postpones the renewal until the file has grown by another `floor_bytes`.
     fn give_up(
         &self,
         writer: &mut Writer,
@@ -212,13 +219,13 @@ impl Sled {
         Ok(())
     }
 
-    /// Removes what is not used any more.
+    /// Deletes the obsolete database once sled has released it.
     fn clear(&self, writer: &mut Writer) {
         let is_let_go = |remains: &mut Remains| remains.is_let_go();
         if let Some(remains) = writer.remains.take_if(is_let_go)
             && let Err(error) = remains.remove(&self.dir)
         {
-            // It goes when the tables are opened again.
+            // It will be deleted when the tables are next opened.
             tracing::warn!(%error, "an old file of the tables was not removed");
         }
     }
@@ -265,7 +272,8 @@ impl Engine for Sled {
                 None => batch.remove(key),
             }
         }
-        // Taken out: a copy that missed a batch, because something failed, is never continued.
+        // Take the renewal out first, so that an error below abandons a copy that has missed this
+        // batch.
         let renewal = writer.renewal.take();
         let unread = self.current.write().unwrap_or_else(PoisonError::into_inner);
         unread.write(batch)?;
@@ -278,7 +286,8 @@ impl Engine for Sled {
     }
 
     fn flush(&self) -> Result<(), TableError> {
-        // Where another one counts meanwhile, that has what was committed before, durably.
+        // If the database is switched concurrently, the new one already has all earlier commits
+        // durably.
         self.current().flush()
     }
 
@@ -287,11 +296,11 @@ impl Engine for Sled {
     }
 
     fn fills_gaps(&self) -> bool {
-        false // only some of them
+        false // sled reuses only part of the freed space.
     }
 
     fn prove(&mut self) -> Result<(), TableError> {
-        // Every page that is read is compared with its checksum.
+        // sled verifies the checksum of every page that it reads.
         let mut rows = self.current().database.iter();
         let proved = rows.try_for_each(|row| row.map(drop));
         proved.map_err(broken("read"))
@@ -312,7 +321,7 @@ impl Engine for Sled {
         let old = current.remains();
         drop(current);
         let unused = [writer.remains, unfinished].into_iter().flatten();
-        // What is not let go, or does not go, does so when the tables are opened again.
+        // A database that cannot be deleted now is deleted when the tables are next opened.
         let mut is_tidy = true;
         for remains in unused {
             is_tidy &= remains.wait() && remains.remove(&dir).is_ok();

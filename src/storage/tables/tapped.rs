@@ -1,15 +1,12 @@
-//! Tables for tests that look at each commit, or refuse it.
-//!
-//! In: tables, what is done in place of a commit. Out: the same tables.
-//! Holds: everything else goes through. Elsewhere: tables that keep nothing (`memory`).
+//! A test wrapper around [`Tables`] that intercepts commits, to inspect them or make them fail.
 
 use super::{Batch, Direction, Range, Row, TableError, Tables};
 
-/// Tables whose commits go through `commit`.
+/// Tables whose commits are handled by a closure.
 pub(crate) struct Tapped<F> {
-    /// What it stands before.
+    /// The wrapped tables.
     pub(crate) tables: Box<dyn Tables>,
-    /// Makes the changes of a batch, or does not.
+    /// Called in place of `commit`, with the wrapped tables and the batch.
     pub(crate) commit: F,
 }
 

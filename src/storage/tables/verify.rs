@@ -1,7 +1,4 @@
-//! Looks at tables that nobody has open, without touching them.
-//!
-//! In: a directory. Out: what is wrong, by file and offset.
-//! Holds: nothing in the directory is written. Elsewhere: the log's own check (`storage::verify`).
+//! Checks closed tables for corruption without modifying them.
 
 use std::fs;
 use std::io;
@@ -13,23 +10,26 @@ use super::{TableError, TableOptions, failed, marker, open_tables, seal};
 
 const CACHE_BYTES: u64 = 64 << 20;
 
-/// What a look at tables found.
+/// The result of verifying tables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TablesReport {
-    /// The engine that made them; none when there are no tables.
+    /// The engine that created the tables, or `None` if there are no tables.
     pub engine: Option<String>,
-    /// Whether they were closed in good order, so that every bit of every file was compared. If
-    /// not, every row of a copy was read and checked, and space that holds no row was not looked
-    /// at.
+    /// Whether the tables were closed cleanly, so that every byte was compared with the seal.
+    /// Otherwise the rows of a copy were checked, but unused space was not.
     pub is_sealed: bool,
-    /// Everything that is wrong.
+    /// All problems that were found.
     pub problems: Vec<Problem>,
 }
 
-/// Checks the tables in `dir`, which no process may have open. `scratch` is an empty or absent
-/// folder for a copy, used only when they were not closed in good order; it is removed again.
+/// Verifies the tables in `dir`, which must not be open in any process.
 ///
-/// Errors: only when `dir` cannot be read or `scratch` not be written.
+/// Tables that were not closed cleanly are copied to `scratch`, because opening them modifies them.
+/// `scratch` must be empty or absent, and is removed after use.
+///
+/// # Errors
+///
+/// Fails only if `dir` cannot be read or `scratch` cannot be written.
 pub fn verify_tables(dir: &Path, scratch: &Path) -> Result<TablesReport, TableError> {
     let mut report = TablesReport::default();
     if !dir.is_dir() {
@@ -75,14 +75,14 @@ fn problem(file: &str, offset: u64, what: String) -> Problem {
     }
 }
 
-/// Opens the copy and reads every row; gives what went wrong.
+/// Opens the copy and checks every row. Returns the error message if that fails.
 fn check_copy(dir: &Path, engine: &str) -> Option<String> {
     let options = TableOptions {
         tables: Vec::new(),
         cache_bytes: CACHE_BYTES,
     };
     let check = || open_tables(dir, engine, &options)?.check();
-    // An engine may panic over a damaged file; here that is an answer, not a bug.
+    // An engine may panic on a corrupt file. Report that as damage.
     match panic::catch_unwind(AssertUnwindSafe(check)) {
         Ok(Ok(_rows)) => None,
         Ok(Err(error)) => Some(error.to_string()),

@@ -1,12 +1,11 @@
-//! Long values in pieces: which raw rows a batch changes, and what they say of a value.
+//! Translates edits into raw sled rows, splitting large values into pieces.
 //!
-//! In: edits. Out: raw rows with their last values.
-//! Holds: a piece is never left without its row, nor a row without its pieces.
-//! Elsewhere: where raw rows are written (`space`, `renewal`).
+//! sled stores a page above 128 KiB in a separate file and does not always delete that file when
+//! the page is rewritten, so such files accumulate. A leaf page has at most about 20 rows and an
+//! index page 256 keys, so small pieces keep all pages below the limit.
 //!
-//! sled writes a page above 128 KiB into a file of its own, and does not always remove it when the
-//! page is written anew, so files of large pages pile up. A page of rows has about 20 of them at
-//! most, one above them 256 keys.
+//! The row of a split value contains only the number of pieces. A row and its pieces always change
+//! in the same atomic batch.
 
 use std::collections::BTreeMap;
 
@@ -17,24 +16,24 @@ use super::super::checked::Edit;
 use super::{ENGINE, broken};
 use crate::crypto::{Digest, Domain};
 
-/// The longest value in one piece. Twenty of them, with their keys, fit into a page.
+/// The maximum size of a piece. Twenty pieces and their keys fit in one page.
 pub(super) const PIECE_BYTES: usize = 4096;
-/// The first byte of the keys of pieces: more than that of any row.
+/// The first byte of a piece's key. It is greater than every table prefix.
 const PIECES: u8 = u8::MAX;
-/// The second one: whose row it is, by its key or by the digest of that.
+/// The second byte of a piece's key indicates whether the row's key or its digest follows.
 const BY_KEY: u8 = 0;
 const BY_DIGEST: u8 = 1;
-/// The longest key that stands in the keys of pieces. All pieces of one value share it, and pages
-/// above them hold it whole.
+/// Longer row keys are replaced by their digest. All pieces of a value share this prefix, so index
+/// pages store it in full.
 const KEY_IN_PIECE_MAX: usize = 64;
-/// Bytes of a row that says how many pieces its value has. Other rows are longer, for they carry a
+/// The size of a row that contains a piece count. Ordinary rows are longer, because they end with a
 /// checksum.
 const COUNT_BYTES: usize = 2;
 
-/// Raw rows and their new values; none: they go.
+/// Raw keys with their new values. `None` means deletion.
 pub(super) type Raw = BTreeMap<IVec, Option<IVec>>;
 
-/// The raw rows that `edits` change in `database`.
+/// Computes the raw rows that `edits` change in `database`.
 pub(super) fn draft(database: &Db, edits: Vec<Edit>) -> Result<Raw, TableError> {
     let mut draft = Draft {
         database,
@@ -55,7 +54,7 @@ pub(super) fn draft(database: &Db, edits: Vec<Edit>) -> Result<Raw, TableError> 
     Ok(draft.raw)
 }
 
-/// The value of `key` from its row.
+/// Returns the value of `key` given its raw `row`, joining the pieces if it was split.
 pub(super) fn whole(database: &Db, key: &[u8], row: &[u8]) -> Result<Vec<u8>, TableError> {
     let Some(count) = pieces(row) else {
         return Ok(row.to_vec());
@@ -73,7 +72,7 @@ pub(super) fn whole(database: &Db, key: &[u8], row: &[u8]) -> Result<Vec<u8>, Ta
     Ok(value)
 }
 
-/// How many pieces the value of a row has that holds none itself.
+/// Returns the number of pieces if `row` belongs to a split value.
 fn pieces(row: &[u8]) -> Option<u16> {
     let count: [u8; COUNT_BYTES] = row.try_into().ok()?;
     Some(u16::from_be_bytes(count))
@@ -90,11 +89,12 @@ fn piece_key(key: &[u8], number: u16) -> Vec<u8> {
     }
 }
 
-/// What a batch makes of the database.
+/// The pending changes of one batch.
 struct Draft<'a> {
     database: &'a Db,
     raw: Raw,
-    /// Rows that it touches, and how many pieces their values have then; none: it is gone.
+    /// The rows that the batch has changed so far, with their new piece counts. `None` means
+    /// deleted.
     touched: BTreeMap<Vec<u8>, Option<u16>>,
 }
 
@@ -121,7 +121,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Removes a row whose value has so many pieces.
+    /// Removes a row and its `pieces` pieces.
     fn remove(&mut self, key: Vec<u8>, pieces: u16) {
         self.remove_pieces(&key, 0..pieces);
         self.raw.insert(key[..].into(), None);
@@ -135,7 +135,7 @@ impl Draft<'_> {
     }
 
     fn remove_range(&mut self, from: Vec<u8>, to: Vec<u8>) -> Result<(), TableError> {
-        // What this batch put before, the database does not show yet.
+        // Merge the rows in the database with those that this batch has already changed.
         let mut gone: BTreeMap<Vec<u8>, u16> = BTreeMap::new();
         for row in self.database.range(from.clone()..to.clone()) {
             let (key, row) = row.map_err(broken("read"))?;
@@ -152,7 +152,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// How many pieces there are of the value of `key`.
+    /// Returns the number of pieces that `key` currently has, including changes in this batch.
     fn pieces_of(&self, key: &[u8]) -> Result<u16, TableError> {
         if let Some(touched) = self.touched.get(key) {
             return Ok(touched.unwrap_or_default());

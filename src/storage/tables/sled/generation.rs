@@ -1,19 +1,17 @@
-//! Which folder of the tables holds the database.
+//! Determines which directory contains the current sled database.
 //!
-//! In: the directory of tables. Out: its newest whole database, and what may go.
-//! Holds: a copy counts only after it was marked as whole, and nothing that counted before is
-//! opened instead of one that counts and cannot be read.
-//! Elsewhere: how a copy is made (`renewal`).
+//! Each renewal (compaction) creates the next generation: `sled`, `sled-1`, `sled-2` and so on. The
+//! current one is the newest that is marked as complete. The first generation needs no mark. If the
+//! current generation is unreadable, opening fails, because falling back to an older one would
+//! silently lose writes.
 //!
-//! Each renewal makes the next generation: `sled`, `sled-1`, `sled-2` and so on. The first needs no
-//! mark. The mark of others is a file `WHOLE`:
+//! The mark is a file named `WHOLE`. It contains the size of the main file when the copy was
+//! completed, and the CRC32C of that line:
 //!
 //! ```text
 //! bytes 67108864
 //! sum a1b2c3d4
 //! ```
-//!
-//! with the length of the main file when the copy was whole, and the CRC-32C of the line before.
 
 use std::fs;
 use std::io;
@@ -26,30 +24,29 @@ use super::ENGINE;
 const FOLDER: &str = "sled";
 const WHOLE: &str = "WHOLE";
 
-/// A database, by how many were begun before it.
+/// The sequence number of a database directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Generation(u64);
 
-/// What there is in a directory.
+/// The generations that were found in a directory.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Found {
-    /// The one that counts; the first one is made where there is none.
+    /// The current generation, or the first one if the directory is empty.
     pub(super) newest: Generation,
-    /// What its mark says; 0 without one.
+    /// The file size recorded in its mark, or 0 if it has none.
     pub(super) whole_bytes: u64,
-    /// Copies that were not finished, and databases that were copied.
+    /// Unfinished copies and superseded generations, which can be deleted.
     pub(super) others: Vec<Generation>,
 }
 
 impl Generation {
     pub(super) const FIRST: Self = Self(0);
 
-    /// The next one.
     pub(super) fn next(self) -> Self {
         Self(self.0 + 1)
     }
 
-    /// Its folder in `dir`.
+    /// Returns the path of this generation under `dir`.
     pub(super) fn folder(self, dir: &Path) -> PathBuf {
         dir.join(self.name())
     }
@@ -61,7 +58,7 @@ impl Generation {
         }
     }
 
-    /// Whose folder has this name.
+    /// Parses the name of a generation's directory.
     fn named(name: &str) -> Option<Self> {
         let generation = match name.strip_prefix(FOLDER)? {
             "" => Self::FIRST,
@@ -71,7 +68,7 @@ impl Generation {
     }
 }
 
-/// Looks for databases in `dir`.
+/// Finds the current and obsolete generations in `dir`.
 pub(super) fn find(dir: &Path) -> Result<Found, TableError> {
     let mut others = list(dir).map_err(failed(ENGINE, "list the folders"))?;
     others.sort_unstable_by(|a, b| b.cmp(a));
@@ -89,7 +86,8 @@ pub(super) fn find(dir: &Path) -> Result<Found, TableError> {
             break;
         }
     }
-    // The first one goes only after another was whole.
+    // The first generation is deleted only after another has been marked, so one of them must
+    // exist.
     if !others.is_empty() && !others.contains(&found.newest) {
         return Err(TableError::Damaged {
             place: dir.display().to_string(),
@@ -114,7 +112,7 @@ fn list(dir: &Path) -> io::Result<Vec<Generation>> {
     Ok(found)
 }
 
-/// Removes the folders of `generations` from `dir`.
+/// Durably deletes the directories of `generations`.
 pub(super) fn remove(dir: &Path, generations: &[Generation]) -> io::Result<()> {
     for generation in generations {
         fs::remove_dir_all(generation.folder(dir))?;
@@ -125,24 +123,25 @@ pub(super) fn remove(dir: &Path, generations: &[Generation]) -> io::Result<()> {
     }
 }
 
-/// Says, durably, that the database in `folder` counts.
+/// Durably marks the database in `folder` as complete, which makes it the current one.
 pub(super) fn mark(folder: &Path, whole_bytes: u64) -> io::Result<()> {
     write_durably(folder, WHOLE, text(whole_bytes).as_bytes())
 }
 
-/// Takes back, durably, what [`mark`] may have said before it failed.
+/// Durably removes any mark that a failed call to [`mark`] left behind.
 pub(super) fn unmark(folder: &Path) -> io::Result<()> {
     match fs::remove_file(folder.join(WHOLE)) {
         Ok(()) => sync_dir(folder),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()), // it was never renamed
+        // The rename did not happen.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
     }
 }
 
-/// The length that the mark in `folder` says; none without a mark.
+/// Returns the file size recorded in the mark in `folder`, or `None` if there is no mark.
 ///
-/// A crash leaves no mark or a whole one. Where another stands, rows that were promised may be in
-/// this folder only, and an older one would hide that.
+/// A crash leaves either no mark or a valid one, so a corrupt mark is an error. Flushed rows may
+/// exist only in this generation, and using an older one would hide their loss.
 fn read(folder: &Path) -> Result<Option<u64>, TableError> {
     let path = folder.join(WHOLE);
     let found = match fs::read(&path) {

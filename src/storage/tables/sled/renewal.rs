@@ -1,11 +1,12 @@
-//! Copies a database into the next one while edits go on.
+//! Compacts a sled database by copying it incrementally while it is being written.
 //!
-//! In: the database that counts, the raw rows of each batch.
-//! Out: a database with the same rows in a short file.
-//! Holds: rows below the cursor are the same in both, those from it on only in the old one; a
-//! batch copies a bounded number of rows and bytes, and at least twice what it writes itself,
-//! so that a renewal ends however fast the rows grow.
-//! Elsewhere: when one begins, and which database counts then (`sled`).
+//! A cursor moves through the keys. Each batch is repeated on the copy for the keys below the
+//! cursor, and then copies further rows.
+//!
+//! Invariants:
+//! - Both databases have the same rows below the cursor, and the copy has no others.
+//! - The work for each batch is bounded, but at least twice what the batch itself wrote, so the
+//!   copy finishes however fast the data grows.
 
 use std::fs;
 use std::io;
@@ -20,40 +21,43 @@ use super::generation::Generation;
 use super::space::Space;
 use super::{ENGINE, broken};
 
-/// How much is copied with each batch at least, if the batch itself is small.
+/// The minimum budget of rows and bytes to copy for each batch.
 const ROWS_LEAST: usize = 64;
 const BYTES_LEAST: u64 = 1 << 20;
-/// How much is copied for each row and byte that a batch writes.
+/// The number of rows and bytes to copy for each row and byte that a batch writes.
 const PACE: usize = 2;
-/// What is written to the next database before it is synced, so that no sync takes long.
+/// The copy is synced after this many bytes, so that no single sync takes long.
 const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
 
-/// What a copy leaves of the disk to the log and to the database that counts: sled itself takes a
-/// full disk for the end.
+/// The disk space that a copy must leave free for the log and the current database, because sled
+/// does not recover from a full disk.
 const ROOM_LEFT_BYTES: u64 = 256 << 20;
 
-/// A database that is being filled.
+/// A copy in progress.
 pub(super) struct Renewal {
     pub(super) next: Space,
-    /// Above the last key that was copied.
+    /// The lowest key that has not been copied.
     cursor: Vec<u8>,
     unsynced_bytes: u64,
-    /// [`ROOM_LEFT_BYTES`], but for a test.
+    /// [`ROOM_LEFT_BYTES`], except in a test.
     pub(super) room_left_bytes: u64,
 }
 
-/// Which database failed.
+/// An error during a renewal, by the database that caused it.
 pub(super) enum Failure {
-    /// The one that counts.
+    /// The current database failed, which the caller must report.
     Current(TableError),
-    /// The one that is being filled, which nobody needs.
+    /// The copy failed, and can be discarded.
     Next(TableError),
 }
 
 impl Renewal {
-    /// Makes an empty database in `dir`, where there is room for a copy of `length` bytes.
+    /// Creates an empty database for `generation` in `dir`, if there is room for a copy of `length`
+    /// bytes.
     ///
-    /// Errors: that of the environment; there is no folder then that was not there before.
+    /// # Errors
+    ///
+    /// Fails if there is too little space or the database cannot be created.
     pub(super) fn begin(
         dir: &Path,
         generation: Generation,
@@ -62,10 +66,10 @@ impl Renewal {
     ) -> Result<Self, TableError> {
         room(dir, ROOM_LEFT_BYTES.saturating_add(length))?;
         let folder = generation.folder(dir);
-        // What lies there already would mix with the copy.
+        // Fail if the directory exists, because its contents would mix with the copy.
         fs::create_dir(&folder).map_err(failed(ENGINE, "make the folder"))?;
         let next = Space::open(dir, folder.clone(), cache_bytes).inspect_err(|_| {
-            // What stays goes when the tables are opened again.
+            // If this fails, the directory is deleted when the tables are next opened.
             fs::remove_dir_all(folder).ok();
         })?;
         Ok(Self {
@@ -76,8 +80,8 @@ impl Renewal {
         })
     }
 
-    /// Repeats what a batch did to `current`, and copies on; gives the length of the file once
-    /// every row is there, durably.
+    /// Repeats the batch `raw` on the copy and copies more rows from `current`. Returns the size of
+    /// the new file once the copy is complete and durable.
     pub(super) fn advance(&mut self, current: &Db, raw: &Raw) -> Result<Option<u64>, Failure> {
         self.repeat(raw).map_err(Failure::Next)?;
         let written = raw.iter().map(|(key, row)| {
@@ -94,7 +98,7 @@ impl Renewal {
         self.next.flush().map_err(Failure::Next)?;
         self.unsynced_bytes = 0;
         if is_whole {
-            // However full the disk is: the old file goes for it.
+            // Skip the check for free space, because switching over frees the old file.
             return self.next.length().map(Some).map_err(Failure::Next);
         }
         room(self.next.folder(), self.room_left_bytes).map_err(Failure::Next)?;
@@ -120,7 +124,7 @@ impl Renewal {
         self.next.write(batch)
     }
 
-    /// Copies rows from the cursor on; gives whether these were the last ones.
+    /// Copies rows starting at the cursor, and returns whether it reached the end.
     fn copy(&mut self, current: &Db, rows_max: usize, bytes_max: u64) -> Result<bool, Failure> {
         let mut copied_bytes = 0;
         let mut rows = current.range(self.cursor.clone()..);
@@ -131,7 +135,7 @@ impl Renewal {
             let (key, row) = row.map_err(broken("read")).map_err(Failure::Current)?;
             let bytes = (key.len() + row.len()) as u64;
             self.cursor = [&key[..], &[0]].concat();
-            // Owned: a row that was read may hold its whole page.
+            // Copy the bytes, because a value that was read may keep its whole page in memory.
             let written = self.next.database.insert(&key[..], &row[..]);
             written
                 .map_err(failed(ENGINE, "write"))
@@ -146,9 +150,7 @@ impl Renewal {
     }
 }
 
-/// Whether so much of the disk under `dir` is free.
-///
-/// Errors: it is not, or the system does not tell.
+/// Fails unless at least `bytes` are known to be free on the file system of `dir`.
 pub(super) fn room(dir: &Path, bytes: u64) -> Result<(), TableError> {
     let free = free_below(dir).map_err(failed(ENGINE, "ask for room"))?;
     match free >= bytes {

@@ -1,9 +1,11 @@
-//! One sled database in its folder, and the sync that sled lacks.
+//! One sled database, with the syncs that make its `flush` durable.
 //!
-//! Source: `docs/internals/decisions.md`. In: a folder, raw rows. Out: the same rows.
-//! Holds: `flush` of sled returns before data is safe from a power loss, so its file is synced
-//! after every flush, and so is every file of a large page; a folder goes only when no thread of
-//! sled touches it. Elsewhere: which folder that is (`generation`).
+//! sled's own `flush` returns before the data is safe from power loss (see
+//! `docs/internals/decisions.md`). We therefore sync its main file and the separate files of large
+//! pages after every flush.
+//!
+//! sled's background threads can outlive the database handle, so its directory is deleted only
+//! after they have released the file lock.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -20,25 +22,25 @@ use super::super::super::store::sync_dir;
 use super::super::{TableError, failed, tells_damage};
 use super::ENGINE;
 
-/// How often, and how long apart, a closing database is asked whether it has let go: a second in
-/// all. Tests need it to, however late a busy machine runs sled's threads, and have a minute.
+/// How often to poll for sled's threads to release a closed database. The total wait is one second,
+/// or one minute in tests, which must also pass on a busy machine.
 const CLOSE_TRIES: usize = if cfg!(test) { 12_000 } else { 200 };
 const CLOSE_PAUSE: Duration = Duration::from_millis(5);
-/// Where sled puts what is too large for its main file.
+/// The subdirectory in which sled stores pages that are too large for its main file.
 const BLOBS: &str = "blobs";
-/// Where sled notes how the database is laid out.
+/// The file in which sled records the database's configuration.
 const CONFIG: &str = "conf";
 
-/// An open database.
+/// An open sled database.
 pub(super) struct Space {
     pub(super) database: Db,
     guard: Guard,
 }
 
 impl Space {
-    /// Opens or makes the database in `folder`, which is in `dir`.
+    /// Opens or creates the database in `folder`, whose parent is `dir`.
     pub(super) fn open(dir: &Path, folder: PathBuf, cache_bytes: u64) -> Result<Self, TableError> {
-        // Its own thread would sync behind our back, log a failure and go on.
+        // Disable sled's periodic flush, which would log a sync failure instead of returning it.
         let database = ::sled::Config::new()
             .path(&folder)
             .cache_capacity(cache_bytes)
@@ -59,13 +61,13 @@ impl Space {
         clippy::disallowed_methods,
         reason = "the guard behind it makes it durable"
     )]
-    /// Makes everything written so far durable.
+    /// Makes all earlier writes durable.
     pub(super) fn flush(&self) -> Result<(), TableError> {
         self.database.flush().map_err(failed(ENGINE, "flush"))?;
         self.guard.sync().map_err(failed(ENGINE, "sync"))
     }
 
-    /// What sled itself calls a flush.
+    /// Runs sled's own flush without our sync.
     #[cfg(test)]
     #[expect(
         clippy::disallowed_methods,
@@ -78,7 +80,7 @@ impl Space {
             .map_err(failed(ENGINE, "flush"))
     }
 
-    /// Bytes of the main file.
+    /// Returns the size of the main file.
     pub(super) fn length(&self) -> Result<u64, TableError> {
         let data = self.guard.file.metadata();
         let data = data.map_err(failed(ENGINE, "measure"))?;
@@ -89,7 +91,7 @@ impl Space {
         &self.guard.folder
     }
 
-    /// What stays to be done about its folder once it is dropped.
+    /// Returns a handle for deleting the directory after the database has been dropped.
     pub(super) fn remains(&self) -> Remains {
         Remains {
             folder: self.guard.folder.clone(),
@@ -98,9 +100,9 @@ impl Space {
     }
 }
 
-/// Why the database in `folder` does not open: damaged, unless it is the system that refuses.
+/// Classifies a failure to open the database in `folder` as damage or as an ordinary I/O error.
 ///
-/// A disk that filled up leaves a file that sled takes for corrupt.
+/// A full disk can leave a file that sled considers corrupt.
 fn not_opened(folder: &Path, error: ::sled::Error) -> TableError {
     if let ::sled::Error::Io(source) = &error
         && !tells_damage(source)
@@ -113,11 +115,11 @@ fn not_opened(folder: &Path, error: ::sled::Error) -> TableError {
     }
 }
 
-/// Syncs what sled only writes.
+/// Syncs the files that sled writes without syncing.
 struct Guard {
     folder: PathBuf,
     file: Arc<File>,
-    /// Large pages that were synced already; sled never writes them twice.
+    /// The large-page files that have been synced. sled never rewrites one.
     blobs: Mutex<BTreeSet<OsString>>,
 }
 
@@ -130,7 +132,7 @@ impl Guard {
             blobs: Mutex::default(),
         };
         guard.sync()?;
-        // Sled writes it once and does not sync it.
+        // sled writes this file once and does not sync it.
         File::open(guard.folder.join(CONFIG))?.sync_all()?;
         sync_dir(&guard.folder)?;
         sync_dir(dir)?;
@@ -142,7 +144,7 @@ impl Guard {
         self.file.sync_data()
     }
 
-    /// Large pages first: the main file points at them.
+    /// Syncs new large-page files. This comes first, because the main file refers to them.
     fn sync_blobs(&self) -> io::Result<()> {
         let mut blobs = self.blobs.lock().unwrap_or_else(PoisonError::into_inner);
         let folder = self.folder.join(BLOBS);
@@ -164,14 +166,14 @@ impl Guard {
     }
 }
 
-/// The folder of a database that was dropped; sled's helper threads may still write there.
+/// The directory of a dropped database, to which sled's background threads may still write.
 pub(super) struct Remains {
     folder: PathBuf,
     file: Arc<File>,
 }
 
 impl Remains {
-    /// Whether sled's helper threads have let go of its file, which they keep locked until then.
+    /// Returns whether sled's threads have released their lock on the main file.
     pub(super) fn is_let_go(&self) -> bool {
         self.file.try_lock().is_ok()
     }
@@ -180,7 +182,7 @@ impl Remains {
         clippy::disallowed_methods,
         reason = "sled tells nobody when its threads end; this runs as tables close or a copy fails"
     )]
-    /// Waits until they have; gives whether they did.
+    /// Waits a limited time for sled's threads to release the file, and returns whether they did.
     pub(super) fn wait(&self) -> bool {
         for _ in 0..CLOSE_TRIES {
             if self.is_let_go() {
@@ -191,7 +193,7 @@ impl Remains {
         false
     }
 
-    /// Removes the folder from `dir`.
+    /// Durably deletes the directory from its parent `dir`.
     pub(super) fn remove(self, dir: &Path) -> io::Result<()> {
         fs::remove_dir_all(&self.folder)?;
         sync_dir(dir)
