@@ -1,24 +1,23 @@
-//! How much a member may send: messages and bytes per second, with a burst.
+//! A rate limiter for messages and bytes per second, with a burst allowance.
 //!
-//! Source: ITU-T I.371, the generic cell rate algorithm. In: times and sizes. Out: whether it fits.
-//! Holds: over any stretch of time no more passes than the share of that time and one burst.
-//! Elsewhere: which share is whose (`full_gossip`).
+//! It uses the generic cell rate algorithm (ITU-T I.371), which needs one timestamp per limit. Over
+//! any interval, it admits at most the rate for that interval plus one burst.
 
 use crate::machine::{Span, Time};
 
-/// What passes in a second; four seconds of it may pass at once.
+/// A rate limit. Up to four seconds' worth may be used at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Share {
-    /// Messages in a second.
+    /// Messages per second.
     pub(super) messages: u64,
-    /// Bytes in a second.
+    /// Bytes per second.
     pub(super) bytes: u64,
 }
 
-/// How long a share may be saved up.
+/// How much unused allowance can accumulate.
 const BURST: Span = Span::from_ms(4_000);
 
-/// What was used of a share: until when it is used up.
+/// The state of one rate limiter: the times until which each allowance has been spent.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Budget {
     messages_until: Time,
@@ -26,8 +25,8 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    /// Takes one message of `bytes` from `share`; false when it does not fit, and then nothing is
-    /// taken.
+    /// Charges one message of `bytes` against `share`. Returns false, and charges nothing, if that
+    /// would exceed the limit.
     pub(super) fn take(&mut self, now: Time, bytes: usize, share: Share) -> bool {
         let message = Span(1_000_000 / share.messages.max(1));
         let bytes = Span((bytes as u64).saturating_mul(1_000_000) / share.bytes.max(1));

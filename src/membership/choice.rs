@@ -1,24 +1,27 @@
-//! An overlay as the settings name it: `swim`, or `swim:period_ms=500`.
+//! Parses the `overlay` setting, for example `swim` or `swim:period_ms=500`, and creates the
+//! overlay.
 //!
-//! In: that text. Out: an overlay that has its parameters. Holds: a parameter stands once, is one
-//! that the overlay has, and lies in its range. Elsewhere: which names there are (`registry`).
+//! A parameter is rejected if it is repeated, unknown to the overlay, or out of range.
 
 use super::{Overlay, OverlayPlugin, OverlayRegistryError, OverlaySetup, overlays};
 use crate::crypto::{Digest, SecretKey, Verifier};
 
-/// A registered overlay with its parameters.
+/// A registered overlay and the parameters chosen for it.
 #[derive(Clone, Debug)]
 pub struct OverlayChoice<'a> {
-    /// The overlay.
+    /// The overlay's entry in the registry.
     pub plugin: &'static OverlayPlugin,
-    /// Names and values, as they were written.
+    /// Parameter names and values as written. [`OverlayChoice::make`] validates them.
     pub parameters: Vec<(&'a str, &'a str)>,
 }
 
 impl<'a> OverlayChoice<'a> {
-    /// Reads `text`.
+    /// Parses `NAME` or `NAME:PARAMETER=VALUE,...`.
     ///
-    /// Errors: [`OverlayChoiceError::Registry`], [`OverlayChoiceError::Parameter`].
+    /// # Errors
+    ///
+    /// Returns [`OverlayChoiceError::Registry`] if the overlay is unknown, and
+    /// [`OverlayChoiceError::Parameter`] if a parameter is malformed or repeated.
     pub fn parse(text: &'a str) -> Result<Self, OverlayChoiceError> {
         let mut parts = text.splitn(2, ':');
         let mut choice = Self {
@@ -35,9 +38,11 @@ impl<'a> OverlayChoice<'a> {
         Ok(choice)
     }
 
-    /// An overlay that has its parameters and was told nothing else.
+    /// Creates the overlay and sets its parameters. It has not yet received any input or notice.
     ///
-    /// Errors: [`OverlayChoiceError::Parameter`], which lists the parameters there are.
+    /// # Errors
+    ///
+    /// Returns [`OverlayChoiceError::Parameter`] if a parameter is unknown or out of range.
     pub fn make(&self, setup: OverlaySetup) -> Result<Box<dyn Overlay>, OverlayChoiceError> {
         let mut overlay = (self.plugin.make)(setup);
         let known = overlay.parameters();
@@ -60,9 +65,12 @@ impl<'a> OverlayChoice<'a> {
         Ok(overlay)
     }
 
-    /// An overlay of a made-up member: good for asking it about itself.
+    /// Creates the overlay with a dummy identity, so that its capabilities and parameters can be
+    /// inspected.
     ///
-    /// Errors: those of [`OverlayChoice::make`].
+    /// # Errors
+    ///
+    /// The same as for [`OverlayChoice::make`].
     pub fn specimen(&self) -> Result<Box<dyn Overlay>, OverlayChoiceError> {
         self.make(OverlaySetup {
             chain: Digest::ZERO,
@@ -79,19 +87,19 @@ impl<'a> OverlayChoice<'a> {
     }
 }
 
-/// Why the settings name no overlay that can be made. Whoever wrote them is at fault.
+/// An invalid `overlay` setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OverlayChoiceError {
-    /// There is none of that name.
+    /// The overlay could not be found in the registry.
     #[error(transparent)]
     Registry(#[from] OverlayRegistryError),
-    /// It does not take a parameter.
+    /// A parameter is malformed, repeated, unknown or out of range.
     #[error("overlay '{overlay}': {reason}")]
     Parameter {
-        /// Its name.
+        /// The overlay's name.
         overlay: &'static str,
-        /// What is wrong, and what to write instead.
+        /// The problem and how to fix it.
         reason: String,
     },
 }

@@ -1,6 +1,4 @@
-//! How consistent a list is: as consistent as the engine below it.
-//!
-//! In: what an engine says of itself. Out: what readers of the list may rely on.
+//! The consistency guarantee of a membership list, which follows from the engine that agrees on it.
 
 use std::fmt;
 
@@ -10,19 +8,20 @@ use crate::consensus::{Engine, Finality};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Consistency {
-    /// They can, where two were proposed. In a ledger the committee proposes.
+    /// Lists can differ if two different lists were proposed. In a ledger, the committee makes the
+    /// proposals.
     AsProposed,
-    /// They can, with a chance that is bounded while the engine has what it needs.
+    /// Lists can differ with a bounded probability, provided that the engine's assumptions hold.
     Probable {
-        /// The chance is at most one in two to this power.
+        /// The probability is at most `2^-error_bits`.
         error_bits: u32,
     },
-    /// They cannot, while fewer than a third of the members are faulty.
+    /// Lists cannot differ while fewer than a third of the members are faulty.
     Agreed,
 }
 
 impl Consistency {
-    /// That of a list over `engine`.
+    /// Returns the guarantee for a list that `engine` agrees on.
     pub fn of(engine: &dyn Engine) -> Self {
         match engine.finality() {
             Finality::Probabilistic { error_bits } => Self::Probable { error_bits },

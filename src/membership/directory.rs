@@ -1,25 +1,26 @@
-//! A list of members in which each has a number, so that many overlays can share one copy.
+//! An immutable, indexed list of members and their identity keys.
 //!
-//! In: ids and keys. Out: places, and back. Holds: places follow the order of ids; an id stands
-//! once, and with the key that it is made of. Elsewhere: what an overlay knows of each member.
+//! Members are numbered in order of id. Overlays refer to members by that index, which lets
+//! thousands of simulated overlays share one copy of the list.
 
 use crate::committee::MemberId;
 use crate::crypto::PublicKey;
 
-/// Where a member stands in a [`Directory`]; another list gives other places.
+/// A member's index in a [`Directory`]. It is valid only for that directory.
 pub(crate) type Place = u32;
 
-/// Members in the order of their ids.
+/// Members sorted by id. Each id is unique and is the digest of its key.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Directory {
     members: Vec<(MemberId, PublicKey)>,
-    /// Ids are digests, so they spread evenly: the first place of each of as many equal parts of
-    /// all ids as there are members, and the end.
+    /// A lookup table that splits the id space into one equal range per member. It stores the first
+    /// index in each range, followed by the end. Ids are digests, so a range contains about one
+    /// member.
     parts: Vec<Place>,
 }
 
 impl Directory {
-    /// The directory of `members`, without repeats and without those whose id is not their key's.
+    /// Builds a directory, dropping duplicates and any entry whose id does not match its key.
     pub(crate) fn new(mut members: Vec<(MemberId, PublicKey)>) -> Self {
         members.retain(|(id, key)| MemberId::of(key) == *id);
         members.sort_unstable();
@@ -30,40 +31,40 @@ impl Directory {
         Self { members, parts }
     }
 
-    /// How many members there are.
+    /// Returns the number of members.
     pub(crate) fn len(&self) -> usize {
         self.members.len()
     }
 
-    /// The place of `id`, if it is listed.
+    /// Returns the index of `id`, if it is listed.
     pub(crate) fn place(&self, id: &MemberId) -> Option<Place> {
         let place = self.below(id);
         let is_listed = self.members.get(place).is_some_and(|(at, _)| at == id);
         is_listed.then_some(place as Place)
     }
 
-    /// How many members have a lower id than `id`, which need not be listed.
+    /// Returns the number of members whose id is lower than `id`, which need not be listed.
     pub(crate) fn below(&self, id: &MemberId) -> usize {
         let part = part(id, self.len());
         let Some(&[first, end]) = self.parts.get(part..part + 2) else {
-            return 0; // nobody is listed
+            return 0; // the directory is empty
         };
         let near = &self.members[first as usize..end as usize];
         first as usize + near.partition_point(|(other, _)| other < id)
     }
 
-    /// The id at a place of this directory.
+    /// Returns the id of the member at `place`.
     pub(crate) fn id(&self, place: Place) -> MemberId {
         self.members[place as usize].0
     }
 
-    /// The identity key at a place of this directory.
+    /// Returns the identity key of the member at `place`.
     pub(crate) fn key(&self, place: Place) -> &PublicKey {
         &self.members[place as usize].1
     }
 }
 
-/// In which of `parts` equal parts of all ids this one lies.
+/// Returns the range that contains `id` when the id space is split into `parts` equal ranges.
 fn part(id: &MemberId, parts: usize) -> usize {
     let head = id.0.as_bytes().first_chunk().expect("an id has 32 bytes");
     ((u64::from(u32::from_be_bytes(*head)) * parts as u64) >> 32) as usize

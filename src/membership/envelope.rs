@@ -1,8 +1,9 @@
-//! What members say to each other on an overlay, signed by its origin.
+//! Signed overlay messages.
 //!
-//! In: contents and the identity key. Out: signed bytes, and back.
-//! Holds: a signature binds overlay, chain, origin, counter and the digest of the content; decoded
-//! contents are within their bounds. Elsewhere: who is listed, what was seen (`full_gossip`).
+//! Overlay messages are relayed by other members, so the origin signs each one with its identity
+//! key. An envelope's signature covers the overlay name, chain id, origin, kind, counter and
+//! content digest, which prevents its reuse in any other context. Decoding enforces a size limit.
+//! Callers check membership and duplicates.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,67 +13,69 @@ use crate::blocks::codec;
 use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey, SecretKey, SignBytes, Signature, Tag, Verifier, sha256};
 
-/// Bytes of one broadcast, at most; a longer one is dropped at its origin and refused elsewhere.
+/// The maximum size of a broadcast's content. The origin drops a larger broadcast, and receivers
+/// reject it.
 pub const CONTENT_BYTES_MAX: usize = 512 << 10;
 
-/// Bytes of one message of an overlay, at most.
+/// The maximum size of an encoded overlay message.
 pub const ENVELOPE_BYTES_MAX: usize = CONTENT_BYTES_MAX + 256;
 
-/// A broadcast: who made it and its counter there.
+/// Identifies a broadcast by its origin and the origin's counter.
 pub(super) type Name = (MemberId, u64);
 
-/// What a message is.
+/// The kind of an envelope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Kind {
-    /// A broadcast: its content, as it is.
+    /// A broadcast.
     Payload,
-    /// Its sender keeps the broadcasts of these names.
+    /// An offer: the sender has the named broadcasts.
     Have,
-    /// Its sender lacks the broadcasts of these names.
+    /// A request: the sender is missing the named broadcasts.
     Want,
 }
 
-/// A signed message.
+/// A message signed by its origin.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Envelope {
-    /// Who made it.
+    /// The member that created and signed the message.
     pub(super) origin: MemberId,
-    /// What it is.
+    /// Determines how `content` is interpreted.
     pub(super) kind: Kind,
-    /// Rises with every broadcast of its origin.
+    /// Increases with every broadcast by the origin.
     pub(super) counter: u64,
-    /// The broadcast, or encoded names.
+    /// The broadcast's content, or an encoded list of broadcast names.
     pub(super) content: Bytes,
-    /// Of the origin's identity key.
+    /// Made with the origin's identity key.
     pub(super) signature: Signature,
 }
 
-/// A member's signed word that another did not answer. It means the same on every overlay.
+/// A member's signed statement that another member did not respond. It is not tied to one overlay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accusation {
-    /// Who says so.
+    /// The member that signed the statement.
     pub accuser: MemberId,
-    /// Who did not answer.
+    /// The member that did not respond.
     pub accused: MemberId,
-    /// The accused's newest incarnation that the accuser knew; a higher one refutes it.
+    /// The latest incarnation of the accused that the accuser knew. The accused refutes the
+    /// statement by signing a higher one.
     pub incarnation: u64,
-    /// Of the accuser's identity key.
+    /// The signature by the accuser's identity key.
     pub signature: Signature,
 }
 
 impl Accusation {
-    /// Whether `key` is the accuser's, and signed it on `chain`.
+    /// Returns whether `key` is the accuser's identity key and signed this accusation for `chain`.
     pub fn holds(&self, chain: &Digest, key: &PublicKey, verifier: Verifier) -> bool {
         let statement = accusing(chain, &self.accuser, &self.accused, self.incarnation);
         MemberId::of(key) == self.accuser && verifier.is_valid(key, &statement, &self.signature)
     }
 }
 
-/// The byte that follows the signer in an accusation; those of [`Kind`] are below it.
+/// The domain byte of an accusation, which follows the signer's id. [`Kind`] uses 0 to 2.
 const ACCUSES: u8 = 3;
-/// The byte that follows the signer in what [`Seal::say`] signs.
+/// The domain byte of statements signed by [`Seal::say`].
 const SAYS: u8 = 4;
-/// The byte that follows the signer in an operator's order to send a user event.
+/// The domain byte of an operator's request to send a user event.
 const ORDERS: u8 = 5;
 
 fn accusing(chain: &Digest, accuser: &MemberId, accused: &MemberId, at: u64) -> SignBytes {
@@ -84,13 +87,13 @@ fn accusing(chain: &Digest, accuser: &MemberId, accused: &MemberId, at: u64) -> 
 }
 
 impl UserEvent {
-    /// The order that has the member of this `identity` send it: whoever reaches the member's HTTP
-    /// address does not speak in its name.
+    /// Signs a request for the member with this `identity` to broadcast the event. The signature is
+    /// required so that access to the member's HTTP address is not enough to speak in its name.
     pub fn order(&self, chain: &Digest, identity: &SecretKey) -> Signature {
         identity.sign(&self.ordering(chain, &identity.public()))
     }
 
-    /// Whether `order` is that of the member whose identity is `key`.
+    /// Returns whether `order` is a request to send this event, signed by the identity key `key`.
     pub fn is_ordered(&self, chain: &Digest, key: &PublicKey, order: &Signature) -> bool {
         Verifier::ed25519().is_valid(key, &self.ordering(chain, key), order)
     }
@@ -105,10 +108,10 @@ impl UserEvent {
     }
 }
 
-/// Signs and checks the messages of one overlay on one chain.
+/// Signs and verifies the messages of one overlay on one chain.
 #[derive(Clone, Debug)]
 pub(super) struct Seal {
-    /// Nothing said on one overlay is heard on another.
+    /// Included in signatures, so that messages of one overlay are invalid on another.
     overlay: &'static str,
     chain: Digest,
     me: MemberId,
@@ -117,7 +120,7 @@ pub(super) struct Seal {
 }
 
 impl Seal {
-    /// The seal of the overlay of that name.
+    /// Creates the signer for the overlay named `overlay`.
     pub(super) fn new(overlay: &'static str, setup: &OverlaySetup) -> Self {
         Self {
             overlay,
@@ -128,7 +131,7 @@ impl Seal {
         }
     }
 
-    /// Who signs with it.
+    /// Returns this member's id.
     pub(super) fn me(&self) -> MemberId {
         self.me
     }
@@ -147,7 +150,7 @@ impl Seal {
             .bytes(self.overlay.as_bytes())
     }
 
-    /// Signs `content`.
+    /// Signs `content` and wraps it in an envelope.
     pub(super) fn close(&self, kind: Kind, counter: u64, content: Bytes) -> Envelope {
         let statement = self.statement(&self.me, kind, counter, &content);
         Envelope {
@@ -159,19 +162,20 @@ impl Seal {
         }
     }
 
-    /// Whether the holder of `key` signed it.
+    /// Returns whether the envelope's signature is valid for `key`.
     pub(super) fn holds(&self, envelope: &Envelope, key: &PublicKey) -> bool {
         let e = envelope;
         let statement = self.statement(&e.origin, e.kind, e.counter, &e.content);
         self.verifier.is_valid(key, &statement, &e.signature)
     }
 
-    /// Signs bytes in a form of the overlay's own, which must tell its kinds of message apart.
+    /// Signs an overlay-specific statement. The encoding of `words` must distinguish the overlay's
+    /// kinds of statement.
     pub(super) fn say(&self, words: &[u8]) -> Signature {
         self.identity.sign(&self.saying(&self.me, words))
     }
 
-    /// Whether `who`, the holder of `key`, said `words` on this overlay and chain.
+    /// Verifies a signature that member `who`, whose key is `key`, made with [`Seal::say`].
     pub(super) fn has_said(
         &self,
         who: &MemberId,
@@ -191,7 +195,7 @@ impl Seal {
             .bytes(words)
     }
 
-    /// Signs that `accused` did not answer at `incarnation`.
+    /// Signs an accusation that `accused` did not respond at `incarnation`.
     pub(super) fn accuse(&self, accused: MemberId, incarnation: u64) -> Accusation {
         let statement = accusing(&self.chain, &self.me, &accused, incarnation);
         Accusation {
@@ -202,7 +206,7 @@ impl Seal {
         }
     }
 
-    /// Whether the accuser, whose listed key is `key`, signed it.
+    /// Verifies an accusation against `key`, the accuser's listed identity key.
     pub(super) fn has_accused(&self, accusation: &Accusation, key: &PublicKey) -> bool {
         let a = accusation;
         let statement = accusing(&self.chain, &a.accuser, &a.accused, a.incarnation);
@@ -211,18 +215,19 @@ impl Seal {
 }
 
 impl Envelope {
-    /// Its bytes on a link.
+    /// Encodes the envelope for sending.
     pub(super) fn to_bytes(&self) -> Bytes {
         Bytes::from(codec::encode(self))
     }
 
-    /// The message of `bytes`, unchecked; none for any other bytes.
+    /// Decodes an envelope without verifying its signature. Returns `None` if it is malformed.
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         codec::decode(bytes, ENVELOPE_BYTES_MAX).ok()
     }
 }
 
-/// The names of an offer or a request; none unless there are 1 to `most`.
+/// Decodes the broadcast names in an offer or request. Returns `None` unless there are between 1
+/// and `most`.
 pub(super) fn names_of(content: &[u8], most: usize) -> Option<Vec<Name>> {
     let names: Vec<Name> = codec::decode(content, 8 + 40 * most).ok()?;
     (!names.is_empty()).then_some(names)

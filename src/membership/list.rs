@@ -1,9 +1,13 @@
-//! The membership list that the chain certifies: read at a height, followed change by change.
+//! The certified membership list, and a feed of its changes.
 //!
-//! In: the register after each block that changed it. Out: [`List`], [`Change`]s.
-//! Holds: members are in ascending order of ids, each once; the height only rises; a reader
-//! that follows misses no change without being told.
-//! Elsewhere: who is reachable now (the overlays), who has a seat and why (`fsm`).
+//! A [`List`] is a snapshot of the register at one height. A [`Roster`] stores the latest list and
+//! turns each replacement into [`Change`]s. The list says who is a member, whereas the overlays
+//! report who is currently reachable.
+//!
+//! Invariants:
+//! - Members are sorted by id, and each appears once.
+//! - The height of a roster only increases.
+//! - A reader of the feed either sees every change or gets a [`MissedError`].
 
 use std::collections::VecDeque;
 
@@ -14,35 +18,35 @@ use crate::blocks::Genesis;
 use crate::committee::{Height, MemberId};
 use crate::crypto::PublicKey;
 
-/// Changes that are kept for those who follow; older ones are forgotten and [`Roster::changes`]
-/// says so.
+/// The number of changes that a [`Roster`] retains. [`Roster::changes`] returns an error for older
+/// ones.
 pub const CHANGES_KEPT_MAX: usize = 4096;
 
-/// One listed member.
+/// A member's entry in a [`List`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listed {
-    /// The digest of its identity key.
+    /// The digest of the member's identity key.
     pub id: MemberId,
-    /// Its name, for people.
+    /// The member's display name.
     pub name: String,
-    /// Its identity key.
+    /// The member's long-term identity key.
     pub identity: PublicKey,
-    /// Its certified consensus key.
+    /// The member's certified consensus key, if it has one.
     pub consensus: Option<PublicKey>,
-    /// Where members reach it, `host:port`; may be empty.
+    /// The `host:port` at which other members reach it. May be empty.
     pub address: String,
-    /// What the chain says of it.
+    /// The member's status in the register.
     pub status: Status,
-    /// Virtual positions on each ring.
+    /// The member's weight when a committee is drawn: its number of positions on each ring.
     pub weight: u32,
-    /// Words about it, ascending.
+    /// The member's on-chain tags, sorted.
     pub tags: Vec<String>,
-    /// Whether it has a seat in the present view.
+    /// Whether the member is on the committee of the current view.
     pub is_seated: bool,
 }
 
 impl Listed {
-    /// A full member of weight 1, without address and tags.
+    /// Creates a seated member with weight 1 and no address, consensus key or tags.
     pub fn new(name: &str, identity: PublicKey) -> Self {
         Self {
             id: MemberId::of(&identity),
@@ -58,40 +62,40 @@ impl Listed {
     }
 }
 
-/// The certified list at a height.
+/// The certified membership list at one height.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct List {
     height: Height,
     members: Vec<Listed>,
 }
 
-/// Why members make no list. Nothing was changed.
+/// An invalid list or list update. The operation had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ListError {
-    /// The maker is at fault: one member stands twice.
+    /// A member appears twice.
     #[error("member {id} stands twice in the list")]
     Twice {
-        /// Which.
+        /// The duplicated id.
         id: MemberId,
     },
-    /// The maker is at fault: the id is not the digest of the identity key.
+    /// A member's id is not the digest of its identity key.
     #[error("member {id} has another identity key")]
     Identity {
-        /// Which.
+        /// The mismatched id.
         id: MemberId,
     },
-    /// The caller is at fault: the new list is older than the one that stands.
+    /// The new list is not at a greater height than the current one.
     #[error("a list at height {got} follows one at height {tip}")]
     Height {
-        /// The height that stands.
+        /// The height of the current list.
         tip: Height,
-        /// The height given.
+        /// The height of the new list.
         got: Height,
     },
 }
 
 impl List {
-    /// A list of `members` as of `height`, in any order.
+    /// Creates the list at `height` from `members`, which may be in any order.
     pub fn new(height: Height, mut members: Vec<Listed>) -> Result<Self, ListError> {
         members.sort_by_key(|member| member.id);
         for pair in members.windows(2) {
@@ -106,17 +110,23 @@ impl List {
         }
     }
 
-    /// The list at height 0: the founders, who all have a seat.
+    /// Returns the list at height 0, which consists of the founders. All of them are seated.
     ///
-    /// Errors: [`ListError::Twice`]; never for a document that [`Genesis::check`] accepts.
+    /// # Errors
+    ///
+    /// Returns [`ListError::Twice`] for a duplicate founder. This cannot happen if
+    /// [`Genesis::check`] accepts the document.
     pub fn genesis(genesis: &Genesis) -> Result<Self, ListError> {
         Self::of(&Register::genesis(genesis), Height(0))
     }
 
-    /// What `register` lists behind the block at `height`: everybody but who is only invited, and
-    /// who was excluded and has no seat.
+    /// Returns the members of `register` after the block at `height`. Members that are only invited
+    /// are omitted, and so are excluded members that no longer have a seat.
     ///
-    /// Errors: [`ListError`]; never for a register that the chain made.
+    /// # Errors
+    ///
+    /// Returns a [`ListError`] if the register is inconsistent. This cannot happen for a register
+    /// that the ledger produced.
     pub fn of(register: &Register, height: Height) -> Result<Self, ListError> {
         let is_listed = |member: &Member| match member.status {
             Status::Invited => false,
@@ -138,73 +148,74 @@ impl List {
         Self::new(height, listed.collect())
     }
 
-    /// The height of the block that certifies it.
+    /// Returns the height of the block that certifies this list.
     pub fn height(&self) -> Height {
         self.height
     }
 
-    /// The members in ascending order of ids.
+    /// Returns the members, sorted by id.
     pub fn members(&self) -> &[Listed] {
         &self.members
     }
 
-    /// The member of that id.
+    /// Looks up a member by id.
     pub fn get(&self, id: &MemberId) -> Option<&Listed> {
         let found = self.members.binary_search_by_key(id, |member| member.id);
         found.ok().map(|index| &self.members[index])
     }
 
-    /// Ids and identity keys: what an overlay is told.
+    /// Returns the ids and identity keys, in the form that an overlay takes as input.
     pub fn identities(&self) -> Vec<(MemberId, PublicKey)> {
         let pair = |member: &Listed| (member.id, member.identity);
         self.members.iter().map(pair).collect()
     }
 }
 
-/// A difference between two lists.
+/// A change to one member between two consecutive lists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// The height of the list that has it.
+    /// The height of the list that introduced the change.
     pub height: Height,
-    /// The member.
+    /// The member that changed.
     pub id: MemberId,
-    /// What became of it.
+    /// How the member changed.
     pub what: ChangeKind,
 }
 
-/// What became of a member.
+/// How a member's entry changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeKind {
-    /// It was not listed before.
+    /// The member was added.
     Joined(Listed),
-    /// It is listed no more.
+    /// The member was removed.
     Left,
-    /// It stands in the list otherwise than before.
+    /// The member's entry was modified. Contains the new entry.
     Altered(Listed),
 }
 
-/// Who follows was away for too long. Nobody's fault: read the list, and follow from its place.
+/// The requested changes are no longer retained. Read the current list and resume from
+/// [`Roster::next_place`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("changes from {from} are asked for, the oldest kept is {oldest}")]
 pub struct MissedError {
-    /// The place asked for.
+    /// The requested position in the change feed.
     pub from: u64,
-    /// The oldest place that is kept.
+    /// The oldest position that is retained.
     pub oldest: u64,
 }
 
-/// The newest list and the changes that led to it.
+/// The latest list and a feed of the changes that led to it.
 #[derive(Clone, Debug)]
 pub struct Roster {
     list: List,
     changes: VecDeque<Change>,
-    /// Changes there ever were: the place of the next one.
+    /// The total number of changes so far, which is the position of the next one.
     next: u64,
 }
 
 impl Roster {
-    /// Starts with `list`; no change precedes it.
+    /// Creates a roster that starts at `list` with an empty change feed.
     pub fn new(list: List) -> Self {
         Self {
             list,
@@ -213,19 +224,22 @@ impl Roster {
         }
     }
 
-    /// The newest list.
+    /// Returns the latest list.
     pub fn list(&self) -> &List {
         &self.list
     }
 
-    /// The place of the next change: whoever has read [`Roster::list`] follows from here.
+    /// Returns the position of the next change. After reading [`Roster::list`], follow the feed
+    /// from here.
     pub fn next_place(&self) -> u64 {
         self.next
     }
 
-    /// Puts `list` in the place of the one that stands and records what differs, by id.
+    /// Replaces the current list with `list` and records the differences in order of member id.
     ///
-    /// Errors: [`ListError::Height`] when it is not of a higher height.
+    /// # Errors
+    ///
+    /// Returns [`ListError::Height`] unless `list` is at a greater height.
     pub fn replace(&mut self, list: List) -> Result<(), ListError> {
         let (tip, got) = (self.list.height, list.height);
         if got <= tip {
@@ -260,9 +274,11 @@ impl Roster {
         Ok(())
     }
 
-    /// The changes from place `from` on, in order, each with its place.
+    /// Returns the changes from position `from` onwards, in order, each with its position.
     ///
-    /// Errors: [`MissedError`] when some of them are forgotten.
+    /// # Errors
+    ///
+    /// Returns [`MissedError`] if some of them are no longer retained.
     pub fn changes(&self, from: u64) -> Result<impl Iterator<Item = (u64, &Change)>, MissedError> {
         let oldest = self.next - self.changes.len() as u64;
         if from < oldest {

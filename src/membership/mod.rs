@@ -1,11 +1,15 @@
-//! Membership: the [`Overlay`] contract, the overlays, and the list that the chain certifies.
+//! Membership: the certified list of members, and the overlay networks that connect them.
 //!
-//! In: the certified [`List`], what links report, signed messages. Out: messages, deliveries,
-//! suspicion. Holds: an overlay may only narrow the certified list, never widen it; every message
-//! is signed by its origin's identity key and checked where it arrives.
-//! Elsewhere: who votes (`committee`), sockets (`net`), what a delivery means (`consortium`).
+//! The ledger decides who is a member. Its [`register`] processes joins, departures and votes, and
+//! yields a certified [`List`]. An [`Overlay`] takes that list, tracks which members are reachable,
+//! and broadcasts messages to them. Overlays are state machines without I/O, and other crates can
+//! add their own through [`OverlayRegistration`].
 //!
-//! A program that is no ledger keeps the same list with [`SharedList`].
+//! A program that does not run a ledger can maintain the same kind of list with [`SharedList`].
+//!
+//! Invariants:
+//! - An overlay may suspect listed members, but it never adds a member to the list.
+//! - Relayed messages are signed with their origin's identity key and verified by each receiver.
 
 pub(crate) mod basalt;
 pub(crate) mod brahms;
@@ -45,140 +49,143 @@ use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey, SecretKey, Verifier};
 use crate::machine::{Span, Time};
 
-/// What an overlay is told.
+/// An input to an overlay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OverlayInput {
-    /// The certified list, as often as it changes; the first comes before anything else.
+    /// The certified list of members. It is the first input, and is sent again on every change.
     Members(Vec<(MemberId, PublicKey)>),
-    /// A new link to this member stands, or the last one fell; until told, none stands. For a
-    /// member that is not listed it is ignored: tell it again when the list has it.
+    /// A new link to this member is up (`true`), or its last link went down (`false`). All links
+    /// start as down. The input is ignored for an unlisted member, so repeat it once the member is
+    /// listed.
     Reachable(MemberId, bool),
-    /// Spread this to every listed member; it is not delivered here.
+    /// Broadcast these bytes to every listed member. They are not delivered locally.
     Broadcast(Bytes),
-    /// A link or a datagram brought bytes; `from` is authenticated, the bytes are not checked.
+    /// A message arrived over a link or as a datagram.
     Message {
-        /// Who sent it.
+        /// The sender, as authenticated by the transport.
         from: MemberId,
-        /// What it says.
+        /// The message, which has not been validated.
         bytes: Bytes,
     },
-    /// A timer that was armed has run out; a late one is harmless.
+    /// A timer expired. It is harmless to deliver this late.
     Timer(u64),
 }
 
-/// What an overlay wants done, in order.
+/// An action that an overlay requests. The host performs actions in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OverlayOutput {
-    /// Send to one listed member.
+    /// Send a message to one peer.
     Send {
-        /// Whom to.
+        /// The recipient.
         to: MemberId,
-        /// What.
+        /// The encoded message.
         bytes: Bytes,
     },
-    /// Run `timer` out after `after`; arming it again replaces it.
+    /// Start a timer, replacing any running timer with the same id.
     Arm {
-        /// What it guards; numbered by the overlay.
+        /// The timer's id, chosen by the overlay.
         timer: u64,
-        /// How long from now.
+        /// The delay until the timer expires.
         after: Span,
     },
-    /// Forget a timer.
+    /// Cancel the timer with this id.
     Cancel(u64),
-    /// A listed member's broadcast arrived; its signature holds, and it comes once.
+    /// Deliver a listed member's broadcast. Its signature is valid, and it is delivered only once.
     Deliver {
-        /// Who broadcast it.
+        /// The member that made the broadcast.
         origin: MemberId,
-        /// What.
+        /// The broadcast's content.
         bytes: Bytes,
     },
-    /// A listed member is not to be reached now.
+    /// A listed member is considered unreachable.
     Suspect(MemberId),
-    /// A suspected member is reached again.
+    /// A suspected member is reachable again.
     Trust(MemberId),
-    /// A member broke a rule; at most once in [`FAULT_EVERY`] for each member.
+    /// A member violated the protocol. Reported at most once per [`FAULT_EVERY`] for each member.
     Fault(OverlayFault),
 }
 
-/// Misbehaviour that an overlay noticed.
+/// Misbehaviour that an overlay detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OverlayFault {
-    /// The member at fault: the one whose link it was, or the origin where its signature says so.
+    /// The member at fault: the direct sender, or the origin if its signature proves that it is
+    /// responsible.
     pub who: MemberId,
-    /// What it did.
+    /// The kind of misbehaviour.
     pub what: OverlayFaultKind,
 }
 
-/// The kinds of misbehaviour that overlays notice.
+/// The kinds of misbehaviour that overlays detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OverlayFaultKind {
-    /// Bytes that no correct member sends.
+    /// A message that no correct member would send.
     BadMessage,
-    /// A signature does not hold.
+    /// An invalid signature.
     BadSignature,
-    /// More than its share.
+    /// The member exceeded a rate limit.
     Flood,
 }
 
-/// A member's faults are reported this often at most; all are counted.
+/// The minimum interval between fault reports about one member. Every fault is still counted.
 pub const FAULT_EVERY: Span = Span::from_ms(10_000);
 
-/// Bytes of a message that travels as a datagram, at most; a longer one takes the link.
+/// The maximum size of a message sent as a datagram. Larger messages use the TLS link.
 pub const DATAGRAM_BYTES_MAX: usize = 1_300;
 
-/// Bytes that an overlay keeps on disk, at most; more are not written.
+/// The maximum size of the state that an overlay persists. A larger state is not written.
 pub const KEPT_BYTES_MAX: usize = 1 << 20;
 
-/// What an overlay did since it was made.
+/// Counters of an overlay's activity since it was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OverlayStats {
-    /// Messages given to links.
+    /// Messages passed to the host for sending.
     pub sent: u64,
-    /// Broadcasts that were delivered.
+    /// Broadcasts delivered locally.
     pub delivered: u64,
-    /// Messages that were known already.
+    /// Duplicate messages received.
     pub repeated: u64,
-    /// Messages dropped since a bound was reached.
+    /// Messages dropped because a limit was reached.
     pub dropped: u64,
-    /// Messages dropped since they break a rule, and those of members that are not listed.
+    /// Messages rejected because they were invalid or came from an unlisted member.
     pub refused: u64,
 }
 
-/// What an overlay is made from.
+/// The arguments for creating an overlay.
 #[derive(Clone, Debug)]
 pub struct OverlaySetup {
-    /// The chain; everything that an overlay signs names it.
+    /// The chain id, which every signature of the overlay covers.
     pub chain: Digest,
-    /// The identity key of this member.
+    /// This member's identity key.
     pub identity: SecretKey,
-    /// The signature scheme.
+    /// The signature scheme used to verify messages.
     pub verifier: Verifier,
-    /// Where all chance comes from; drawn by the driver.
+    /// The seed for all of the overlay's randomness, chosen by the host.
     pub seed: [u8; 32],
-    /// Higher than every counter that this member ever signed with: others take one that was used
-    /// before for a repeat and drop it. The node gives `milliseconds since the Unix epoch << 20` of
-    /// its start, which also rises over a lost disk.
+    /// The initial message counter. It must exceed every counter that this member has ever signed,
+    /// because peers drop a reused counter as a duplicate. The node passes its start time as
+    /// `milliseconds since the Unix epoch << 20`, which works even after the disk is lost.
     pub first_counter: u64,
 }
 
-/// Knows who is reached and spreads messages to everybody who is listed.
+/// A protocol that tracks which members are reachable and broadcasts messages to all listed
+/// members.
 ///
-/// A host makes it, calls [`Overlay::set`] for each parameter that the settings give, hands it
-/// the [`Notice`]s that it has, and then the first list. Every method with a default may be left
-/// as it is.
+/// The host creates the overlay, calls [`Overlay::set`] for each configured parameter, passes any
+/// [`Notice`]s, and then passes the first list. The methods with default implementations are
+/// optional.
 pub trait Overlay: Send {
-    /// The name it is registered under.
+    /// Returns the name under which the overlay is registered.
     fn name(&self) -> &'static str;
 
-    /// Takes one input at `now` and appends what it wants done to `out`.
+    /// Processes one input at time `now` and appends the resulting actions to `out`.
     ///
-    /// It never fails and never blocks: what a member says wrongly is dropped and counted.
+    /// This must not fail or block. Invalid messages are dropped and counted.
     fn handle(&mut self, now: Time, input: OverlayInput, out: &mut Vec<OverlayOutput>);
 
-    /// What it did so far.
+    /// Returns the overlay's counters.
     fn stats(&self) -> OverlayStats;
 
-    /// What it can do; the answer never changes once its parameters are set.
+    /// Returns the overlay's capabilities. They must not change after its parameters are set.
     fn offers(&self) -> Offers {
         Offers {
             broadcast: true,
@@ -186,63 +193,66 @@ pub trait Overlay: Send {
         }
     }
 
-    /// The numbers that the settings may give it.
+    /// Returns the parameters that can be configured.
     fn parameters(&self) -> Vec<OverlayParameter> {
         Vec::new()
     }
 
-    /// Sets one of [`Overlay::parameters`] to a value in its range, before any input or notice.
+    /// Sets one of [`Overlay::parameters`] to a value in its range. The host calls this before any
+    /// input or notice.
     fn set(&mut self, _name: &str, _value: u64) {}
 
-    /// Takes one notice at `now`, as [`Overlay::handle`] takes an input.
+    /// Processes one notice at time `now`, in the same way as [`Overlay::handle`].
     fn notice(&mut self, _now: Time, _notice: Notice, _out: &mut Vec<OverlayOutput>) {}
 
-    /// Whether these bytes of one of its own sends may travel as a datagram, and so be lost or
-    /// overtaken while the link stands.
+    /// Returns whether this outgoing message may be sent as a datagram, which can be lost or
+    /// reordered even while the link is up.
     ///
-    /// The host still takes the link for more than [`DATAGRAM_BYTES_MAX`], and where datagrams do
-    /// not arrive. It binds each datagram to chain, sender and receiver, and drops one that it saw
-    /// before, so both ways end in [`OverlayInput::Message`].
+    /// The host still uses the link if the message exceeds [`DATAGRAM_BYTES_MAX`] or if datagrams
+    /// do not get through. It binds each datagram to the chain, sender and receiver and drops
+    /// replays, so messages from both transports arrive as [`OverlayInput::Message`].
     fn is_datagram(&self, _bytes: &[u8]) -> bool {
         false
     }
 
-    /// What it knows of a member or an observer, itself included; none where it keeps nothing.
+    /// Returns the overlay's knowledge of a member or observer, which may be this member. Returns
+    /// `None` if the overlay does not track that peer.
     fn peer(&self, _id: &MemberId) -> Option<PeerReport> {
         None
     }
 
-    /// Its neighbours and its own numbers.
+    /// Returns the overlay's current neighbours and its own metrics.
     fn report(&self) -> OverlayReport {
         OverlayReport::default()
     }
 
-    /// Up to `count` distinct peers other than itself, drawn from those that it takes for alive.
+    /// Returns up to `count` distinct random peers that are believed to be alive, excluding this
+    /// member.
     fn sample(&mut self, _count: usize) -> Vec<MemberId> {
         Vec::new()
     }
 
-    /// What it wants back as [`Notice::Kept`] in its next life, where that changed since the last
-    /// call: [`KEPT_BYTES_MAX`] at most. It is asked now and then, so the newest may be lost.
+    /// Returns the state to persist, if it changed since the last call. The host passes it back as
+    /// [`Notice::Kept`] after a restart. It may be at most [`KEPT_BYTES_MAX`] bytes. The host polls
+    /// periodically, so a crash can lose the latest state.
     fn take_kept(&mut self) -> Option<Bytes> {
         None
     }
 
-    /// The accusations of listed members that it holds against `id` and that `id` has not
-    /// refuted, one for each accuser.
+    /// Returns the unrefuted accusations against `id`, one for each listed accuser.
     fn accusations(&self, _id: &MemberId) -> Vec<Accusation> {
         Vec::new()
     }
 }
 
-/// An overlay that a node's configuration can name.
+/// An overlay that can be selected by name in a node's configuration.
 #[derive(Debug)]
 pub struct OverlayPlugin {
-    /// Its name: lower-case letters, digits and hyphens.
+    /// The overlay's name, made of lower-case letters, digits and hyphens.
     pub name: &'static str,
-    /// One line for people.
+    /// A one-line description for users.
     pub about: &'static str,
-    /// Makes one.
+    /// Creates an instance of the overlay.
     pub make: fn(OverlaySetup) -> Box<dyn Overlay>,
 }
 

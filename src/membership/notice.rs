@@ -1,7 +1,4 @@
-//! What a host may tell an overlay beyond its inputs: notices, tags and parameters.
-//!
-//! In: settings, and acts of the operator. Out: checked values. Holds: tags are within their
-//! bounds however they were made or decoded. Elsewhere: what an overlay answers (`report`).
+//! Optional information that a host passes to an overlay: notices, tags and parameters.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -12,35 +9,37 @@ use serde::{Deserialize, Serialize};
 use crate::committee::MemberId;
 use crate::crypto::PublicKey;
 
-/// Bytes of all names and values of one member's tags, at most.
+/// The maximum total size of the names and values of one member's tags.
 pub const TAGS_BYTES_MAX: usize = 512;
-/// Tags of one member, at most.
+/// The maximum number of tags per member.
 pub const TAGS_MAX: usize = 16;
 
-/// What an overlay may ignore. Each may come before the first list.
+/// An optional input, which an overlay may ignore. Any notice may arrive before the first list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Notice {
-    /// What [`super::Overlay::take_kept`] gave last in an earlier life. It comes once, before the
-    /// first list. The bytes may be damaged or of another overlay.
+    /// The state that [`super::Overlay::take_kept`] last returned before a restart. It arrives
+    /// once, before the first list. The bytes may be corrupt or come from a different overlay.
     Kept(Bytes),
-    /// Those whom the settings name and the chain does not list, as often as they change. They
-    /// receive and pass on; nothing that they say changes whom anybody suspects. A member that
-    /// is not in the list is an observer itself.
+    /// The configured observers that are not on the certified list, sent on every change. Observers
+    /// receive and relay broadcasts, but their messages never affect who is suspected. A node that
+    /// is not on the list is an observer itself.
     Observers(Vec<(MemberId, PublicKey)>),
-    /// The tags of this member, as often as they change.
+    /// This member's tags, sent on every change.
     Tags(Tags),
-    /// This member stops on purpose: say so now. No later timer need run.
+    /// This member is shutting down. The overlay should announce that immediately, because its
+    /// timers may never fire again.
     Leave,
 }
 
-/// What a member says of itself, as names with values: `zone=north`.
+/// Key-value pairs that a member publishes about itself, for example `zone=north`. Construction and
+/// deserialization both enforce the limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "BTreeMap<String, String>")]
 pub struct Tags(BTreeMap<String, String>);
 
 impl Tags {
-    /// Names and values, in the order of names.
+    /// Returns the tags, sorted by name.
     pub fn as_map(&self) -> &BTreeMap<String, String> {
         &self.0
     }
@@ -68,41 +67,41 @@ impl TryFrom<BTreeMap<String, String>> for Tags {
     }
 }
 
-/// Why these are no tags. Whoever wrote them is at fault.
+/// An invalid set of tags.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TagsError {
-    /// Too many, or too long.
+    /// There are too many tags, or they are too long.
     #[error("{count} tags of {bytes} bytes: keep to {TAGS_MAX} tags and {TAGS_BYTES_MAX} bytes")]
     TooLarge {
-        /// How many there are.
+        /// The number of tags.
         count: usize,
-        /// Bytes of all names and values.
+        /// The total size of all names and values.
         bytes: usize,
     },
-    /// A name is empty or has other characters.
+    /// A name is empty or contains a character that is not allowed.
     #[error("{name:?} is no name of a tag: use letters, digits, '-', '_' and '.'")]
     Name {
-        /// The name.
+        /// The invalid name.
         name: String,
     },
-    /// A value has a control character.
+    /// A value contains a control character.
     #[error("the value of the tag '{name}' has a control character: take it out")]
     Value {
-        /// The name.
+        /// The name of the tag.
         name: String,
     },
 }
 
-/// A number of an overlay that the settings may give.
+/// The description of a numeric overlay parameter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OverlayParameter {
-    /// Its name, with its unit last: `period_ms`.
+    /// The parameter's name, ending in its unit, for example `period_ms`.
     pub name: &'static str,
-    /// One line for people.
+    /// A one-line description for users.
     pub about: &'static str,
-    /// What it is unless it is set.
+    /// The value used if the parameter is not set.
     pub default: u64,
-    /// What it may be; a switch is `0..=1`.
+    /// The allowed values. A switch has the range `0..=1`.
     pub range: RangeInclusive<u64>,
 }

@@ -1,30 +1,30 @@
-//! The registry of overlays, by name.
+//! Looks up overlays by name.
 //!
-//! Source: the `inventory` crate. In: registrations of this crate and of others.
-//! Out: [`OverlayPlugin`]s. Holds: a name is taken once; iteration is in the order of names.
-//! Elsewhere: which one is in use (`member.toml`).
-//!
-//! Our own are named explicitly as well, since a linker drops what nobody references.
+//! Other crates register overlays through the `inventory` crate. The built-in overlays are
+//! registered explicitly, because the linker can drop objects that nothing references.
 
 use std::collections::BTreeMap;
 
 use super::{OverlayPlugin, full_gossip};
 
-/// What another crate submits to `inventory`: a plugin in a static of its own.
+/// Registers another crate's overlay when it is passed to `inventory::submit!`.
 #[derive(Debug)]
 pub struct OverlayRegistration(pub &'static OverlayPlugin);
 
 inventory::collect!(OverlayRegistration);
 
-/// The overlays known to this process.
+/// The overlays available in this process, with unique names.
 #[derive(Debug, Default)]
 pub struct OverlayRegistry {
     plugins: BTreeMap<&'static str, &'static OverlayPlugin>,
 }
 
-/// Our own overlays and all that were submitted to `inventory`.
+/// Returns a registry of the built-in overlays and all those submitted to `inventory`.
 ///
-/// Errors: [`OverlayRegistryError::Taken`] where two share a name, [`OverlayRegistryError::Name`].
+/// # Errors
+///
+/// Returns [`OverlayRegistryError::Taken`] if two overlays share a name, and
+/// [`OverlayRegistryError::Name`] if a name is invalid.
 pub fn overlays() -> Result<OverlayRegistry, OverlayRegistryError> {
     let mut registry = OverlayRegistry::default();
     registry.register(&full_gossip::PLUGIN)?;
@@ -39,10 +39,12 @@ pub fn overlays() -> Result<OverlayRegistry, OverlayRegistryError> {
 }
 
 impl OverlayRegistry {
-    /// Adds `plugin`; the same one again is no error.
+    /// Adds `plugin`. Adding the same plugin again has no effect.
     ///
-    /// Errors: [`OverlayRegistryError::Taken`] where another has its name,
-    /// [`OverlayRegistryError::Name`].
+    /// # Errors
+    ///
+    /// Returns [`OverlayRegistryError::Taken`] if a different plugin has the same name, and
+    /// [`OverlayRegistryError::Name`] if the name is invalid.
     pub fn register(&mut self, plugin: &'static OverlayPlugin) -> Result<(), OverlayRegistryError> {
         let name = plugin.name;
         let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
@@ -56,9 +58,11 @@ impl OverlayRegistry {
         Ok(())
     }
 
-    /// The plugin of that name.
+    /// Returns the plugin called `name`.
     ///
-    /// Errors: [`OverlayRegistryError::Unknown`], which lists the names there are.
+    /// # Errors
+    ///
+    /// Returns [`OverlayRegistryError::Unknown`], which lists the available names.
     pub fn get(&self, name: &str) -> Result<&'static OverlayPlugin, OverlayRegistryError> {
         let found = self.plugins.get(name).copied();
         found.ok_or_else(|| OverlayRegistryError::Unknown {
@@ -67,33 +71,33 @@ impl OverlayRegistry {
         })
     }
 
-    /// Every plugin, in the order of names.
+    /// Iterates over the plugins in order of name.
     pub fn iter(&self) -> impl Iterator<Item = &'static OverlayPlugin> + '_ {
         self.plugins.values().copied()
     }
 }
 
-/// Why a plugin is not to be had. The registry is unchanged.
+/// A failure to register or find an overlay. The registry is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OverlayRegistryError {
-    /// Two crates chose one name; the build is at fault.
+    /// Two different overlays in this build have the same name.
     #[error("two overlays are named '{name}'")]
     Taken {
-        /// The name.
+        /// The duplicated name.
         name: &'static str,
     },
-    /// The plugin's author is at fault.
+    /// A plugin's name is empty or contains a character that is not allowed.
     #[error("'{name}' is no name: use lower-case letters, digits and hyphens")]
     Name {
-        /// The name.
+        /// The invalid name.
         name: &'static str,
     },
-    /// The caller's name is of none; nobody registered it.
+    /// No overlay is registered under the requested name.
     #[error("no overlay is named '{name}'; there are: {known}")]
     Unknown {
-        /// The name asked for.
+        /// The requested name.
         name: String,
-        /// The names there are.
+        /// The registered names, separated by commas.
         known: String,
     },
 }

@@ -1,38 +1,36 @@
-//! What an overlay says of itself and of others when it is asked.
+//! Types in which an overlay reports its capabilities, its peers and its metrics.
 //!
-//! Out: what it offers, what it knows of each member, its neighbours and counters.
-//! Holds: all of it is weakly consistent and decides nothing on the chain.
-//! Elsewhere: what the chain certifies (`list`), signed evidence (`envelope`).
+//! Reports are one member's local, weakly consistent opinion. They never affect the chain.
 
 use super::Tags;
 use crate::committee::MemberId;
 use crate::machine::Span;
 
-/// What an overlay can do. Outside this crate, begin with the default and set fields.
+/// An overlay's capabilities. Outside this crate, start from the default and set fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Offers {
-    /// It probes members, and so notices one that is silent while its link stands.
+    /// The overlay probes members, so it detects one that hangs while its link stays up.
     pub failure_detection: bool,
-    /// It answers [`super::Overlay::sample`].
+    /// The overlay implements [`super::Overlay::sample`].
     pub peer_sampling: bool,
-    /// It spreads [`super::OverlayInput::Broadcast`] to every listed member.
+    /// The overlay delivers [`super::OverlayInput::Broadcast`] to every listed member.
     pub broadcast: bool,
-    /// Its broadcasts reach observers too, see [`super::Notice::Observers`].
+    /// Broadcasts also reach observers. See [`super::Notice::Observers`].
     pub observers: bool,
-    /// Some of its messages may travel as datagrams, so the host opens a socket for them.
+    /// Some messages may be sent as datagrams, so the host opens a UDP socket.
     pub datagrams: bool,
 }
 
 impl Offers {
-    /// Whether it does nothing but broadcast. Such an overlay is not named in handshakes, so it is
-    /// heard by members of every release.
+    /// Returns whether the overlay has no capability other than broadcast. Such an overlay is not
+    /// named in handshakes, so it interoperates with members of every version.
     pub(crate) fn is_plain(mut self) -> bool {
         self.broadcast = false;
         self == Self::default()
     }
 
-    /// The names of the fields that are set.
+    /// Returns the names of the capabilities that are set.
     pub fn names(self) -> Vec<&'static str> {
         let all = [
             ("failure_detection", self.failure_detection),
@@ -46,25 +44,25 @@ impl Offers {
     }
 }
 
-/// How a member stands with an overlay.
+/// A member's state according to an overlay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Liveness {
-    /// Nothing was heard of it.
+    /// The overlay has no information about the member.
     #[default]
     Unknown,
-    /// It answers.
+    /// The member responds.
     Alive,
-    /// It did not answer, and has time to say that it lives.
+    /// The member did not respond, but still has time to refute the suspicion.
     Suspect,
-    /// That time is over.
+    /// The member did not refute a suspicion in time.
     Dead,
-    /// It said that it stops.
+    /// The member announced that it was shutting down.
     Left,
 }
 
 impl Liveness {
-    /// Every state.
+    /// All states.
     pub const ALL: &[Self] = &[
         Self::Unknown,
         Self::Alive,
@@ -73,7 +71,7 @@ impl Liveness {
         Self::Left,
     ];
 
-    /// Its word in lists and metrics.
+    /// Returns the state's name in listings and metrics.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Unknown => "unknown",
@@ -85,31 +83,32 @@ impl Liveness {
     }
 }
 
-/// What an overlay knows of one member. Outside this crate, begin with the default.
+/// An overlay's knowledge of one peer. Outside this crate, start from the default and set fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PeerReport {
-    /// How it stands.
+    /// The peer's state.
     pub liveness: Liveness,
-    /// The newest incarnation that it signed.
+    /// The latest incarnation that the peer signed.
     pub incarnation: Option<u64>,
-    /// What it says of itself.
+    /// The tags that the peer published.
     pub tags: Tags,
-    /// The last round trip to it.
+    /// The most recent round-trip time to the peer.
     pub round_trip: Option<Span>,
 }
 
-/// What an overlay says of itself. Outside this crate, begin with the default.
+/// An overlay's neighbours and metrics. Outside this crate, start from the default and set fields.
 ///
-/// Names are lower-case words with underscores, the unit last; they become labels of metrics and
-/// fields of the regular line of statistics.
+/// Metric names use `snake_case` and end in their unit. They become metric labels, and fields in
+/// the periodic statistics log line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OverlayReport {
-    /// Those whom it talks to by choice: an active view, a sampler's view. None where all are.
+    /// The peers that the overlay has chosen to talk to, such as an active view. Empty if it talks
+    /// to all members.
     pub neighbours: Vec<MemberId>,
-    /// Numbers that only rise: `("probes", 17)`.
+    /// Values that only increase, for example `("probes", 17)`.
     pub counters: Vec<(&'static str, u64)>,
-    /// Numbers of this moment: `("probe_timeout_us", 1_100)`.
+    /// Current values, for example `("probe_timeout_us", 1_100)`.
     pub gauges: Vec<(&'static str, u64)>,
 }

@@ -1,21 +1,21 @@
-//! Events that an operator has a member tell all others, beside the ledger.
+//! Operator-defined events that a member broadcasts over the overlay, like Serf's user events.
 //!
-//! Source: the user events of Serf. In: a name and a text. Out: the bytes of a broadcast, and back.
-//! Holds: an event is within its bounds however it was made; no certificate begins as one does.
-//! Elsewhere: who may have one sent (`envelope`, `node`), how it spreads (each overlay).
+//! Events bypass the ledger. They share the overlay with block certificates, and are distinguished
+//! by a first byte with which no certificate starts.
 
 use bytes::Bytes;
 
 use crate::blocks::codec;
 
-/// Bytes of the name of an event, at most.
+/// The maximum length of an event's name.
 const NAME_BYTES_MAX: usize = 64;
-/// Bytes of its text, at most.
+/// The maximum length of an event's text.
 const TEXT_BYTES_MAX: usize = 512;
-/// The first byte of its broadcast.
+/// The first byte of an encoded event.
 const MARK: u8 = 0xfe;
 
-/// Something that happened. It is not ordered and not kept: who is away misses it.
+/// A best-effort notification to all members. Events are neither ordered nor stored on disk, so a
+/// member that is offline misses them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserEvent {
     time_us: u64,
@@ -24,9 +24,11 @@ pub struct UserEvent {
 }
 
 impl UserEvent {
-    /// The event `name` of `time_us`, in microseconds since the Unix epoch.
+    /// Creates an event. `time_us` is in microseconds since the Unix epoch.
     ///
-    /// Errors: [`UserEventError`].
+    /// # Errors
+    ///
+    /// Returns a [`UserEventError`] if the name or text is invalid.
     pub fn new(time_us: u64, name: String, text: String) -> Result<Self, UserEventError> {
         let fits = |c: char| c.is_ascii_alphanumeric() || "-_.:/".contains(c);
         if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.chars().all(fits) {
@@ -42,27 +44,27 @@ impl UserEvent {
         })
     }
 
-    /// When it was sent, by its sender's word.
+    /// Returns the time at which the sender claims to have sent the event.
     pub fn time_us(&self) -> u64 {
         self.time_us
     }
 
-    /// What it is called.
+    /// Returns the event's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// What goes with it; may be empty.
+    /// Returns the event's text, which may be empty.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// Its broadcast.
+    /// Encodes the event as the content of a broadcast.
     pub fn to_bytes(&self) -> Bytes {
         codec::encode(&(MARK, self.time_us, &self.name, &self.text)).into()
     }
 
-    /// The event of a broadcast; none for any other bytes.
+    /// Decodes a broadcast. Returns `None` if it is not a valid event.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         bytes.first().filter(|first| **first == MARK)?;
         let most = 1 + 3 * 8 + NAME_BYTES_MAX + TEXT_BYTES_MAX;
@@ -71,14 +73,14 @@ impl UserEvent {
     }
 }
 
-/// Why this is no event. Whoever wrote it is at fault.
+/// An invalid user event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum UserEventError {
-    /// The name is empty, too long, or has other characters.
+    /// The name is empty, too long, or contains a character that is not allowed.
     #[error("the name of an event is 1 to {NAME_BYTES_MAX} letters, digits and any of - _ . : /")]
     Name,
-    /// The text is too long, or has a control character.
+    /// The text is too long or contains a control character.
     #[error("the text of an event is one line of at most {TEXT_BYTES_MAX} bytes")]
     Text,
 }

@@ -1,9 +1,9 @@
-//! The `basalt` overlay: a view that is its own sample, so that floods gain nothing.
+//! The `basalt` overlay: Byzantine-resilient peer sampling (Auvolat et al., 2023, algorithm 1).
 //!
-//! Source: BASALT (Auvolat et al., 2023), algorithm 1. In: views of others and, beyond the paper,
-//! draws from the list. Out: a push and a pull in each round. Holds: a slot has the peer of lowest
-//! rank among all that it heard of since it was reset, however often it heard of each.
-//! Elsewhere: probing and neighbours (`sampling`), `docs/internals/sampling.md`.
+//! Each slot of the view has its own secret ranking, and holds the lowest-ranked peer seen since
+//! the slot was last reset. Advertising an id more often therefore gains nothing. In each round a
+//! member pushes its view to one peer and pulls the view of another. Unlike in the paper, it also
+//! draws candidates from the certified list. See `docs/internals/sampling.md`.
 
 use bytes::Bytes;
 use rand::RngExt as _;
@@ -14,7 +14,7 @@ use super::{OverlayParameter, OverlayPlugin, OverlayReport, OverlaySetup};
 use crate::blocks::codec;
 use crate::committee::MemberId;
 
-/// The registry's entry.
+/// This overlay's entry in the registry.
 pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
     name: "basalt",
     about: "neighbours from a sample that lying members cannot tilt for long; needs no clocks",
@@ -34,13 +34,13 @@ const LIFE: OverlayParameter = OverlayParameter {
     range: 1..=1_000_000,
 };
 
-/// Bytes that are kept on disk: the overlay's name, the secret and the slots.
+/// The maximum size of the persisted state: the overlay's name, the secret and the slots.
 const KEPT_BYTES: usize = 64 + 41 * VIEW_MAX;
 
-/// What is kept of a slot: its seed and its peer.
+/// The persisted form of a slot: its seed and its peer.
 type KeptSlot = (u64, Option<MemberId>);
 
-/// An overlay that was told nothing.
+/// Creates the overlay with default parameters.
 pub(crate) fn make(setup: &OverlaySetup) -> Plumtree {
     Plumtree::new(PLUGIN.name, setup, |post| {
         Sampled::mesh(Box::new(Basalt {
@@ -59,9 +59,10 @@ pub(crate) fn make(setup: &OverlaySetup) -> Plumtree {
 #[derive(Debug)]
 struct Slot {
     seed: u64,
-    /// Of its peer; the highest without one.
+    /// The rank of the slot's peer, or the maximum if the slot is empty.
     rank: u64,
-    /// How often its peer was heard of or talked to: who is heard of least is talked to next.
+    /// How often the peer was advertised or contacted. The peer with the fewest hits is contacted
+    /// next.
     hits: u32,
     peer: Option<MemberId>,
 }
@@ -76,8 +77,8 @@ impl Slot {
         }
     }
 
-    /// The rank here of an id whose secret hash is `hash`, by the finaliser of SplitMix64: nobody
-    /// else knows its input, so one cryptographic hash serves all slots.
+    /// Ranks an id for this slot by mixing its secret `hash` with the SplitMix64 finalizer.
+    /// Attackers do not know the input, so one cryptographic hash is enough for all slots.
     fn rank(&self, hash: u64) -> u64 {
         let mixed = hash ^ self.seed;
         let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -86,24 +87,24 @@ impl Slot {
     }
 }
 
-/// See the module's head.
+/// The BASALT state of one member.
 #[derive(Debug)]
 struct Basalt {
-    /// [`VIEW`] and [`LIFE`].
+    /// This and the next field hold [`VIEW`] and [`LIFE`].
     size: usize,
     life: usize,
     ranker: Ranker,
     slots: Vec<Slot>,
-    /// The slot that is reset next, and what rounds have saved up for that.
+    /// The next slot to reset, and the credit that rounds have accumulated towards resetting it.
     turn: (usize, usize),
-    /// Who was pulled from and has not answered.
+    /// The peer that has not responded to our pull.
     asked: Option<MemberId>,
     has_changed: bool,
     resets: u64,
 }
 
 impl Basalt {
-    /// Hears of `id`; each slot where it ranks lowest takes it, if it `fits`.
+    /// Puts `id` into every slot in which it ranks lowest, provided that it satisfies `fits`.
     fn offer(&mut self, id: MemberId, fits: impl Fn(&MemberId) -> bool) {
         let hash = self.ranker.rank(&id);
         for slot in &mut self.slots {
@@ -117,7 +118,7 @@ impl Basalt {
         }
     }
 
-    /// Resets the slots whose turn it is.
+    /// Resets the slots that are due, in round-robin order.
     fn reset(&mut self, post: &mut Post) {
         self.turn.1 += self.size;
         while self.turn.1 >= self.life {
@@ -127,8 +128,8 @@ impl Basalt {
         }
     }
 
-    /// Lets empty slots search among `known`, and all among as many draws from the list as a view
-    /// has: liars that fill every view which a member hears cannot fill those.
+    /// Offers the slots a view's worth of random peers from the certified list, which faulty
+    /// members cannot bias. If any slot is empty, also offers the `known` peers.
     fn fill(&mut self, mut known: Vec<MemberId>, probes: &Probes, post: &mut Post) {
         if self.slots.iter().all(|slot| slot.peer.is_some()) {
             known.clear();
@@ -137,7 +138,7 @@ impl Basalt {
         known.into_iter().for_each(|id| self.offer(id, |_| true));
     }
 
-    /// Whom to talk to next.
+    /// Selects the reachable peer with the fewest hits.
     fn select(&mut self, post: &Post) -> Option<MemberId> {
         let is_reached = |slot: &&mut Slot| slot.peer.is_some_and(|id| post.is_reached(&id));
         let reached = self.slots.iter_mut().filter(is_reached);
@@ -227,7 +228,7 @@ impl Sampler for Basalt {
             self.ranker = ranker;
             let seeds = slots.iter().take(self.size);
             self.slots = seeds.map(|(seed, _)| Slot::new(*seed)).collect();
-            // The first list takes out who is not known, and probes who is gone.
+            // Stale ids are removed later: unknown ones by the first list, and dead ones by probes.
             for id in slots.into_iter().filter_map(|(_, peer)| peer) {
                 self.offer(id, |_| true);
             }

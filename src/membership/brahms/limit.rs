@@ -1,8 +1,8 @@
-//! What allows a push, so that faulty members cannot push more than correct ones.
+//! Limits Brahms' pushes, so that faulty members cannot push more often than correct ones.
 //!
-//! Source: Brahms (Bortnikov et al., 2009), 2, which assumes such a limit and names both kinds.
-//! In: pusher, target and round. Out: proofs, and whether one holds. Holds: a proof is good for
-//! one pusher, one target and one round of one chain. Elsewhere: which rounds count (`brahms`).
+//! The paper (Bortnikov et al., 2009, section 2) assumes such a limit and suggests two mechanisms:
+//! tickets and proofs of work. Here, either kind of proof is valid for one pusher, target, round
+//! and chain.
 
 use crate::committee::MemberId;
 use crate::crypto::sha256;
@@ -10,11 +10,11 @@ use crate::membership::directory::Place;
 use crate::membership::plumtree::Post;
 use crate::membership::sampling::word;
 
-/// To whom the ticket of that number lets a listed member push in `round`.
+/// Returns the member to which a listed `pusher` may push in `round` with ticket `number`.
 ///
-/// It is the member so many places further on in the certified list as chain, round and number
-/// say. That distance is the same for all, so everybody gets as many pushes as it sends, and
-/// nobody chooses whom it pushes to.
+/// The target is a pseudorandom distance further along the certified list, derived from the chain
+/// id, round and ticket number. The distance is the same for all pushers, so every member receives
+/// as many pushes as it sends, and none can choose its targets.
 pub(crate) fn ticket(pusher: &MemberId, round: u64, number: u64, post: &Post) -> Option<MemberId> {
     let members = post.members();
     let (place, count) = (u64::from(members.place(pusher)?), members.len() as u64);
@@ -24,18 +24,18 @@ pub(crate) fn ticket(pusher: &MemberId, round: u64, number: u64, post: &Post) ->
     Some(members.id(((place + distance) % count) as Place))
 }
 
-/// A push that is paid for by work, where a place in the list costs nothing.
+/// A proof-of-work puzzle for one push. It replaces tickets if anyone can join the list.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Work([u8; 32]);
 
 impl Work {
-    /// The task of `pusher` for one push to `target`.
+    /// Returns the puzzle that `pusher` must solve to push to `target` in `round`.
     pub(crate) fn new(pusher: &MemberId, target: &MemberId, round: u64, post: &Post) -> Self {
         let [chain, pusher, target] = [&post.chain, &pusher.0, &target.0].map(|id| &id.0[..]);
         Self(sha256(&[chain, pusher, target, &round.to_le_bytes()]).0)
     }
 
-    /// A nonce that holds: 2 to the power of `bits` hashes, on average.
+    /// Finds a valid nonce, which takes `2^bits` hashes on average.
     pub(crate) fn solve(&self, bits: u32) -> u64 {
         let nonce = (0..).find(|nonce| self.holds(*nonce, bits));
         nonce.expect("one of so many hashes begins with a few zeros")

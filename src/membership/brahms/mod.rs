@@ -1,9 +1,15 @@
-//! The `brahms` overlay: a uniform sample of the members, though some of them lie.
+//! The `brahms` overlay: Byzantine-resilient uniform peer sampling (Bortnikov et al., 2009, figure
+//! 2).
 //!
-//! Source: Brahms (Bortnikov et al., 2009), figure 2. In: pushes, views. Out: pushes, pulls, a
-//! view and a sample. Holds: a push counts once, and only with its proof; a view counts only as the
-//! answer to a pull; a round with too many pushes leaves the view as it is.
-//! Elsewhere: probing and neighbours (`sampling`), `docs/internals/sampling.md`.
+//! In each round a member pushes its id to some peers and pulls the views of others. It builds its
+//! next view from the pushes, the pulls and its *sample*, which converges to a uniform choice among
+//! all ids that it has seen. `sampling` turns the sample into neighbours. See
+//! `docs/internals/sampling.md`.
+//!
+//! Invariants:
+//! - A push counts once, and only with a valid ticket or proof of work.
+//! - A received view counts only as the response to a pull.
+//! - A round with too many pushes leaves the view unchanged.
 
 pub(crate) mod limit;
 pub(crate) mod sketch;
@@ -21,7 +27,7 @@ use super::{OverlayParameter, OverlayPlugin, OverlayReport, OverlaySetup};
 use crate::blocks::codec;
 use crate::committee::MemberId;
 
-/// The registry's entry.
+/// This overlay's entry in the registry.
 pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
     name: "brahms",
     about: "neighbours from a sample that lying members cannot tilt; needs clocks that agree",
@@ -53,59 +59,60 @@ const REFRESH: OverlayParameter = OverlayParameter {
     range: 0..=2,
 };
 
-/// The smallest view.
+/// The minimum size of the view.
 const VIEW_LEAST: usize = 4;
-/// A push counts if its round is no further from ours.
+/// A push is accepted only if its round is within this distance of ours.
 const ROUNDS_APART_MAX: u64 = 2;
-/// Pushes that are remembered; further ones are dropped.
+/// The maximum number of recorded pushes. Further pushes are dropped.
 const PUSHES_MAX: usize = 16 * VIEW_MAX;
-/// Rounds before the estimate counts: until then it has heard of too few.
+/// The number of rounds before the size estimate is used. Until then too few ids have been seen.
 const SETTLED_AFTER: u64 = 30;
-/// Bytes that are kept on disk: the overlay's name, the secret and the sketch.
+/// The maximum size of the persisted state: the overlay's name, the secret and the sketch.
 const KEPT_BYTES: usize = 64 + 32 * SKETCH_MAX;
 
-/// A round, and who pushed in it.
+/// A round and the member that pushed in it.
 type Push = (u64, MemberId);
 
-/// An overlay that was told nothing.
+/// Creates the overlay with default parameters.
 pub(crate) fn make(setup: &OverlaySetup) -> Plumtree {
     Plumtree::new(PLUGIN.name, setup, |post| {
         Sampled::mesh(Box::new(Brahms::new(Ranker(post.rng.random()))))
     })
 }
 
-/// The size of view and sample in a group of `members`: twice the cube root, made even.
+/// Returns the size of the view and sample for a group of `members`: twice the cube root, rounded
+/// to an even number.
 pub(crate) fn size_for(members: f64) -> usize {
     let is_enough = |half: &usize| (*half as f64 + 0.5).powi(3) > members;
     let half = (VIEW_LEAST / 2..SKETCH_MAX / 2).find(is_enough);
     half.map_or(SKETCH_MAX, |half| 2 * half)
 }
 
-/// How many of a view of `size` come from pushes; as many come from pulls.
+/// Returns how many entries in a view of `size` come from pushes. The same number come from pulls.
 pub(crate) fn pushes_for(size: usize, history_percent: usize) -> usize {
     let rounded = (size * (100 - history_percent) + 100) / 200;
     let history_least = usize::from(history_percent > 0);
     rounded.min((size - history_least) / 2)
 }
 
-/// See the module's head.
+/// The Brahms state of one member.
 #[derive(Debug)]
 struct Brahms {
-    /// [`VIEW`], [`HISTORY`], [`WORK`] and [`REFRESH`].
+    /// This and the next three fields hold [`VIEW`], [`HISTORY`], [`WORK`] and [`REFRESH`].
     fixed_size: usize,
     history_percent: usize,
     work_bits: u32,
     refresh: usize,
-    /// The paper's l1 and l2.
+    /// The size of the view and of the sample (the paper's l1 and l2).
     size: usize,
-    /// A peer may stand in it several times.
+    /// May contain a peer more than once.
     view: Vec<MemberId>,
     sketch: Sketch,
-    /// The pushes of the rounds that count, and those of them that no view was made of yet.
+    /// All pushes of recent rounds, to detect duplicates, and those not yet used for a view.
     pushes: (BTreeSet<Push>, Vec<Push>),
-    /// Who was pulled from and has not answered.
+    /// The peers that have not responded to our pulls.
     asked: Vec<MemberId>,
-    /// One peer of each answer.
+    /// One peer from each pull response.
     pulled: Vec<MemberId>,
     rounds: u64,
     floods: u64,
@@ -131,7 +138,7 @@ impl Brahms {
         }
     }
 
-    /// The size of the view if all who are listed take part.
+    /// Returns the view size for a group that consists of all listed members.
     fn listed_size(&self, post: &Post) -> usize {
         match self.fixed_size {
             0 => size_for(post.members().len() as f64),
@@ -139,7 +146,7 @@ impl Brahms {
         }
     }
 
-    /// Follows the estimate once that asks for a size that is a quarter off.
+    /// Adjusts the view size once the size derived from the estimate differs from it by a quarter.
     fn resize(&mut self, post: &Post) {
         let wanted = size_for(self.sketch.estimate());
         if self.fixed_size > 0 || self.rounds < SETTLED_AFTER {
@@ -149,7 +156,8 @@ impl Brahms {
         }
     }
 
-    /// The pushes of a member in a round. Tickets follow the list, on which all agree.
+    /// Returns the number of pushes per member and round. With tickets it depends on the certified
+    /// list, so that all members agree.
     fn pushes_due(&self, post: &Post) -> usize {
         let size = match self.work_bits {
             0 => self.listed_size(post),
@@ -158,7 +166,7 @@ impl Brahms {
         pushes_for(size, self.history_percent)
     }
 
-    /// Makes a new view of what the rounds before `round` brought.
+    /// Builds a new view from the pushes and pulls received before `round`.
     fn renew(&mut self, round: u64, post: &mut Post) {
         let (counted, fresh) = &mut self.pushes;
         counted.retain(|(of, _)| of + ROUNDS_APART_MAX >= round);
@@ -169,7 +177,7 @@ impl Brahms {
             self.floods += 1;
             return;
         }
-        // Nobody holds a ticket for an observer.
+        // Tickets never point to an observer, so it must not wait for pushes.
         let has_pushes = !pushed.is_empty() || !post.is_listed(&post.me);
         if usize::from(has_pushes) + usize::from(!pulled.is_empty()) < self.refresh {
             return;
@@ -187,7 +195,7 @@ impl Brahms {
         self.view = view;
     }
 
-    /// Fills the view where it is short: at the start, and when peers are gone.
+    /// Tops up the view at startup and after peers have been removed.
     fn fill(&mut self, probes: &Probes, post: &mut Post) {
         self.view.truncate(self.size);
         while self.view.len() < self.size {
@@ -226,7 +234,7 @@ impl Brahms {
             bits => Work::new(&from, &post.me, round, post).holds(proof, bits),
         };
         if !is_timely || !holds {
-            // No fault: its clock, its list or its parameters may be other than ours.
+            // Not a fault: the sender's clock, list or parameters may differ from ours.
             self.unproved += 1;
             post.stats.refused += 1;
         } else if self.pushes.0.len().max(self.pushes.1.len()) >= PUSHES_MAX {
@@ -239,13 +247,13 @@ impl Brahms {
 
     fn viewed(&mut self, from: MemberId, ids: &Ids, probes: &Probes, post: &mut Post) {
         let Some(place) = self.asked.iter().position(|id| *id == from) else {
-            return; // late, or never asked for
+            return; // late or unsolicited
         };
         self.asked.swap_remove(place);
         for id in ids.iter() {
             self.sketch.offer(id, |id| probes.admits(id, post));
         }
-        // One of each answer, so that a long one weighs no more than a short one.
+        // Take one peer per response, so that a long response has no extra weight.
         let first = post.below(ids.iter().len());
         let mut ids = ids.iter().skip(first).chain(ids.iter().take(first));
         self.pulled.extend(ids.find(|id| probes.admits(id, post)));
@@ -257,7 +265,8 @@ impl Sampler for Brahms {
         let round = post.now.0 / post.period.0;
         self.resize(post);
         if self.rounds == 0 {
-            // Liars show all their ids at once: a history of one view would soon hold no other.
+            // Seed the sample from the list. Faulty members advertise all their ids at once, and
+            // would otherwise dominate it early on.
             for _ in 0..SKETCH_MAX {
                 let drawn = post.draw(|_| true);
                 drawn
@@ -341,7 +350,7 @@ impl Sampler for Brahms {
         if let Ok((name, ranker, ids)) = codec::decode::<(&str, Ranker, Ids)>(kept, KEPT_BYTES)
             && name == PLUGIN.name
         {
-            // The first list takes out who is not known, and probes who is gone.
+            // Stale ids are removed later: unknown ones by the first list, and dead ones by probes.
             self.sketch = Sketch::new(ranker);
             ids.iter().for_each(|id| self.sketch.offer(id, |_| true));
         }

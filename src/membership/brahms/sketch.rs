@@ -1,19 +1,18 @@
-//! The ids of lowest rank among all that were ever heard of: a sample, and a count.
+//! A bottom-k sketch, which gives both a uniform sample of the ids seen and an estimate of their
+//! number.
 //!
-//! Source: Brahms (Bortnikov et al., 2009), 3.1; k minimum values (Bar-Yossef et al., 2002).
-//! In: ids, as often and in whichever order. Out: a uniform sample of the distinct ones, and an
-//! estimate of their number. Holds: at most [`SKETCH_MAX`] ids, in the order of their ranks.
-//!
-//! The paper has a hash function for each place of the sample. The lowest ranks under one function
-//! are as uniform, have no id twice, and cost one hash for each id.
+//! It keeps the [`SKETCH_MAX`] ids with the lowest secret hash (Bar-Yossef et al., 2002), so
+//! neither repetition nor order can bias it. Brahms (section 3.1) uses a separate hash function for
+//! each slot of the sample. A single function is equally uniform, yields no duplicates, and costs
+//! one hash per id.
 
 use crate::committee::MemberId;
 use crate::membership::sampling::Ranker;
 
-/// Ids that are kept: the estimate is off by 1 / √126, or 9 %, on average.
+/// The number of ids retained. The estimate's standard error is 1 / √126, about 9%.
 pub(crate) const SKETCH_MAX: usize = 128;
 
-/// See the module's head.
+/// The lowest-ranked ids seen so far, sorted by rank.
 #[derive(Debug)]
 pub(crate) struct Sketch {
     ranker: Ranker,
@@ -22,7 +21,7 @@ pub(crate) struct Sketch {
 }
 
 impl Sketch {
-    /// A sketch of nobody.
+    /// Creates an empty sketch.
     pub(crate) fn new(ranker: Ranker) -> Self {
         Self {
             ranker,
@@ -31,7 +30,7 @@ impl Sketch {
         }
     }
 
-    /// Hears of `id`, and takes it if it ranks low and `fits`.
+    /// Adds `id` if its rank is low enough and it satisfies `fits`.
     pub(crate) fn offer(&mut self, id: MemberId, fits: impl FnOnce(&MemberId) -> bool) {
         let entry = (self.ranker.rank(&id), id);
         let highest = self.lowest.get(SKETCH_MAX - 1);
@@ -47,7 +46,7 @@ impl Sketch {
         }
     }
 
-    /// How many distinct ids it heard of; exact below [`SKETCH_MAX`].
+    /// Estimates the number of distinct ids seen. The result is exact below [`SKETCH_MAX`].
     pub(crate) fn estimate(&self) -> f64 {
         match self.lowest.get(SKETCH_MAX - 1) {
             Some((rank, _)) => (SKETCH_MAX - 1) as f64 * u64::MAX as f64 / (*rank).max(1) as f64,
@@ -55,7 +54,7 @@ impl Sketch {
         }
     }
 
-    /// The lowest first: each beginning of it is a uniform sample.
+    /// Iterates over the ids by rank. Every prefix is a uniform sample.
     pub(super) fn ids(&self) -> impl Iterator<Item = MemberId> + '_ {
         self.lowest.iter().map(|(_, id)| *id)
     }
@@ -64,7 +63,7 @@ impl Sketch {
         self.has_changed |= self.lowest.extract_if(.., |(_, id)| gone(id)).count() > 0;
     }
 
-    /// Its secret, where it changed since the last call.
+    /// Returns the ranking secret if the sketch has changed since the last call.
     pub(super) fn take_change(&mut self) -> Option<Ranker> {
         std::mem::take(&mut self.has_changed).then_some(self.ranker)
     }

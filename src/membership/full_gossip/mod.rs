@@ -1,23 +1,24 @@
-//! The `full-gossip` overlay: everybody knows everybody, and what a link lost is asked for.
+//! The `full-gossip` overlay: the origin sends to every member directly, and receivers repair
+//! losses.
 //!
-//! Source: Plumtree (Leitão et al., 2007), its eager and lazy halves, here over the whole list.
-//! In: broadcasts, signed messages, what links report. Out: the same messages, offers and requests.
-//! Holds: a broadcast is delivered once at each listed member that a chain of linked correct
-//! members joins to its origin; one origin cannot spend the share of another; all memory
-//! is bounded by the list and the bounds named here.
-//! Elsewhere: who is listed (`list`), what is delivered (`consortium`).
+//! Relaying every message to every member would waste (n - 1)(n - 2) copies when all links are up,
+//! but a member cannot know which links between other members are down. This overlay therefore
+//! combines eager and lazy push, as in Plumtree (Leitão et al., 2007). The origin sends the payload
+//! to each member that it can reach, n - 1 copies in all. Receivers then *offer* the names of the
+//! broadcasts they have, in periodic batches, to f + 1 members at a time until all have been told.
+//! A member that is missing a broadcast requests it from one holder at a time. Faulty members can
+//! withhold messages and offers can be lost, but every correct holder makes its offer to every
+//! member it can reach, and repeats it when a link comes back.
 //!
-//! Relaying every message to everybody costs (n - 1)(n - 2) copies for nothing where all links are
-//! up, and no member knows which links of others are. So the origin sends its bytes to each member
-//! that it reaches, n - 1 copies in all, and a receiver *offers* the names of what it saw: once in
-//! a while, many names in one message, to f + 1 members at a time in turn, until all were told. A
-//! member that lacks a name asks one holder at a time. Faulty members withhold and offers get lost,
-//! but each correct holder makes its offer to each member that it reaches, and again when a link
-//! comes back.
+//! Duplicate detection is in memory, so a member may deliver a broadcast again after a restart. If
+//! an origin signs two payloads with the same counter, either may be delivered. Payloads must
+//! therefore be verifiable on their own, as certificates are.
 //!
-//! Delivery is once for as long as a member runs; after a restart it may see again what was said
-//! before. An origin that signs two contents under one counter is heard with either. So what is
-//! delivered must prove itself, as certificates do.
+//! Invariants:
+//! - A broadcast is delivered once at every listed member that is connected to the origin by a path
+//!   of correct members.
+//! - One origin cannot use up another origin's rate limit.
+//! - Memory is bounded by the size of the list and the limits in this module.
 
 pub(super) mod seen;
 pub(super) mod store;
@@ -41,52 +42,54 @@ use crate::committee::{MemberId, Sizes};
 use crate::crypto::PublicKey;
 use crate::machine::{Span, Time};
 
-/// The registry's entry.
+/// This overlay's entry in the registry.
 pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
     name: "full-gossip",
     about: "everybody is sent to directly, what links lose is repaired; for up to 256 members",
     make: |setup| Box::new(FullGossip::new(&setup)),
 };
 
-/// Names in one offer or request, at most: what one member may make us ask for at a time.
+/// The maximum number of names in an offer or request. It equals the number of outstanding requests
+/// that one member can cause.
 const NAMES_MAX: usize = wants::WANTS_MAX;
 
-/// The only timer: offers and requests that are due.
+/// The only timer. It triggers a round of offers and overdue requests.
 const TICK: u64 = 0;
-/// The shortest time between two rounds of offers; members differ by up to [`TICK_SPREAD_MS`].
+/// The minimum interval between rounds. Each member adds a random amount up to [`TICK_SPREAD_MS`].
 const TICK_MS: u64 = 75;
 const TICK_SPREAD_MS: u64 = 50;
 
-/// What we broadcast: half of what others take from us, so that jitter drops nothing.
+/// The rate limit for our own broadcasts. It is half of what peers accept, so that network jitter
+/// cannot cause drops.
 const OWN_SHARE: Share = Share {
     messages: 256,
     bytes: 4 << 20,
 };
-/// What is taken from one origin, whoever relays it. Beyond it its messages are dropped for good.
+/// The rate limit per origin, regardless of who relays. Excess broadcasts are dropped permanently.
 const ORIGIN_SHARE: Share = Share {
     messages: 512,
     bytes: 8 << 20,
 };
-/// What is read from one link before any signature is checked. Beyond it bytes are dropped.
+/// The rate limit per link, applied before any signature is verified.
 const LINK_SHARE: Share = Share {
     messages: 2048,
     bytes: 32 << 20,
 };
-/// What one member gets for its requests. Beyond it they are not answered.
+/// The rate limit for responses to one member's requests. Excess requests are ignored.
 const SERVED_SHARE: Share = Share {
     messages: 512,
     bytes: 8 << 20,
 };
 
-/// What we know of a listed member.
+/// The state kept for each listed member.
 #[derive(Debug)]
 struct Peer {
     identity: PublicKey,
     is_up: bool,
     is_suspected: bool,
-    /// It was told of what is kept below this place.
+    /// The peer has been offered all stored messages before this position.
     told: u64,
-    /// Our own messages below this place may not have reached it, so they are offered too.
+    /// The peer may have missed our own broadcasts before this position, so we offer those too.
     own_until: u64,
     seen: Seen,
     of_link: Budget,
@@ -112,19 +115,19 @@ impl Peer {
     }
 }
 
-/// See the module's head.
+/// The state of the overlay at one member.
 struct FullGossip {
     me: MemberId,
     seal: Seal,
-    /// The last one used.
+    /// The counter of our latest broadcast.
     counter: u64,
     own: Budget,
     peers: BTreeMap<MemberId, Peer>,
     store: Store,
     wants: Wants,
-    /// Who was told last: the turn goes round by ids.
+    /// The member that received the last offer. Offers go round-robin in order of id.
     turn: MemberId,
-    /// The time between rounds, and whether the timer runs.
+    /// The interval between rounds, and whether the timer is armed.
     tick: (Span, bool),
     stats: OverlayStats,
 }
@@ -167,10 +170,10 @@ impl FullGossip {
 
     fn reachable(&mut self, id: MemberId, is_up: bool, out: &mut Vec<OverlayOutput>) {
         let Some(peer) = self.peers.get_mut(&id) else {
-            return; // not listed: an overlay never widens the list
+            return; // an overlay never adds members to the list
         };
         if is_up {
-            // What went over the old link may be lost.
+            // Messages sent over the previous link may have been lost, so offer them again.
             peer.told = self.store.first();
             peer.own_until = self.store.end();
         }
@@ -220,15 +223,16 @@ impl FullGossip {
         let origin = envelope.origin;
         let is_payload = envelope.kind == Kind::Payload;
         if (is_payload && origin == self.me) || (!is_payload && origin != from) {
-            // Our own come back from nobody, offers and requests go one step.
+            // A correct member neither echoes our broadcasts nor relays offers and requests.
             self.stats.refused += 1;
             return self.fault(now, from, OverlayFaultKind::BadMessage, out);
         }
         let Some(maker) = self.peers.get(&origin) else {
-            self.stats.refused += 1; // its sender may know a newer list
+            self.stats.refused += 1; // not a fault: the sender may have a newer list
             return;
         };
-        // Who left the list and came back has an empty window, and what it said before is kept.
+        // Check the store as well, because a member that left the list and rejoined has an empty
+        // window while its earlier broadcasts may still be stored.
         let name = (origin, envelope.counter);
         let is_known = !maker.seen.is_fresh(envelope.counter) || self.store.get(&name).is_some();
         if is_payload && is_known {
@@ -252,7 +256,7 @@ impl FullGossip {
         }
     }
 
-    /// A listed origin's broadcast that was not seen; its signature holds.
+    /// Delivers and stores a new, verified broadcast from a listed origin.
     fn payload(
         &mut self,
         now: Time,
@@ -268,7 +272,7 @@ impl FullGossip {
         let fits = maker.of_origin.take(now, bytes.len(), ORIGIN_SHARE);
         self.wants.settle(&name);
         if !fits {
-            // It stays marked: else others would offer it for as long as they keep it.
+            // The counter stays marked as seen, or we would request it on every offer.
             self.stats.dropped += 1;
             return self.fault(now, origin, OverlayFaultKind::Flood, out);
         }
@@ -281,7 +285,7 @@ impl FullGossip {
         self.arm(out);
     }
 
-    /// Another member keeps these.
+    /// Handles an offer by requesting the broadcasts that we are missing.
     fn offered(
         &mut self,
         now: Time,
@@ -294,7 +298,7 @@ impl FullGossip {
             let origin = self.peers.get(&name.0);
             let is_fresh = origin.is_some_and(|origin| origin.seen.is_fresh(name.1));
             if !is_fresh || self.store.get(&name).is_some() {
-                continue; // seen, too old, our own, or not listed
+                continue; // already seen, too old, our own, or from an unlisted origin
             }
             match self.wants.offer(now, name, from) {
                 Offer::Ask => asks.push(name),
@@ -306,11 +310,11 @@ impl FullGossip {
         self.arm(out);
     }
 
-    /// Another member lacks these.
+    /// Handles a request by sending the named broadcasts.
     fn serve(&mut self, now: Time, to: MemberId, names: &[Name], out: &mut Vec<OverlayOutput>) {
         for name in names {
             let (Some(bytes), Some(peer)) = (self.store.get(name), self.peers.get_mut(&to)) else {
-                continue; // forgotten since
+                continue; // no longer stored
             };
             let bytes = bytes.clone();
             if peer.of_served.take(now, bytes.len(), SERVED_SHARE) {
@@ -321,8 +325,8 @@ impl FullGossip {
         }
     }
 
-    /// One round: the next f + 1 members are told what they were not told yet, and what did not
-    /// come is asked of others.
+    /// Sends offers to the next f + 1 members that need them, and retries overdue requests with
+    /// other holders.
     fn round(&mut self, now: Time, out: &mut Vec<OverlayOutput>) {
         let behind = |peer: &Peer| peer.is_up && peer.told < self.store.end();
         let after = |id: &MemberId| (*id <= self.turn, *id);
@@ -349,7 +353,7 @@ impl FullGossip {
         self.arm(out);
     }
 
-    /// The names that `to` was not told of yet, and from now on was.
+    /// Returns the next names to offer to `to`, and records them as offered.
     fn untold(&mut self, to: MemberId) -> Vec<Name> {
         let peer = self
             .peers
@@ -369,7 +373,7 @@ impl FullGossip {
         names
     }
 
-    /// Sends an offer or a request; nothing for no names.
+    /// Sends an offer or request, unless `names` is empty.
     fn name(&mut self, kind: Kind, to: MemberId, names: &[Name], out: &mut Vec<OverlayOutput>) {
         if !names.is_empty() {
             let content = Bytes::from(codec::encode(&names));
@@ -379,7 +383,8 @@ impl FullGossip {
     }
 
     fn close(&mut self, kind: Kind, content: Bytes) -> Envelope {
-        // Offers and requests are never looked up by counter, so only broadcasts use it up.
+        // Only broadcasts consume a counter, because offers and requests are never looked up by
+        // one.
         if kind == Kind::Payload {
             self.counter = self.counter.saturating_add(1);
         }
@@ -399,7 +404,7 @@ impl FullGossip {
         self.peers.iter().filter(|(_, peer)| peer.is_up).map(id)
     }
 
-    /// Arms the timer if a round has something to do.
+    /// Arms the timer if the next round has work to do.
     fn arm(&mut self, out: &mut Vec<OverlayOutput>) {
         let end = self.store.end();
         let is_behind = self.peers.values().any(|p| p.is_up && p.told < end);

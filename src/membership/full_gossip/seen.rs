@@ -1,25 +1,24 @@
-//! Which counters of an origin were seen: a window that slides with the highest.
+//! Detects duplicate broadcasts from one origin in constant memory.
 //!
-//! Source: the anti-replay window of IPsec (RFC 4303, 3.4.3).
-//! In: counters whose signature holds. Out: fresh, repeated or too old.
-//! Holds: a counter is fresh once; the memory is fixed, whatever an origin sends.
-//! Elsewhere: signatures (`envelope`).
+//! This is the sliding anti-replay window of IPsec (RFC 4303, section 3.4.3). Each counter is fresh
+//! at most once. Mark a counter only after verifying its signature, because marking moves the
+//! window.
 
-/// Counters below the highest that are told apart; what is older counts as repeated.
+/// The size of the window. Counters below the window count as duplicates.
 pub(super) const SEEN_COUNTERS_MAX: u64 = 1024;
 
 const WORDS: usize = (SEEN_COUNTERS_MAX / 64) as usize;
 
-/// The window of one origin.
+/// The anti-replay window for one origin.
 #[derive(Clone, Debug, Default)]
 pub(in crate::membership) struct Seen {
     highest: u64,
-    /// Bit `counter % 1024` stands for a counter in the window.
+    /// Bit `counter % 1024` is set if that counter in the window has been seen.
     bits: [u64; WORDS],
 }
 
 impl Seen {
-    /// Whether `counter` was not marked and is not below the window; 0 never is fresh.
+    /// Returns whether `counter` is unseen and not below the window. Counter 0 is never fresh.
     pub(in crate::membership) fn is_fresh(&self, counter: u64) -> bool {
         if counter > self.highest {
             return true;
@@ -28,11 +27,11 @@ impl Seen {
         is_inside && !self.bit(counter)
     }
 
-    /// Marks a fresh counter; the window slides up to it.
+    /// Marks a fresh counter as seen, advancing the window if necessary.
     pub(in crate::membership) fn mark(&mut self, counter: u64) {
         assert!(self.is_fresh(counter), "a counter is marked once");
         if counter > self.highest {
-            // What enters the window was not seen, whatever its bit said of an older counter.
+            // Clear the bits that are reused for counters entering the window.
             let gap = (counter - self.highest).min(SEEN_COUNTERS_MAX);
             for entering in counter - gap + 1..=counter {
                 self.set(entering, false);

@@ -1,8 +1,7 @@
-//! Keeps the newest messages for members that missed them.
+//! Retains recent broadcasts, so that members that missed them can request them.
 //!
-//! In: checked envelopes in the order of arrival. Out: envelopes by name or by place.
-//! Holds: at most [`STORE_MESSAGES_MAX`] messages of [`STORE_BYTES_MAX`] bytes in all; when full
-//! the oldest goes. Elsewhere: who was told of what (`full_gossip`).
+//! The store is limited to [`STORE_MESSAGES_MAX`] messages and [`STORE_BYTES_MAX`] bytes. When it
+//! is full, the oldest message is evicted.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,23 +10,23 @@ use bytes::Bytes;
 use super::super::envelope::Name;
 use crate::committee::MemberId;
 
-/// Messages that are kept; the oldest is forgotten first.
+/// The maximum number of stored messages.
 pub(super) const STORE_MESSAGES_MAX: usize = 1024;
-/// Bytes of the messages that are kept; the oldest is forgotten first.
+/// The maximum total size of the stored messages.
 pub(super) const STORE_BYTES_MAX: usize = 16 << 20;
 
-/// One kept message.
+/// A stored broadcast.
 #[derive(Clone, Debug)]
 pub(in crate::membership) struct Kept {
-    /// Its name.
+    /// The broadcast's origin and counter.
     pub(in crate::membership) name: Name,
-    /// Whose link brought it; ourselves for our own.
+    /// The peer that sent it to us, or this member for our own broadcasts.
     pub(in crate::membership) from: MemberId,
-    /// As it goes over a link.
+    /// The encoded message, ready to send.
     pub(in crate::membership) bytes: Bytes,
 }
 
-/// The kept messages; each has a place that counts every message there ever was.
+/// Verified broadcasts in order of arrival. Each has a position, which is never reused.
 #[derive(Debug, Default)]
 pub(in crate::membership) struct Store {
     kept: VecDeque<Kept>,
@@ -37,17 +36,17 @@ pub(in crate::membership) struct Store {
 }
 
 impl Store {
-    /// The place of the oldest that is kept.
+    /// Returns the position of the oldest stored message.
     pub(in crate::membership) fn first(&self) -> u64 {
         self.first
     }
 
-    /// The place of the next message.
+    /// Returns the position that the next message will get.
     pub(in crate::membership) fn end(&self) -> u64 {
         self.first + self.kept.len() as u64
     }
 
-    /// Keeps a message that is not kept yet.
+    /// Stores a message, which must not be stored already.
     pub(in crate::membership) fn push(&mut self, kept: Kept) {
         let before = self.places.insert(kept.name, self.end());
         assert!(before.is_none(), "a message is kept once");
@@ -63,13 +62,13 @@ impl Store {
         }
     }
 
-    /// The bytes of a message, if it is kept.
+    /// Returns the encoded message, if it is stored.
     pub(in crate::membership) fn get(&self, name: &Name) -> Option<&Bytes> {
         let place = *self.places.get(name)?;
         self.at(place).map(|kept| &kept.bytes)
     }
 
-    /// The messages from `place` on, each with its place.
+    /// Iterates over the messages from position `place` onwards, each with its position.
     pub(in crate::membership) fn since(&self, place: u64) -> impl Iterator<Item = (u64, &Kept)> {
         let skipped = place.saturating_sub(self.first);
         let places = (self.first..).zip(&self.kept);

@@ -1,8 +1,9 @@
-//! Asks for messages that others hold and this member lacks, one holder at a time.
+//! Tracks offered broadcasts that this member is missing, and requests each from one holder at a
+//! time.
 //!
-//! Source: Plumtree (Leitão et al., 2007), its lazy half. In: offers. Out: whom to ask for what.
-//! Holds: at most [`WANTS_MAX`] names charged to the member that offered them first; a name is
-//! dropped when every holder was asked. Elsewhere: what is kept (`store`).
+//! This is the lazy half of Plumtree (Leitão et al., 2007). Each entry is charged to the member
+//! that offered it first, up to [`WANTS_MAX`] per member, so false offers cannot crowd out real
+//! ones. An entry is dropped once every holder has been asked.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,51 +11,52 @@ use super::super::envelope::Name;
 use crate::committee::MemberId;
 use crate::machine::{Span, Time};
 
-/// Names that one member may make us ask for at a time; further offers of it are dropped.
+/// The maximum number of outstanding requests that one member can cause. Its further offers are
+/// dropped.
 pub(super) const WANTS_MAX: usize = 64;
 
-/// How long a holder has to answer before the next one is asked.
+/// How long to wait for a holder's response before asking the next holder.
 pub(super) const ASK_AGAIN: Span = Span::from_ms(300);
 
-/// One message that we lack.
+/// A missing broadcast.
 #[derive(Debug)]
 struct Want {
-    /// Who offered it first.
+    /// The member that offered it first.
     charged: MemberId,
     asked: Time,
-    /// Those who offered it later and were not asked yet, each once.
+    /// The other members that offered it and have not been asked yet.
     others: VecDeque<MemberId>,
 }
 
-/// The messages that we lack.
+/// The broadcasts that we have requested and not yet received.
 #[derive(Debug, Default)]
 pub(super) struct Wants {
     wants: BTreeMap<Name, Want>,
-    /// Names charged to each member.
+    /// The number of entries charged to each member.
     charges: BTreeMap<MemberId, usize>,
 }
 
-/// What becomes of an offer.
+/// How to react to an offer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Offer {
-    /// Ask the one who offers, now.
+    /// Request the broadcast from the offering member now.
     Ask,
-    /// Another was asked already.
+    /// Wait, because another holder has already been asked.
     Later,
-    /// It has offered too much at a time.
+    /// Drop the offer, because the member has reached its limit.
     Full,
 }
 
 impl Wants {
-    /// Whether nothing is lacking.
+    /// Returns whether no request is outstanding.
     pub(super) fn is_empty(&self) -> bool {
         self.wants.is_empty()
     }
 
-    /// Takes the offer of a message that was not seen.
+    /// Records an offer of a broadcast that we have not seen.
     pub(super) fn offer(&mut self, now: Time, name: Name, from: MemberId) -> Offer {
         if let Some(want) = self.wants.get_mut(&name) {
-            // Each listed member stands here once at most: the list bounds it.
+            // A member appears at most once, so the membership list bounds this queue.
             if want.charged != from && !want.others.contains(&from) {
                 want.others.push_back(from);
             }
@@ -74,14 +76,15 @@ impl Wants {
         Offer::Ask
     }
 
-    /// The message came, or is wanted no more.
+    /// Removes the entry for a broadcast that has arrived or is no longer wanted.
     pub(super) fn settle(&mut self, name: &Name) {
         if let Some(want) = self.wants.remove(name) {
             self.uncharge(want.charged);
         }
     }
 
-    /// Whom to ask now instead of those who did not answer; `is_up` says who is reached.
+    /// Moves each timed-out request to the next holder for which `is_up` is true, and returns the
+    /// new requests grouped by holder.
     pub(super) fn overdue(
         &mut self,
         now: Time,
@@ -109,7 +112,7 @@ impl Wants {
         asks
     }
 
-    /// Forgets all: the list of members changed.
+    /// Drops all entries. Called when the membership list changes.
     pub(super) fn clear(&mut self) {
         self.wants.clear();
         self.charges.clear();

@@ -1,13 +1,16 @@
-//! The `hyparview` overlay: a few neighbours, some more in reserve, and Plumtree over them.
+//! The `hyparview` overlay: HyParView membership (Leitão et al., 2007, section 4) with Plumtree
+//! broadcast.
 //!
-//! Source: HyParView (Leitão et al., 2007), section 4. In: joins, requests, shuffles, beats, what
-//! links report. Out: the same messages, and neighbours. Holds: the views hold known peers only,
-//! none twice; both ends come to agree on an edge; an observer never takes a member's place.
-//! Elsewhere: broadcast (`plumtree`), `docs/internals/trees.md`.
+//! Each member has a small *active view* of neighbours, and a larger *passive view* from which it
+//! replaces neighbours that fail. Unlike in the paper, a member whose passive view is exhausted
+//! draws from the certified list. Also, an edge created by an urgent request is never evicted, and
+//! the view grows instead. This stops members that can reach only a few peers from evicting each
+//! other forever. See `docs/internals/trees.md`.
 //!
-//! Unlike the paper, a member whose reserve is used up draws from the certified list, and an edge
-//! that was asked for urgently is not evicted: a view grows instead. So members that can reach few
-//! others do not evict each other for ever.
+//! Invariants:
+//! - The views contain only known peers, without duplicates.
+//! - Both ends of an edge eventually agree that it exists.
+//! - An observer never evicts a member from an active view.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +22,7 @@ use crate::blocks::codec;
 use crate::committee::MemberId;
 use crate::machine::{Span, Time};
 
-/// The registry's entry.
+/// This overlay's entry in the registry.
 pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
     name: "hyparview",
     about: "five neighbours each, and one copy of a broadcast for each member; for many observers",
@@ -39,24 +42,25 @@ const PASSIVE: OverlayParameter = OverlayParameter {
     range: 1..=256,
 };
 
-/// Neighbours of a view that had to grow; further requests are refused.
+/// The limit to which an active view can grow. Further requests are rejected.
 const NEIGHBOURS_MAX: usize = 128;
-/// Steps of a walk: the paper's ARWL.
+/// The length of a random walk (the paper's ARWL).
 const WALK: u8 = 6;
-/// With so many steps left a newcomer enters the reserve: the paper's PRWL.
+/// A newcomer enters a passive view when its walk has this many steps left (the paper's PRWL).
 const RESERVE_AT: u8 = 3;
-/// Neighbours and peers of the reserve in a shuffle: the paper's ka and kp.
+/// The numbers of active and passive peers in a shuffle (the paper's ka and kp).
 const SHUFFLED: (usize, usize) = (3, 4);
-/// Bytes of a message: a shuffle is the longest.
+/// The size of the largest message, which is a shuffle.
 const MESSAGE_BYTES_MAX: usize = 13 + 32 * (1 + SHUFFLED.0 + SHUFFLED.1);
-/// Requests after a loss before the next round is waited for.
+/// How many neighbour requests we make after a loss before waiting for the next round.
 const TRIES_MAX: usize = 32;
-/// How long a request waits for its answer.
+/// The timeout for a neighbour request.
 const PATIENCE: Span = Span::from_ms(2_000);
-/// A neighbour is expelled whose answers to beats lag by so many rounds and by so long.
+/// A neighbour is dropped when its heartbeat acknowledgements lag by both this many rounds and this
+/// much time.
 const LAG_MAX: (u64, Span) = (4, Span::from_ms(10_000));
 
-/// An overlay that was told nothing.
+/// Creates the overlay with default parameters.
 pub(crate) fn make(setup: &OverlaySetup) -> Plumtree {
     Plumtree::new(PLUGIN.name, setup, |_| {
         Box::new(HyParView {
@@ -68,27 +72,28 @@ pub(crate) fn make(setup: &OverlaySetup) -> Plumtree {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Message {
-    /// Take me, and send word of me on walks.
+    /// Asks to become a neighbour and to be announced on random walks.
     Join,
-    /// A newcomer, and the steps that are left.
+    /// Announces a newcomer, with the number of steps left in the walk.
     ForwardJoin(MemberId, u8),
-    /// Take me if there is room; urgently, make room.
+    /// Asks to become a neighbour. An urgent request is accepted even if the view is full.
     Ask { is_urgent: bool },
-    /// We are neighbours.
+    /// The sender has added the receiver as a neighbour.
     Accept { is_urgent: bool },
-    /// There is no room.
+    /// The sender's active view is full.
     Refuse,
-    /// We are neighbours no more.
+    /// The sender has removed the receiver as a neighbour.
     Disconnect { is_leaving: bool },
-    /// Peers for the reserve of whoever ends the walk; the first began it.
+    /// The steps left in a walk, and peers for the passive view of the member at its end. The first
+    /// peer started the walk.
     Shuffle(u8, Vec<MemberId>),
-    /// Peers in return.
+    /// The peers returned in exchange for a shuffle.
     Shuffled(Vec<MemberId>),
-    /// Its sender's round, and the last round of the receiver that it has read.
+    /// A heartbeat with the sender's round and the last round that it has read from the receiver.
     Beat { round: u64, read: u64 },
 }
 
-/// Why a neighbour went.
+/// The reason why a neighbour was removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
     Failed,
@@ -97,7 +102,7 @@ enum Cause {
     Slow,
 }
 
-/// The counter of each [`Cause`].
+/// The metric name for each [`Cause`].
 const CAUSES: [&str; 4] = [
     "neighbours_failed",
     "neighbours_evicted",
@@ -108,25 +113,25 @@ const CAUSES: [&str; 4] = [
 #[derive(Debug)]
 struct Neighbour {
     is_urgent: bool,
-    /// Its last round that we have read.
+    /// The neighbour's latest round that we have read.
     read: u64,
-    /// Our last round that it has read.
+    /// Our latest round that the neighbour has acknowledged.
     answered: u64,
 }
 
-/// See the module's head.
+/// The HyParView state of one member.
 #[derive(Debug, Default)]
 struct HyParView {
-    /// Of the active view and of the reserve.
+    /// The target sizes of the active and passive views.
     sizes: (usize, usize),
     active: BTreeMap<MemberId, Neighbour>,
     passive: Vec<MemberId>,
-    /// Requests under way, and until when; each holds a place in the active view.
+    /// Outstanding requests and their deadlines. Each reserves a place in the active view.
     asked: BTreeMap<MemberId, Time>,
-    /// Who had no room, since the last round.
+    /// The peers that rejected a request in this round.
     refused: Vec<MemberId>,
     tries: usize,
-    /// What went out in the last shuffle, and so makes room first.
+    /// The peers sent in the last shuffle, which are evicted from the passive view first.
     shuffled: Vec<MemberId>,
     round: u64,
     has_joined: bool,
@@ -135,7 +140,7 @@ struct HyParView {
 }
 
 impl HyParView {
-    /// Asks for neighbours until the view is full or the tries are used up.
+    /// Sends neighbour requests until the active view is full or no tries are left.
     fn fill(&mut self, post: &mut Post) {
         while self.tries > 0 && self.active.len() + self.asked.len() < self.sizes.0 {
             let is_alone = self.active.is_empty();
@@ -157,7 +162,7 @@ impl HyParView {
 
     fn candidate(&self, post: &mut Post) -> Option<MemberId> {
         let is_free = |id: &MemberId| !self.active.contains_key(id) && !self.asked.contains_key(id);
-        // Nobody refuses one who is alone.
+        // A member without neighbours asks urgently, so earlier rejections do not matter.
         let fits = |id: &_| is_free(id) && (self.is_alone() || !self.refused.contains(id));
         let reserve = self.passive.iter().copied();
         let reserve = reserve.filter(|id| fits(id) && post.is_reached(id));
@@ -173,7 +178,7 @@ impl HyParView {
         post.send(id, Part::Mesh, request);
     }
 
-    /// Takes `id` as a neighbour and tells it so, or refuses; whether it did.
+    /// Tries to add `id` as a neighbour and sends it the result. Returns whether it was added.
     fn accept(&mut self, id: MemberId, is_urgent: bool, post: &mut Post) -> bool {
         let has_room = self.add(id, is_urgent, post);
         let answer = match has_room {
@@ -184,7 +189,8 @@ impl HyParView {
         has_room
     }
 
-    /// Puts `id` into the active view, for another where that is full; whether it is there.
+    /// Adds `id` to the active view, evicting another neighbour if necessary. Returns whether `id`
+    /// is now in the view.
     fn add(&mut self, id: MemberId, is_urgent: bool, post: &mut Post) -> bool {
         self.asked.remove(&id);
         if let Some(neighbour) = self.active.get_mut(&id) {
@@ -214,7 +220,7 @@ impl HyParView {
         true
     }
 
-    /// Drops a neighbour and tells it so.
+    /// Removes a neighbour and notifies it.
     fn part(&mut self, id: MemberId, cause: Cause, post: &mut Post) {
         post.send(id, Part::Mesh, &Message::Disconnect { is_leaving: false });
         self.remove(id, cause, post);
@@ -232,7 +238,7 @@ impl HyParView {
         }
     }
 
-    /// Puts `ids` into the reserve; of those that are there, `sent` make room first.
+    /// Adds `ids` to the passive view. If it is full, the peers in `sent` are evicted first.
     fn reserve(&mut self, ids: &[MemberId], sent: &[MemberId], post: &mut Post) {
         for id in ids {
             if self.passive.contains(id) || self.active.contains_key(id) || !post.is_reached(id) {
@@ -247,7 +253,7 @@ impl HyParView {
         }
     }
 
-    /// The next step of a walk; none where it ends here.
+    /// Returns the next hop of a random walk, or `None` if the walk ends here.
     fn onwards(&self, left: u8, but: [MemberId; 2], post: &mut Post) -> Option<MemberId> {
         let others = self.active.keys().filter(|id| !but.contains(id));
         post.one(others.copied().collect()).filter(|_| left > 0)
@@ -268,7 +274,8 @@ impl HyParView {
         }
         match self.onwards(left, [from, newcomer], post) {
             Some(next) => post.send(next, Part::Mesh, &Message::ForwardJoin(newcomer, left - 1)),
-            // A walk that is stuck is still near the newcomer: its edge would close a triangle.
+            // A walk that is stuck early is still near the newcomer, so an edge would only form a
+            // triangle.
             None if left > 0 => {}
             None if post.is_reached(&newcomer) && !self.active.contains_key(&newcomer) => {
                 self.accept(newcomer, false, post);
@@ -300,7 +307,7 @@ impl HyParView {
         }
     }
 
-    /// Expels neighbours that do not read, and beats to the others.
+    /// Drops neighbours that have stopped reading, and sends heartbeats to the rest.
     fn beat(&mut self, post: &mut Post) {
         let lag_max = LAG_MAX.0.max(LAG_MAX.1.0 / post.period.0);
         let (round, active) = (self.round, self.active.iter());
@@ -376,7 +383,8 @@ impl Mesh for HyParView {
         }
         self.beat(post);
         self.shuffle(post);
-        // Where all others are full one place may stay empty for ever: that costs one request.
+        // If all other views are full, one place may stay empty forever, so try only once per round
+        // for it.
         let is_short = self.active.len() + 1 < self.sizes.0 || self.active.is_empty();
         self.tries = if is_short { self.sizes.0 } else { 1 };
         self.fill(post);
@@ -401,7 +409,7 @@ impl Mesh for HyParView {
             self.passive.retain(|other| *other != id);
             self.remove(id, Cause::Failed, post);
         } else if self.active.contains_key(&id) {
-            // Its grafts may be lost, or all its memory: both ends begin anew.
+            // The peer may have lost grafts or restarted, so reset the edge at both ends.
             self.part(id, Cause::Failed, post);
         }
         self.tries = TRIES_MAX.min(self.tries + 1);

@@ -1,15 +1,15 @@
-//! A tree for each sender, over which every member gets one copy of each broadcast.
+//! Per-sender broadcast trees, based on Plumtree (Leitão et al., 2007, sections 3.4 to 3.6).
 //!
-//! Source: Plumtree (Leitão et al., 2007), 3.4 to 3.6. In: broadcasts, scouts, offers, grafts,
-//! prunes. Out: the same, and deliveries. Holds: a member has one parent in a tree, and leaves it
-//! before it asks another, so a payload comes twice only where a parent does not answer in time;
-//! an origin has two trees at most. Elsewhere: who is a neighbour (the mesh).
+//! The paper builds one shared tree by flooding a payload and pruning duplicates. Here each sender
+//! instead floods a *scout* of about 100 bytes, and every member adopts as its parent the neighbour
+//! whose copy arrived first. The payload follows one round trip later along the fastest paths from
+//! that sender. Members offer the names of their broadcasts over all other edges. A member that is
+//! still missing an offered broadcast after a delay pulls it, and the holder becomes its parent.
 //!
-//! The paper shares one tree, found by flooding a payload and pruning. Here a sender floods a
-//! *scout* of some 100 bytes, and each member grafts itself to the neighbour whose scout came
-//! first. The payload follows one round trip behind, along the fastest paths from that sender.
-//! Names are offered over all other edges, and who lacks one for a while pulls it, which moves it
-//! to a new parent.
+//! Invariants:
+//! - A member has one parent per tree and prunes it before grafting to another. A payload therefore
+//!   arrives twice only if a parent does not confirm the prune in time.
+//! - At most two trees are stored per origin.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,74 +27,79 @@ use crate::membership::full_gossip::seen::Seen;
 use crate::membership::full_gossip::store::{Kept, Store};
 use crate::membership::{OverlayFaultKind, OverlayOutput, OverlayReport};
 
-/// Names in one message, at most.
+/// The maximum number of broadcast names in one message.
 pub(super) const NAMES_MAX: usize = WANTS_OF_ONE_MAX;
-/// Names that are recalled to a stranger, and taken from one.
+/// The maximum number of names offered to, or accepted from, a peer that is not a neighbour.
 const RECALLED_MAX: usize = 8;
-/// A member recalls in one of so many rounds, on average.
+/// The average number of rounds between offers to a random non-neighbour.
 const RECALL_EVERY: usize = 4;
 
-/// A sender's tree is built anew with its first broadcast after so long: repairs make it deeper.
+/// The age at which a sender's next broadcast rebuilds its tree, because repairs make a tree
+/// deeper.
 const TREE_LIFE: Span = Span::from_ms(30_000);
-/// How long offers gather at the end of an edge that has the lower id.
+/// How long the end of an edge with the lower id batches its offers.
 const OFFER_AFTER: Span = Span::from_ms(150);
-/// The other end waits longer, and so mostly finds that it has nothing to offer.
+/// How long the other end batches its offers. By then it usually knows that none are needed.
 const ANSWER_AFTER: Span = Span::from_ms(500);
-/// How long a parent has to bring what another offered.
+/// How long we wait for our parent to deliver a broadcast that another neighbour has offered.
 const PULL_AFTER: Span = Span::from_ms(250);
-/// How long a graft or a prune waits for its answer.
+/// The timeout for the response to a graft or prune.
 const PATIENCE: Span = Span::from_ms(1_000);
 
-/// What we broadcast: half of what others take from us, so that jitter drops nothing.
+/// The rate limit for our own broadcasts. It is half of what peers accept, so that network jitter
+/// cannot cause drops.
 const OWN_SHARE: Share = Share {
     messages: 256,
     bytes: 4 << 20,
 };
-/// What is taken from one origin, whoever relays it. Beyond it its messages are dropped for good.
+/// The rate limit per origin, regardless of who relays. Excess broadcasts are dropped permanently.
 const ORIGIN_SHARE: Share = Share {
     messages: 512,
     bytes: 8 << 20,
 };
-/// What one neighbour gets for its grafts, and all strangers together. Beyond it, nothing.
+/// The rate limit for serving one neighbour's pulls. All non-neighbours together share one such
+/// limit.
 const SERVED_SHARE: Share = ORIGIN_SHARE;
 
-/// What goes one step. A tree is named by any broadcast in it.
+/// A control message between two peers. It identifies a tree by the name of any broadcast in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Message {
-    /// Its sender keeps these.
+    /// The sender has these broadcasts.
     Offer(Vec<Name>),
-    /// Send each of these, and from now on what its tree brings above the counter beside it.
+    /// Requests each named broadcast, and all future ones in its tree above the paired counter.
     Graft(Vec<(Name, u64)>),
-    /// The answer to a scout: send this tree from its beginning.
+    /// The reply to a scout. Requests all broadcasts of this tree from its start.
     Adopt(Name),
-    /// Send no more of this tree.
+    /// Asks the receiver to stop sending this tree's broadcasts.
     Prune(Name),
-    /// Nothing of this tree follows.
+    /// Confirms a prune: no more broadcasts of this tree will follow.
     Pruned(Name),
 }
 
-/// The edges over which an origin's broadcasts come and go, from one counter up to the next tree.
+/// Our edges in one tree, which carries an origin's broadcasts from counter `first` until its next
+/// tree starts.
 #[derive(Debug, Default)]
 struct Tree {
     first: u64,
     parent: Option<MemberId>,
-    /// Until then what the parent offers may be under way already, since it was adopted.
+    /// Until this time, broadcasts that the new parent offers may already be in flight, so we do
+    /// not pull them.
     adopting: Time,
-    /// The parent that was pruned and has not answered, and until when it may.
+    /// The former parent whose prune is not yet confirmed, and the deadline for that.
     leaving: Option<(MemberId, Time)>,
-    /// Each with the counter above which it is sent to.
+    /// Each child, with the counter above which it receives broadcasts.
     children: Vec<(MemberId, u64)>,
 }
 
-/// What is known of a member that broadcasts.
+/// The state kept for each member that broadcasts.
 #[derive(Debug, Default)]
 struct Origin {
     seen: Seen,
-    /// The highest counter that was seen.
+    /// The highest counter seen.
     highest: u64,
     budget: Budget,
     newer: Tree,
-    /// For what is still under way when a scout comes.
+    /// The previous tree, for broadcasts that are still in flight when a new scout arrives.
     older: Tree,
 }
 
@@ -119,28 +124,30 @@ impl Origin {
 
 #[derive(Debug, Default)]
 struct Neighbour {
-    /// What it may lack; at [`NAMES_MAX`] they are offered at once.
+    /// The broadcasts that the neighbour may be missing. They are offered early if there are
+    /// [`NAMES_MAX`].
     untold: Vec<Name>,
-    /// When they are offered.
+    /// When to send the next offer.
     due: Time,
 }
 
-/// See the module's head.
+/// This member's position in every sender's tree, and the broadcasts stored for repairs.
 #[derive(Debug, Default)]
 pub(super) struct Forest {
-    /// The last one used.
+    /// The counter of our latest broadcast.
     counter: u64,
-    /// When our own tree was built.
+    /// When we last built our own tree.
     planted: Option<Time>,
     origins: BTreeMap<MemberId, Origin>,
     neighbours: BTreeMap<MemberId, Neighbour>,
     store: Store,
     wants: Wants,
-    /// Nothing is due before.
+    /// The earliest time at which an offer or pull is due.
     due: Option<Time>,
-    /// The end of the store one round ago.
+    /// The store's end position one round ago.
     settled: u64,
-    /// What each neighbour got. It outlives the edge, or a new one would be a new share.
+    /// The rate limiter for each neighbour's pulls. It outlives the edge, so that reconnecting does
+    /// not reset it.
     served: BTreeMap<MemberId, Budget>,
     served_to_strangers: Budget,
     has_proof_of_split: bool,
@@ -159,12 +166,13 @@ impl Forest {
         self.neighbours.contains_key(id)
     }
 
-    /// When [`Forest::tick`] has something to do.
+    /// Returns when [`Forest::tick`] next has work to do.
     pub(super) fn due(&self) -> Option<Time> {
         self.due
     }
 
-    /// Whether the last payload had to be pulled from a stranger.
+    /// Returns and clears the flag that the last payload was pulled from a non-neighbour, which
+    /// suggests that the mesh is partitioned.
     pub(super) fn take_proof_of_split(&mut self) -> bool {
         std::mem::take(&mut self.has_proof_of_split)
     }
@@ -185,7 +193,7 @@ impl Forest {
         self.served.retain(|id, _| post.is_known(id));
     }
 
-    /// Takes the neighbours that came and went.
+    /// Applies the mesh's changes to the set of neighbours.
     pub(super) fn follow(&mut self, post: &mut Post) {
         for (id, has_come) in std::mem::take(&mut post.changes) {
             if !has_come {
@@ -224,7 +232,7 @@ impl Forest {
         self.pass_on((me, counter), me, frame, post);
     }
 
-    /// Takes a scout; false for bytes that are none.
+    /// Handles a scout. Returns false if it is malformed.
     pub(super) fn scouted(
         &mut self,
         from: MemberId,
@@ -238,7 +246,8 @@ impl Forest {
         };
         let name = (scout.origin, scout.counter);
         let known = self.origins.get(&name.0);
-        // One scout at a time: each costs every member a signature.
+        // Limit how often an origin can scout, because each scout costs every member a signature
+        // check.
         let is_next = |tree: &Tree| name.1 > tree.first && tree.adopting <= post.now;
         let is_new = known.is_none_or(|origin| is_next(&origin.newer));
         let is_asked = (self.wants.get_mut(&name)).is_some_and(|want| want.asked.is_some());
@@ -255,7 +264,7 @@ impl Forest {
         true
     }
 
-    /// Takes a broadcast; false for bytes that are none.
+    /// Handles a broadcast. Returns false if it is malformed.
     pub(super) fn payload(
         &mut self,
         from: MemberId,
@@ -279,7 +288,7 @@ impl Forest {
         if !post.holds(from, &envelope) {
             return true;
         }
-        // It is marked even beyond the share: else others would offer it while they keep it.
+        // Mark it even if the rate limit drops it, or we would pull it again on every offer.
         let origin = self.origin(name.0);
         origin.seen.mark(name.1);
         origin.highest = origin.highest.max(name.1);
@@ -298,7 +307,7 @@ impl Forest {
         true
     }
 
-    /// Takes what `from` signed; false for bytes that no correct member sends.
+    /// Handles a control message signed by `from`. Returns false if it is malformed.
     pub(super) fn hear(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool {
         match codec::decode(body, 12 + 48 * NAMES_MAX) {
             Ok(Message::Offer(names)) if names.len() > NAMES_MAX => return false,
@@ -340,7 +349,7 @@ impl Forest {
         let mut moved = BTreeSet::new();
         for name in self.wants.due(post.now).0 {
             if let Some(holder) = self.pull(name, &mut moved, post) {
-                // The new parent may still await what the old one has brought.
+                // The new parent may be behind the old one, so tell it which counters to skip.
                 let above = self.origin(name.0).highest;
                 grafts.entry(holder).or_default().push((name, above));
             }
@@ -355,7 +364,8 @@ impl Forest {
         self.due = waiting.map(|neighbour| neighbour.due).chain(pulls).min();
     }
 
-    /// Offers a random stranger what everybody should have by now: a split mesh shows so.
+    /// Occasionally offers a random non-neighbour some broadcasts that everyone should have by now.
+    /// If it pulls one, the mesh was partitioned.
     pub(super) fn recall(&mut self, post: &mut Post) {
         let end = std::mem::replace(&mut self.settled, self.store.end());
         let kept = self.store.since(end.saturating_sub(RECALLED_MAX as u64));
@@ -375,7 +385,8 @@ impl Forest {
         }
     }
 
-    /// Keeps a new broadcast, sends it to the children and notes it for the other neighbours.
+    /// Stores a new broadcast, sends it to our children, and queues offers for the other
+    /// neighbours.
     fn pass_on(&mut self, name: Name, from: MemberId, bytes: Bytes, post: &mut Post) {
         let children = self.origin(name.0).tree(name.1).children.clone();
         for (id, neighbour) in &mut self.neighbours {
@@ -408,7 +419,7 @@ impl Forest {
                 neighbour.untold.retain(|name| !names.contains(name));
                 NAMES_MAX
             }
-            // Strangers are many: they never take the room that neighbours need.
+            // Reserve most of the table for neighbours, because there are many other peers.
             None if self.wants.len() < WANTS_MAX / 4 => RECALLED_MAX,
             None => 0,
         };
@@ -429,8 +440,8 @@ impl Forest {
         }
     }
 
-    /// Whom to ask for `name` now. `moved` has the origins whose parent this tick has grafted: it
-    /// is not pruned before the graft has left.
+    /// Returns the holder to ask for `name` now, if any. `moved` lists the origins that got a new
+    /// parent in this tick, which must not be pruned before the graft has been sent.
     fn pull(
         &mut self,
         name: Name,
@@ -457,7 +468,7 @@ impl Forest {
                 return None;
             }
             (Some(parent), _) => {
-                // A link keeps its order, so after the answer no payload is under way.
+                // Links preserve order, so once the prune is confirmed no payload is in flight.
                 post.send(parent, Part::Tree, &Message::Prune(name));
                 want.due = post.now + PATIENCE;
                 (tree.parent, tree.leaving) = (None, Some((parent, want.due)));
@@ -487,7 +498,7 @@ impl Forest {
         }
     }
 
-    /// Sends what is kept under `name`; whether it did.
+    /// Sends the stored broadcast `name`, and returns whether it was sent.
     fn serve(&mut self, to: MemberId, name: &Name, post: &mut Post) -> bool {
         let Some(frame) = self.store.get(name) else {
             return false;
@@ -518,14 +529,14 @@ impl Forest {
         }
     }
 
-    /// Takes a neighbour out of every tree.
+    /// Removes a neighbour from every tree.
     fn cut(&mut self, id: MemberId, now: Time) {
         self.neighbours.remove(&id);
         let origins = self.origins.values_mut();
         for tree in origins.flat_map(|origin| [&mut origin.newer, &mut origin.older]) {
             tree.children.retain(|(child, _)| *child != id);
             if tree.parent == Some(id) {
-                // Until it learns of this, it goes on sending.
+                // The old parent keeps sending until it learns that the edge is gone.
                 (tree.parent, tree.leaving) = (None, Some((id, now + PULL_AFTER)));
             }
         }
@@ -534,11 +545,13 @@ impl Forest {
     fn lacks(&self, name: &Name, post: &Post) -> bool {
         let origin = self.origins.get(&name.0);
         let is_fresh = origin.map_or(name.1 > 0, |origin| origin.seen.is_fresh(name.1));
-        // Who left the list and came back has an empty window, and what it said before is kept.
+        // Check the store as well, because a member that left the list and rejoined has an empty
+        // window while its earlier broadcasts may still be stored.
         is_fresh && name.0 != post.me && self.store.get(name).is_none()
     }
 
-    /// Takes `bytes` from the share of an origin whose signature held; whether they fit.
+    /// Charges `bytes` to an origin whose signature has been verified. Returns false if it is over
+    /// its limit.
     fn charge(
         &mut self,
         (origin, from): (MemberId, MemberId),
@@ -548,14 +561,15 @@ impl Forest {
         let budget = &mut self.origin(origin).budget;
         let fits = budget.take(post.now, bytes, ORIGIN_SHARE);
         post.stats.dropped += u64::from(!fits);
-        // Another may have saved up what the origin sent over a long time.
+        // Blame the origin only for a direct send. A relay could have saved up its messages to
+        // release them at once.
         if !fits && from == origin {
             post.fault(origin, OverlayFaultKind::Flood);
         }
         fits
     }
 
-    /// What is known of a listed member.
+    /// Returns the state for a listed origin, creating it if necessary.
     fn origin(&mut self, id: MemberId) -> &mut Origin {
         self.origins.entry(id).or_default()
     }

@@ -1,12 +1,12 @@
-//! Plumtree as an overlay: broadcasts over the few neighbours that a [`Mesh`] chooses.
+//! An overlay that broadcasts with Plumtree (Leitão et al., 2007) over the neighbours that a
+//! [`Mesh`] chooses.
 //!
-//! Source: Plumtree (Leitão et al., 2007). In: broadcasts, signed messages, what links report.
-//! Out: messages, deliveries, suspicion. Holds: only listed members broadcast; observers receive
-//! and pass on; suspicion follows the links alone, so nothing that anybody says changes it.
-//! Elsewhere: the meshes (`hyparview`, `sampling`), `docs/internals/trees.md`.
+//! `hyparview`, `brahms` and `basalt` are all this overlay with different meshes. Only listed
+//! members may broadcast, while observers receive and relay. Suspicion reflects only the state of
+//! the links, so no message can influence it. See `docs/internals/trees.md`.
 //!
-//! As on `full-gossip`, delivery is once for as long as a member runs, and what is delivered must
-//! prove itself. A broadcast that was pulled may be delivered after later ones.
+//! As with `full-gossip`, a broadcast may be delivered again after a restart, and payloads must be
+//! verifiable on their own. A broadcast that had to be pulled may be delivered after later ones.
 
 mod forest;
 mod post;
@@ -26,12 +26,12 @@ use super::{
 use crate::committee::MemberId;
 use crate::machine::{Span, Time};
 
-/// The timer of the mesh's rounds.
+/// The timer for the mesh's rounds.
 const ROUND: u64 = 0;
-/// The timer of offers and pulls that are due.
+/// The timer for offers and pulls.
 const TICK: u64 = 1;
 
-/// The time between rounds, which every mesh has.
+/// The interval between rounds, a parameter of every mesh.
 const PERIOD: OverlayParameter = OverlayParameter {
     name: "period_ms",
     about: "the time between two rounds",
@@ -39,35 +39,35 @@ const PERIOD: OverlayParameter = OverlayParameter {
     range: 20..=60_000,
 };
 
-/// Chooses neighbours, and says so by [`Post::attach`] and [`Post::detach`].
+/// A protocol that chooses neighbours and reports them with [`Post::attach`] and [`Post::detach`].
 ///
-/// Both ends of an edge come to agree on it. Every member that is named to a mesh is known to the
-/// post, but those that a message names.
+/// Both ends of an edge must eventually agree that it exists. An id passed as an argument is always
+/// a known peer, but ids inside a message have not been checked.
 pub(crate) trait Mesh: Send {
-    /// The list or the observers changed.
+    /// Handles a change to the list of members or observers.
     fn relist(&mut self, post: &mut Post);
-    /// A period is over.
+    /// Runs one periodic round.
     fn round(&mut self, post: &mut Post);
-    /// Takes what `from` signed; false for bytes that no correct member sends.
+    /// Handles a message signed by `from`. Returns false if it is malformed.
     fn hear(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool;
-    /// A new link stands, or the last one fell; what was under way may be lost.
+    /// Handles a new link, or the loss of the last one. Messages in flight may have been lost.
     fn link(&mut self, id: MemberId, is_up: bool, post: &mut Post);
-    /// `id` takes this member for its neighbour, and is none.
+    /// Handles a peer that treats us as its neighbour although it is not ours.
     fn stray(&mut self, id: MemberId, post: &mut Post);
-    /// `id` had a broadcast that no neighbour brought: the mesh may be split.
+    /// Handles a possible partition: `id` had a broadcast that no neighbour delivered.
     fn merge(&mut self, id: MemberId, post: &mut Post);
-    /// This member stops on purpose.
+    /// Tells the neighbours that this member is shutting down.
     fn leave(&mut self, post: &mut Post);
-    /// Peers that it takes for alive, each once.
+    /// Returns the distinct peers that are believed to be alive.
     fn peers(&self) -> Vec<MemberId>;
-    /// Adds its neighbours and numbers.
+    /// Adds the mesh's neighbours and metrics to `report`.
     fn report(&self, report: &mut OverlayReport);
     /// See [`Overlay::parameters`].
     fn parameters(&self) -> Vec<OverlayParameter>;
     /// See [`Overlay::set`].
     fn set(&mut self, name: &str, value: u64);
 
-    /// Whether it sends [`Part::Datagram`].
+    /// Returns whether the mesh sends [`Part::Datagram`] frames.
     fn has_datagrams(&self) -> bool {
         false
     }
@@ -79,18 +79,19 @@ pub(crate) trait Mesh: Send {
     fn restore(&mut self, _kept: &[u8]) {}
 }
 
-/// See the module's head.
+/// The overlay: a mesh, and the broadcast trees built over it.
 pub(crate) struct Plumtree {
     post: Post,
     mesh: Box<dyn Mesh>,
     forest: Forest,
     has_begun: bool,
-    /// When [`TICK`] runs out.
+    /// When [`TICK`] expires.
     tick: Option<Time>,
 }
 
 impl Plumtree {
-    /// The overlay `name`, whose first three letters no other has; `mesh` makes its mesh.
+    /// Creates the overlay `name` with the mesh that `mesh` returns. The first three letters of the
+    /// name must be unique, because they tag its frames.
     pub(crate) fn new(
         name: &'static str,
         setup: &OverlaySetup,
@@ -106,8 +107,8 @@ impl Plumtree {
         }
     }
 
-    /// Takes a list that others share, for a host that makes links when they are needed: every
-    /// member counts as reached until the host says otherwise.
+    /// Installs a shared list for a host that creates links on demand. Every member is assumed to
+    /// be reachable until the host reports otherwise.
     pub(crate) fn share(&mut self, now: Time, list: Arc<Directory>, out: &mut Vec<OverlayOutput>) {
         self.step(now, out, |this| {
             this.post.presume_links();
@@ -115,7 +116,8 @@ impl Plumtree {
         });
     }
 
-    /// Runs `act` with the post open, and then arms what has become due.
+    /// Runs `act` with its output directed to `out`, then applies neighbour changes and arms the
+    /// timer.
     fn step(&mut self, now: Time, out: &mut Vec<OverlayOutput>, act: impl FnOnce(&mut Self)) {
         self.post.now = now;
         std::mem::swap(&mut self.post.out, out);
@@ -134,7 +136,7 @@ impl Plumtree {
         self.forest.relist(&self.post);
         self.mesh.relist(&mut self.post);
         if !std::mem::replace(&mut self.has_begun, true) {
-            // Members that start together do not keep step.
+            // A random phase keeps members that start together from running in lockstep.
             let phase = self.post.below(self.post.period.0 as usize);
             self.post.arm(ROUND, Span(phase as u64));
         }

@@ -1,12 +1,13 @@
-//! What the parts of a tree overlay share: who is known and reached, and how messages travel.
+//! The transport shared by the trees and the meshes: known peers, link state, framing and signing.
 //!
-//! In: lists, what links report, frames. Out: signed frames, suspicion, faults.
-//! Holds: only members and observers are sent to or heard; a frame is counted against its link
-//! before a signature is checked; all that is kept for each peer is bounded by the lists.
-//! Elsewhere: what the messages mean (`forest`, the meshes).
+//! A frame consists of the first three letters of the overlay's name, a [`Part`] byte and a body. A
+//! one-hop frame ends with its sender's signature over all of that. The body of a relayed frame is
+//! an envelope signed by its origin.
 //!
-//! A frame is the first three letters of the overlay's name, its [`Part`] and a body. What goes
-//! one step ends in its sender's signature over all of that; what is passed on is an envelope.
+//! Invariants:
+//! - Frames are exchanged only with listed members and configured observers.
+//! - A frame is charged to its link's rate limit before any signature is verified.
+//! - Per-peer state is bounded by the lists of members and observers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,41 +29,42 @@ use crate::membership::{
     FAULT_EVERY, OverlayFault, OverlayFaultKind, OverlayOutput, OverlaySetup, OverlayStats,
 };
 
-/// Bytes of a frame before its body.
+/// The size of a frame's header.
 const HEAD_BYTES: usize = 4;
-/// Bytes of a frame that goes one step, at most.
+/// The maximum size of a one-hop frame, without its signature.
 const STEP_BYTES_MAX: usize = 16 << 10;
 
-/// What is read from one link before any signature is checked, of what goes one step and as much
-/// again of what is passed on. Beyond it bytes are dropped.
+/// The rate limit per link, applied before any signature is verified. One-hop and relayed frames
+/// each have a separate allowance.
 const LINK_SHARE: Share = Share {
     messages: 2048,
     bytes: 32 << 20,
 };
-/// Walks and probes that are served for all others together. It is well within [`LINK_SHARE`], so
-/// that nobody can make us flood a third.
+/// The total rate limit for random walks and probes that we forward for others. It is well below
+/// [`LINK_SHARE`], so that no peer can make us flood a third one.
 const ERRAND_SHARE: Share = Share {
     messages: 512,
     bytes: LINK_SHARE.bytes,
 };
-/// So often all links begin anew, which at most doubles a share and forgets who is quiet.
+/// How often the per-link limiters are discarded. This frees the state of idle peers, and at most
+/// doubles an allowance.
 const LINKS_KEPT: Span = Span::from_ms(4_000);
 
-/// Draws from the list before [`Post::draw`] gives up.
+/// The number of random attempts that [`Post::draw`] makes before giving up.
 const DRAWS_MAX: usize = 16;
 
-/// Whom a frame is for.
+/// The kind of a frame, which determines its handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     /// A broadcast, signed by its origin.
     Payload,
-    /// The announcement of a tree, signed by its origin.
+    /// The announcement of a new tree, signed by its origin.
     Scout,
-    /// Offers, grafts and prunes.
+    /// An offer, graft or prune.
     Tree,
-    /// The mesh's, in order with all of the above.
+    /// A mesh message that stays in order with all of the above.
     Mesh,
-    /// The mesh's, and may be lost or overtaken.
+    /// A mesh message that may be lost or reordered.
     Datagram,
 }
 
@@ -75,38 +77,40 @@ impl Part {
         Self::Datagram,
     ];
 
-    /// The part of a frame, unchecked.
+    /// Returns the kind of `frame` without validating the rest.
     pub(crate) fn of(frame: &[u8]) -> Option<Self> {
         Self::ALL.get(usize::from(*frame.get(3)?)).copied()
     }
 }
 
-/// See the module's head.
+/// The context through which the trees and the mesh look up peers and send messages.
 pub(crate) struct Post {
-    /// This member or observer.
+    /// The id of this member or observer.
     pub(crate) me: MemberId,
-    /// The chain.
+    /// The chain id.
     pub(crate) chain: Digest,
-    /// The time of the present step.
+    /// The time of the current step.
     pub(crate) now: Time,
-    /// The time between two rounds.
+    /// The interval between rounds.
     pub(crate) period: Span,
-    /// Where all chance comes from.
+    /// The source of all randomness.
     pub(crate) rng: ChaCha12Rng,
-    /// What the overlay did.
+    /// The overlay's counters.
     pub(crate) stats: OverlayStats,
     pub(super) name: &'static str,
-    /// The host's outputs, for the time of a step.
+    /// The host's output buffer, borrowed for the duration of a step.
     pub(super) out: Vec<OverlayOutput>,
-    /// Neighbours that came (true) or went in the present step.
+    /// The neighbours added (`true`) or removed in the current step.
     pub(super) changes: Vec<(MemberId, bool)>,
     seal: Seal,
     members: Arc<Directory>,
     observers: Directory,
-    /// To whom a link stands; none where that is presumed of all who are not `down`.
+    /// The peers whose link is up, or `None` if every peer not in `down` is assumed to be
+    /// reachable.
     up: Option<BTreeSet<MemberId>>,
     down: BTreeSet<MemberId>,
-    /// Since when; by the number of each peer, and whether it is for what is passed on.
+    /// When the limiters were last discarded, and a limiter for each peer index and class (relayed
+    /// or one-hop).
     budgets: (Time, BTreeMap<(Place, bool), Budget>),
     errands: Budget,
     faulted: BTreeMap<MemberId, Time>,
@@ -136,22 +140,22 @@ impl Post {
         }
     }
 
-    /// The certified list.
+    /// Returns the certified list.
     pub(crate) fn members(&self) -> &Directory {
         &self.members
     }
 
-    /// Whether the chain lists `id`.
+    /// Returns whether `id` is on the certified list.
     pub(crate) fn is_listed(&self, id: &MemberId) -> bool {
         self.members.place(id).is_some()
     }
 
-    /// Whether `id` is another member or observer.
+    /// Returns whether `id` is a member or observer other than this one.
     pub(crate) fn is_known(&self, id: &MemberId) -> bool {
         self.find(id).is_some()
     }
 
-    /// Whether a link to `id` stands.
+    /// Returns whether the link to `id` is up.
     pub(crate) fn is_reached(&self, id: &MemberId) -> bool {
         match &self.up {
             Some(up) => up.contains(id),
@@ -159,7 +163,7 @@ impl Post {
         }
     }
 
-    /// A random peer that is reached and that `fits`.
+    /// Returns a random reachable peer that satisfies `fits`.
     pub(crate) fn draw(&mut self, fits: impl Fn(&MemberId) -> bool) -> Option<MemberId> {
         if let Some(up) = &self.up {
             return self.one(up.iter().copied().filter(fits).collect());
@@ -171,52 +175,53 @@ impl Post {
         })
     }
 
-    /// A random number below `bound`; 0 for 0.
+    /// Returns a random number below `bound`, or 0 if `bound` is 0.
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         self.rng.random_range(0..bound.max(1))
     }
 
-    /// A random one of `ids`.
+    /// Returns a random element of `ids`.
     pub(crate) fn one(&mut self, ids: Vec<MemberId>) -> Option<MemberId> {
         ids.get(self.below(ids.len())).copied()
     }
 
-    /// Up to `count` of `ids`, in random order.
+    /// Returns up to `count` random elements of `ids`.
     pub(crate) fn pick(&mut self, mut ids: Vec<MemberId>, count: usize) -> Vec<MemberId> {
         ids.partial_shuffle(&mut self.rng, count).0.to_vec()
     }
 
-    /// `id` is a neighbour from now on, and knows it by what was sent before.
+    /// Adds `id` as a neighbour. The mesh must already have sent the message that tells it so.
     pub(crate) fn attach(&mut self, id: MemberId) {
         self.changes.push((id, true));
     }
 
-    /// `id` is a neighbour no more.
+    /// Removes `id` as a neighbour.
     pub(crate) fn detach(&mut self, id: MemberId) {
         self.changes.push((id, false));
     }
 
-    /// Whether a message that makes us send to a third may be served; if not, it counts as dropped.
+    /// Charges for a message that makes us send to a third peer. Returns false, and counts a drop,
+    /// if the limit is reached.
     pub(crate) fn may_run_errand(&mut self) -> bool {
         let may = self.errands.take(self.now, 0, ERRAND_SHARE);
         self.stats.dropped += u64::from(!may);
         may
     }
 
-    /// Signs `message` and sends it one step.
+    /// Signs `message` and sends it as a one-hop frame.
     pub(crate) fn send(&mut self, to: MemberId, part: Part, message: &impl Serialize) {
         let frame = self.signed(part, &codec::encode(message));
         self.relay(to, frame);
     }
 
-    /// The frame of `body` for one step, whoever receives it.
+    /// Returns a signed one-hop frame, which can be sent to any peer.
     pub(crate) fn signed(&self, part: Part, body: &[u8]) -> Bytes {
         let mut frame = self.frame(part, body);
         frame.extend(self.seal.say(&frame).0);
         Bytes::from(frame)
     }
 
-    /// Sends a frame as it is; nothing to one who is not known.
+    /// Sends a frame unchanged. Does nothing if the recipient is unknown.
     pub(crate) fn relay(&mut self, to: MemberId, bytes: Bytes) {
         if self.is_known(&to) {
             self.stats.sent += 1;
@@ -224,16 +229,17 @@ impl Post {
         }
     }
 
-    /// The frame of something of our own that others pass on.
+    /// Returns a frame with an envelope that we sign as its origin, for others to relay.
     pub(super) fn close(&self, part: Part, kind: Kind, counter: u64, content: Bytes) -> Bytes {
         let envelope = self.seal.close(kind, counter, content);
         Bytes::from(self.frame(part, &envelope.to_bytes()))
     }
 
-    /// Whether a listed member signed what `from` passed on; if not, that is counted.
+    /// Returns whether a listed member signed the envelope that `from` relayed. Counts a rejection
+    /// if not.
     pub(super) fn holds(&mut self, from: MemberId, envelope: &Envelope) -> bool {
         let Some(place) = self.members.place(&envelope.origin) else {
-            self.stats.refused += 1; // its sender may know a newer list
+            self.stats.refused += 1; // not a fault: the sender may have a newer list
             return false;
         };
         let holds = self.seal.holds(envelope, self.members.key(place));
@@ -243,9 +249,10 @@ impl Post {
         holds
     }
 
-    /// The part and the body of a frame; the signature of one step holds.
+    /// Applies the rate limit, verifies the signature of a one-hop frame, and returns the kind and
+    /// body.
     pub(super) fn open<'a>(&mut self, from: MemberId, frame: &'a [u8]) -> Option<(Part, &'a [u8])> {
-        // Its sender may run another overlay or know a newer list, and neither is a fault.
+        // Not a fault: the sender may run a different overlay or have a newer list.
         let is_ours = frame.starts_with(self.mark());
         let (Some((number, key)), Some(part), true) = (self.find(&from), Part::of(frame), is_ours)
         else {
@@ -276,7 +283,7 @@ impl Post {
         Some((part, &words[HEAD_BYTES..]))
     }
 
-    /// Counts a message that breaks a rule, and blames `who`.
+    /// Counts an invalid message and reports a fault by `who`.
     pub(super) fn refuse(&mut self, who: MemberId, what: OverlayFaultKind) {
         self.stats.refused += 1;
         self.fault(who, what);
@@ -295,7 +302,7 @@ impl Post {
         self.out.push(OverlayOutput::Arm { timer, after });
     }
 
-    /// Takes what a link reports; false for one who is not known.
+    /// Records a change of link state. Returns false if the peer is unknown.
     pub(super) fn link(&mut self, id: MemberId, is_up: bool) -> bool {
         if !self.is_known(&id) {
             return false;
@@ -336,7 +343,7 @@ impl Post {
         self.budgets.1.clear();
     }
 
-    /// The number and the key of another member or observer.
+    /// Returns the index and key of another member or observer.
     fn find(&self, id: &MemberId) -> Option<(Place, PublicKey)> {
         if *id == self.me {
             return None;

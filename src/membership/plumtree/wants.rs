@@ -1,8 +1,7 @@
-//! The broadcasts that others offered and this member lacks.
+//! Tracks the broadcasts that peers have offered and this member is missing.
 //!
-//! In: offers. Out: which are due, and who holds them. Holds: at most [`WANTS_MAX`] names, of
-//! which one peer causes [`WANTS_OF_ONE_MAX`]; further offers are dropped.
-//! Elsewhere: whom to ask, and when (`forest`).
+//! The table holds at most [`WANTS_MAX`] names, of which one peer can cause [`WANTS_OF_ONE_MAX`].
+//! Further offers are dropped. `forest` decides whom to ask and when.
 
 use std::collections::BTreeMap;
 
@@ -10,27 +9,27 @@ use crate::committee::MemberId;
 use crate::machine::Time;
 use crate::membership::envelope::Name;
 
-/// Names that are wanted at a time.
+/// The maximum number of missing broadcasts that are tracked.
 pub(super) const WANTS_MAX: usize = 4096;
-/// Names that one peer may make us want at a time.
+/// The maximum number of entries charged to one peer.
 pub(super) const WANTS_OF_ONE_MAX: usize = 256;
-/// Holders that are remembered for one name.
+/// The maximum number of holders remembered per broadcast.
 const HOLDERS_MAX: usize = 8;
 
-/// One broadcast that we lack.
+/// A missing broadcast.
 #[derive(Debug)]
 pub(super) struct Want {
-    /// When to ask next.
+    /// When to request it next.
     pub(super) due: Time,
-    /// Those who offered it and were not asked yet, the first first.
+    /// The peers that offered it and have not been asked, in order of their offers.
     pub(super) holders: Vec<MemberId>,
-    /// Who was asked last.
+    /// The peer that was asked last.
     pub(super) asked: Option<MemberId>,
-    /// Who offered it first.
+    /// The peer that offered it first.
     charged: MemberId,
 }
 
-/// See the module's head.
+/// The missing broadcasts, and the number charged to each peer.
 #[derive(Debug, Default)]
 pub(super) struct Wants {
     wants: BTreeMap<Name, Want>,
@@ -42,7 +41,7 @@ impl Wants {
         self.wants.len()
     }
 
-    /// Takes an offer, to be asked for at `due` unless it is wanted already; false when full.
+    /// Records an offer. A new entry is requested at `due`. Returns false if a limit is reached.
     pub(super) fn offer(&mut self, name: Name, from: MemberId, due: Time) -> bool {
         if let Some(want) = self.wants.get_mut(&name) {
             let is_new = want.asked != Some(from) && !want.holders.contains(&from);
@@ -66,7 +65,7 @@ impl Wants {
         true
     }
 
-    /// The broadcast came, or is wanted no more.
+    /// Removes the entry for a broadcast that has arrived or is no longer wanted.
     pub(super) fn settle(&mut self, name: &Name) -> Option<Want> {
         let want = self.wants.remove(name)?;
         let charge = self.charges.get_mut(&want.charged);
@@ -82,7 +81,7 @@ impl Wants {
         self.wants.get_mut(name)
     }
 
-    /// The names that are due at `now`, and when the next of the others is.
+    /// Returns the names that are due at `now`, and the earliest deadline among the rest.
     pub(super) fn due(&self, now: Time) -> (Vec<Name>, Option<Time>) {
         let due = self.wants.iter().filter(|(_, want)| want.due <= now);
         let later = self.wants.values().map(|want| want.due);
@@ -90,7 +89,7 @@ impl Wants {
         (due.map(|(name, _)| *name).collect(), next)
     }
 
-    /// Makes those due at `now` that `is_free`; whether there is one.
+    /// Makes the entries that satisfy `is_free` due immediately. Returns whether there were any.
     pub(super) fn hasten(&mut self, now: Time, is_free: impl Fn(&Name, &Want) -> bool) -> bool {
         let free = self.wants.iter_mut().filter(|(n, want)| is_free(n, want));
         free.map(|(_, want)| want.due = now).count() > 0

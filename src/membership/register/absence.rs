@@ -1,9 +1,8 @@
-//! Evidence that a member is gone: the signed accusations of several others.
+//! Evidence that a member is unresponsive: signed accusations from several other members.
 //!
-//! Source: `docs/reference/formats.md`, 'Operations of the ledger'. In: accusations that overlays
-//! hold. Out: a ballot to exclude the member. Holds: evidence opens or approves that ballot and
-//! never excludes by itself, since silence proves nothing and an accusation has no date.
-//! Elsewhere: who accuses (the overlays), the ballot (`vote`).
+//! The accusations come from the overlays. The evidence only opens or approves a ballot to exclude
+//! the member. It never excludes by itself, because silence cannot be proved and an accusation
+//! carries no date. The encoding is in `docs/reference/formats.md`.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +12,13 @@ use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey, Signature};
 use crate::membership::Accusation;
 
-/// Accusers in one piece of evidence, at least.
+/// The minimum number of accusers in an [`Absence`].
 pub const ACCUSERS_MIN: usize = 2;
-/// Accusers in one piece of evidence, at most: every member checks each signature.
+/// The maximum number of accusers in an [`Absence`], because every member verifies each signature.
 pub const ACCUSERS_MAX: usize = 64;
 
-/// Accusations of several members against one incarnation of another; not checked yet.
+/// Accusations by several members against one incarnation of another member. The signatures are
+/// verified when the operation executes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Absence {
     member: MemberId,
@@ -27,8 +27,8 @@ pub struct Absence {
 }
 
 impl Absence {
-    /// The evidence among `accusations` against the newest incarnation of `member` that
-    /// [`ACCUSERS_MIN`] others accuse: one alone may have made its number up.
+    /// Collects the accusations against the latest incarnation of `member` that has at least
+    /// [`ACCUSERS_MIN`] accusers. A single accuser could have invented the incarnation number.
     pub fn of(member: MemberId, accusations: &[Accusation]) -> Option<Self> {
         let mut by_incarnation: BTreeMap<u64, BTreeMap<MemberId, Signature>> = BTreeMap::new();
         let is_against = |one: &&Accusation| one.accused == member && one.accuser != member;
@@ -45,12 +45,12 @@ impl Absence {
         })
     }
 
-    /// Who is said to be gone.
+    /// Returns the accused member.
     pub fn member(&self) -> MemberId {
         self.member
     }
 
-    /// Its accusations, by ascending accuser.
+    /// Iterates over the accusations in order of accuser.
     pub fn accusations(&self) -> impl Iterator<Item = Accusation> + '_ {
         let accusation = |(accuser, signature): (&MemberId, &Signature)| Accusation {
             accuser: *accuser,
@@ -93,7 +93,7 @@ impl Absence {
 }
 
 impl Register {
-    /// A member moves to exclude another, with evidence of which every accuser has a vote.
+    /// Verifies the evidence and proposes to exclude the member. Every accuser must have a vote.
     pub(super) fn move_absence(
         &mut self,
         place: &Place<'_>,

@@ -1,9 +1,9 @@
-//! The operations that only a ledger of version 2 knows, their one encoding, and their refusals.
+//! The ledger operations that were added in format version 2, with their encoding and rejection
+//! codes.
 //!
-//! Source: `docs/reference/formats.md`, 'Operations of the ledger'. In: bytes. Out: [`Act`]s, and
-//! back. Holds: the first byte is 0 and the second is no [`Operation`](super::Operation)'s, so on a
-//! ledger of version 1 they are malformed; what decodes is within every bound.
-//! Elsewhere: what they do (`draft`, `absence`).
+//! An encoded [`Act`] starts with 0, like an [`Operation`](super::Operation), but its second byte
+//! is not used by any of those. A version 1 ledger therefore rejects it as malformed. Decoding
+//! enforces all size limits. The encoding is specified in `docs/reference/formats.md`.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -14,10 +14,10 @@ use super::operation::{MalformedError, Motion, OWN, Reader, Writer, is_own};
 use crate::blocks::NAME_BYTES_MAX;
 use crate::crypto::{Digest, Domain, PublicKey, SecretKey, SignBytes, Signature};
 
-/// Bytes of an operation of the application that is put to the vote, at most.
+/// The maximum size of an application operation that is put to a vote.
 pub const MOVED_BYTES_MAX: usize = 16 << 10;
 
-/// What a member does with its identity key on a ledger of version 2.
+/// An operation that a member signs with its identity key on a version 2 ledger.
 ///
 /// ```
 /// use consortium::membership::register::Act;
@@ -28,36 +28,36 @@ pub const MOVED_BYTES_MAX: usize = 16 << 10;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Act {
-    /// It lists a key as its client of this name.
+    /// Registers a key as the signer's client under the given name.
     ListClient(String, Consent),
-    /// It strikes off its client of this name.
+    /// Revokes the signer's client with the given name.
     StrikeClient(String),
-    /// It moves that the application executes this operation in the name of all members, and
-    /// approves; where that was moved before, it approves.
+    /// Proposes that the application execute this operation on behalf of all members, and approves
+    /// the proposal. If the ballot is already open, this only approves it.
     MoveApplication(Bytes),
-    /// It moves that a member is excluded, with evidence that it is gone, and approves; where the
-    /// exclusion was moved before, it approves.
+    /// Proposes to exclude a member, with evidence that it is unresponsive, and approves the
+    /// proposal. If the ballot is already open, this only approves it.
     MoveAbsence(Absence),
 }
 
-/// A key's word that it is a member's client of one name, on one chain.
+/// A key holder's signed agreement to be a named client of one member on one chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Consent {
-    /// The client's key.
+    /// The client's public key.
     pub key: PublicKey,
-    /// Its signature of [`Consent::statement`].
+    /// The client's signature over [`Consent::statement`].
     pub signature: Signature,
 }
 
 impl Consent {
-    /// What the key signs to be `member`'s client `name`.
+    /// Returns the bytes that a key signs to become the client `name` of `member`.
     pub fn statement(chain: &Digest, member: &str, name: &str) -> SignBytes {
         SignBytes::of_client(chain)
             .bytes(member.as_bytes())
             .bytes(name.as_bytes())
     }
 
-    /// The consent of `secret` to be `member`'s client `name`.
+    /// Signs the agreement of `secret` to become the client `name` of `member`.
     pub fn make(chain: &Digest, member: &str, name: &str, secret: &SecretKey) -> Self {
         Self {
             key: secret.public(),
@@ -67,7 +67,7 @@ impl Consent {
 }
 
 impl Act {
-    /// Its name in output, in snake case.
+    /// Returns the operation's `snake_case` name, as used in output.
     pub const fn name(&self) -> &'static str {
         match self {
             Act::ListClient(..) => "list_client",
@@ -77,7 +77,7 @@ impl Act {
         }
     }
 
-    /// What names the ballot that it opens. None where it opens none.
+    /// Returns the id of the ballot that this operation opens or approves, if any.
     pub fn ballot(&self) -> Option<Digest> {
         match self {
             Act::ListClient(..) | Act::StrikeClient(_) => None,
@@ -86,8 +86,8 @@ impl Act {
         }
     }
 
-    /// The encoding that `docs/reference/formats.md` describes. What is out of bounds is written
-    /// all the same and refused by [`Act::from_bytes`].
+    /// Encodes the operation as described in `docs/reference/formats.md`. Size limits are checked
+    /// only by [`Act::from_bytes`].
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = Writer(vec![OWN]);
         match self {
@@ -102,9 +102,11 @@ impl Act {
         out.0
     }
 
-    /// Reads what [`Act::to_bytes`] wrote.
+    /// Decodes the output of [`Act::to_bytes`].
     ///
-    /// Errors: [`MalformedError`] for everything else.
+    /// # Errors
+    ///
+    /// Returns [`MalformedError`] for any other input.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, MalformedError> {
         Self::read(bytes).ok_or(MalformedError)
     }
@@ -130,34 +132,34 @@ impl Act {
     }
 }
 
-/// Why a client was not listed or struck off, where no [`Refusal`](super::Refusal) says it. The
-/// signer is at fault; nothing changed.
+/// The reasons for rejecting a client registration or revocation that [`Refusal`](super::Refusal)
+/// does not cover. A rejected operation changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 #[repr(u16)]
 #[non_exhaustive]
 pub enum ClientRefusal {
-    /// One name, one key.
+    /// The member already has a different key under this name.
     #[error("the member lists another key under this name")]
     NameTaken = 281,
-    /// There is nothing to strike off.
+    /// The member has no client with this name.
     #[error("the member lists no client of this name")]
     NoClient = 282,
-    /// Nobody lists a key that it does not hold.
+    /// The consent is invalid. It is required so that a member cannot claim someone else's key.
     #[error("the key did not consent to this name of this member on this chain")]
     NoConsent = 283,
 }
 
 impl ClientRefusal {
-    /// Every one, by code.
+    /// All variants, in order of code.
     pub const ALL: &'static [Self] = &[Self::NameTaken, Self::NoClient, Self::NoConsent];
 
-    /// The code of its outcome.
+    /// Returns the code that appears in the transaction's outcome.
     pub const fn code(self) -> u16 {
         self as u16
     }
 
-    /// The refusal of that code.
+    /// Returns the variant with this code, if there is one.
     pub fn of(code: u16) -> Option<Self> {
         Self::ALL.iter().copied().find(|known| known.code() == code)
     }

@@ -1,9 +1,7 @@
-//! What each operation does to the register.
+//! Applies ledger operations to the register, as specified in `docs/reference/formats.md`.
 //!
-//! Source: `docs/reference/formats.md`. In: an operation and its signer.
-//! Out: what it did, or why it is refused. Holds: everything is checked before anything changes; a
-//! member acts by itself on its own entry alone, and everything else takes votes or evidence.
-//! Elsewhere: motions and votes (`vote`).
+//! A member can change only its own entry directly. Any other change needs a vote (see `vote`) or
+//! evidence of a fault. Each operation runs all of its checks before it changes anything.
 
 use super::member::{Certified, Member, Status};
 use super::operation::{Motion, Operation, Request};
@@ -32,18 +30,19 @@ impl Register {
             Operation::Rejoin(key) => self.rejoin(place, signer, key),
             Operation::Threshold(call, step) => self.generate(place, signer, call, step),
             Operation::Renew => self.renew(place, signer),
-            // The ledger sees to it.
+            // Only the permission is checked here. The ledger schedules the snapshot.
             Operation::Snapshot => self.voter(signer).map(|_| Done::Effective),
         }
     }
 
-    /// The member that `signer` speaks for, if it has a vote.
+    /// Returns the id of the member whose identity key is `signer`, if that member has a vote.
     pub(super) fn voter(&self, signer: &PublicKey) -> Result<MemberId, Refusal> {
         let id = MemberId::of(signer);
         self.having_vote(&id, Refusal::NotListed).map(|_| id)
     }
 
-    /// The member of that id, if it has a vote; `absent` where it is not listed.
+    /// Returns the member `id` if it has a vote. Fails with `absent` if it is unknown or only
+    /// invited.
     pub(super) fn having_vote(&self, id: &MemberId, absent: Refusal) -> Result<&Member, Refusal> {
         let member = self.members.get(id).ok_or(absent)?;
         match member.status {
@@ -59,7 +58,8 @@ impl Register {
         member.expect("whoever acts or is acted upon was looked up before")
     }
 
-    /// Refuses what would leave nobody to draw once those of `number` are gone.
+    /// Fails if removing the member with this admission number would leave no candidate for a
+    /// committee.
     pub(super) fn check_rest(&self, number: u32) -> Result<(), Refusal> {
         let stays = |member: &&Member| member.number != number && member.is_drawable();
         let goes = |member: &&Member| member.number == number && member.is_drawable();
@@ -70,7 +70,7 @@ impl Register {
         all.find(stays).map(|_| ()).ok_or(Refusal::LastMember)
     }
 
-    /// Refuses a member beyond the bounds of the list: one more with so many bytes and positions.
+    /// Fails if the register has no room for another member of this encoded size and weight.
     pub(super) fn check_room(&self, bytes: usize, weight: u32) -> Result<(), Refusal> {
         let fits = self.members.len() < MEMBERS_MAX
             && self.number < u32::MAX
@@ -79,7 +79,8 @@ impl Register {
         fits.then_some(()).ok_or(Refusal::Full)
     }
 
-    /// A newcomer asks; where it is invited, it joins at once.
+    /// Handles a request to join. An invited newcomer joins immediately, and any other request
+    /// opens a ballot.
     fn ask(
         &mut self,
         place: &Place<'_>,
@@ -136,7 +137,8 @@ impl Register {
         Ok(self.standing_of(&ballot))
     }
 
-    /// The request that must go for another one of `id`; an error where none may.
+    /// Returns the request to evict, if any, to make room for one from `id`. Fails if the table is
+    /// full and every request has votes.
     fn giving_way(&self, height: Height, id: &MemberId) -> Result<Option<MemberId>, Refusal> {
         let stays = |asked: &Asked| !asked.is_over(height);
         let standing = self.requests.iter().filter(|(_, asked)| stays(asked));
@@ -155,7 +157,7 @@ impl Register {
         oldest.map(|(id, _)| Some(*id)).ok_or(Refusal::Full)
     }
 
-    /// Forgets a request, and its ballot where nobody but the request opened it.
+    /// Removes a request, and also its ballot unless a member opened that.
     pub(super) fn drop_request(&mut self, id: &MemberId) {
         if let Some(asked) = self.requests.remove(id) {
             let ballot = Motion::Invite(asked.identity).ballot();
@@ -165,7 +167,7 @@ impl Register {
         }
     }
 
-    /// Forgets ballots and requests whose time is over.
+    /// Removes expired ballots and requests.
     pub(super) fn drop_over(&mut self, height: Height) {
         let is_over = |(_, asked): &(&MemberId, &Asked)| asked.is_over(height);
         let over = self.requests.iter().filter(is_over).map(|(id, _)| *id);
@@ -196,7 +198,7 @@ impl Register {
         holds.then_some(()).ok_or(Refusal::BadProof)
     }
 
-    /// Whether `key` votes or would vote as a consensus key.
+    /// Returns whether `key` is a consensus key of a member, a seat or a pending request.
     pub(super) fn is_consensus(&self, key: &PublicKey) -> bool {
         self.members.values().any(|m| m.consensus() == Some(*key))
             || self
@@ -217,7 +219,8 @@ impl Register {
         Ok(Done::Effective)
     }
 
-    /// The member goes: at once where no view counts on it, else with the next view.
+    /// Removes a member. If the current or next view still includes it, it is marked as leaving
+    /// until that view ends.
     pub(super) fn depart(&mut self, height: Height, by: MemberId, id: MemberId) {
         self.note(height, Some(by), Some(id), Deed::Status(Status::Leaving));
         self.retire(height, by, id, Status::Leaving);
@@ -232,14 +235,16 @@ impl Register {
         }
     }
 
-    /// Whether the present view or the one that is being made has the member.
+    /// Returns whether the member is seated, or is a candidate of the current view or of the one
+    /// being assembled.
     fn is_counted_on(&self, id: &MemberId) -> bool {
         let is_seated = self.members.get(id).is_some_and(|member| member.is_seated);
         let has = |footing: &super::Footing| footing.members.contains_key(id);
         is_seated || has(&self.base) || self.frozen.as_ref().is_some_and(|s| has(&s.footing))
     }
 
-    /// Excludes everybody of `number`: a member, and who it was before it changed its identity.
+    /// Excludes every entry with this admission number. A member that changed its identity key can
+    /// have more than one.
     pub(super) fn exclude(
         &mut self,
         height: Height,
@@ -308,8 +313,8 @@ impl Register {
         Ok(Done::Effective)
     }
 
-    /// The signer goes on as another member of the same number: that one may be drawn where this
-    /// one could, and this one leaves.
+    /// Changes the signer's identity key. A new entry takes over the admission number and the
+    /// eligibility for committees, and the old entry leaves.
     fn rename(
         &mut self,
         place: &Place<'_>,
@@ -388,7 +393,7 @@ impl Register {
             Some(id),
             Deed::Status(Status::CaughtUp),
         );
-        // Who is replaced stays where nobody else could be drawn.
+        // The replaced member stays if it is the last candidate for a committee.
         if let Some(old) = replaced
             && let Ok(member) = self.having_vote(&old, Refusal::NoMember)
             && self.check_rest(member.number).is_ok()
@@ -417,8 +422,8 @@ impl Register {
         Ok(Done::Effective)
     }
 
-    /// A seated member wants a fresh key. It names none: the next view brings one for every seat,
-    /// made by the member itself, so that no key is certified that nobody holds.
+    /// Handles a seated member's request for a new consensus key. The request names no key, because
+    /// each member generates one for the next view. That way no key is certified without a holder.
     fn renew(&mut self, place: &Place<'_>, signer: &PublicKey) -> Result<Done, Refusal> {
         let id = self.voter(signer)?;
         let member = &self.members[&id];
@@ -428,7 +433,7 @@ impl Register {
         if member.key.is_none() {
             return Err(Refusal::NoKey);
         }
-        // Once in a view: it is no way to make views follow each other at will.
+        // Allow one request per member and view, to limit how often it can force a view change.
         if !self.renewals.insert(id) {
             return Err(Refusal::NoChange);
         }

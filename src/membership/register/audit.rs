@@ -1,8 +1,7 @@
-//! The audit trail: who changed what, and when.
+//! The register's audit trail, which records who changed what and when.
 //!
-//! In: what operations did. Out: the newest entries. Holds: entries are in the order of the chain,
-//! each at its place for ever; the newest 1,024 are kept.
-//! Elsewhere: the blocks, which hold every operation.
+//! Entries are in chain order and have permanent sequence numbers. Only the latest 1,024 are
+//! retained. Older changes can be found in the blocks.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -14,27 +13,27 @@ use crate::blocks::evidence::FaultKind;
 use crate::committee::{Height, MemberId, ViewId};
 use crate::crypto::{Digest, PublicKey};
 
-/// Entries that are kept; the oldest gives way and stands in the blocks alone.
+/// The number of audit entries that are retained.
 pub const AUDIT_MAX: usize = 1024;
 
-/// What became of a ballot.
+/// An event in the life of a ballot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Say {
-    /// A member moved it, and approved it.
+    /// A member opened the ballot, which also counts as its approval.
     Opened,
-    /// A member approved it.
+    /// A member voted in favour.
     Approved,
-    /// A member rejected it.
+    /// A member voted against.
     Rejected,
-    /// Enough approved it.
+    /// The ballot reached the required number of approvals.
     Passed,
-    /// Too many rejected it.
+    /// The ballot failed, because too many members voted against it.
     Fell,
 }
 
 impl Say {
-    /// Its name in output.
+    /// Returns the name used in output.
     pub const fn name(self) -> &'static str {
         match self {
             Say::Opened => "opened",
@@ -46,35 +45,35 @@ impl Say {
     }
 }
 
-/// What was done.
+/// The change that an audit entry records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Deed {
-    /// Something was said on a ballot.
+    /// The ballot with this id was opened, voted on or closed.
     Ballot(Digest, Say),
-    /// A newcomer asked to be a member.
+    /// A newcomer asked to join.
     Requested,
-    /// The member has this status now.
+    /// The member's status changed to this one.
     Status(Status),
-    /// The member was convicted of this and is excluded.
+    /// The member was excluded on evidence of this kind of fault.
     Convicted(FaultKind),
-    /// The member is in the register no more.
+    /// The member was removed from the register.
     Dropped,
-    /// It wants a fresh key: another view is due.
+    /// The member requested a new consensus key, which triggers a view change.
     Renewal,
-    /// Its weight is this.
+    /// The member's weight changed to this value.
     Weight(u32),
-    /// Its address is another.
+    /// The member's address changed.
     Address,
-    /// It goes on as this member.
+    /// The member changed its identity key and now has this id.
     Identity(MemberId),
-    /// Its certified consensus key is this one.
+    /// The member's certified consensus key changed to this one.
     Key(PublicKey),
-    /// A client may submit, or no more.
+    /// A client was added to (`true`) or removed from the list of clients that may submit.
     Client(PublicKey, bool),
-    /// The rules of the next view are others.
+    /// The rules for the next view changed.
     Rules,
-    /// A view was made.
+    /// This view began.
     View(ViewId),
 }
 
@@ -99,34 +98,34 @@ impl fmt::Display for Deed {
     }
 }
 
-/// One entry of the audit trail.
+/// An entry in the audit trail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The block.
+    /// The height of the block that made the change.
     pub height: Height,
-    /// Who signed the transaction; none where the block itself did it.
+    /// The member that signed the transaction, or `None` if a control block made the change.
     pub by: Option<MemberId>,
-    /// The member that it is about.
+    /// The member affected, if any.
     pub member: Option<MemberId>,
-    /// What was done.
+    /// The change that was made.
     pub deed: Deed,
 }
 
-/// The newest entries.
+/// The most recent entries of the audit trail.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Audit {
-    /// The place of the next entry: entries there ever were.
+    /// The total number of entries so far, which is the sequence number of the next one.
     next: u64,
     entries: VecDeque<Entry>,
 }
 
 impl Audit {
-    /// Entries there ever were.
+    /// Returns the total number of entries, including those that are no longer retained.
     pub fn count(&self) -> u64 {
         self.next
     }
 
-    /// The entries that are kept, oldest first, each with its place.
+    /// Iterates over the retained entries, oldest first, each with its sequence number.
     pub fn entries(&self) -> impl DoubleEndedIterator<Item = (u64, &Entry)> {
         let first = self.next - self.entries.len() as u64;
         let count = self.entries.len();

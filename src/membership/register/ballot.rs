@@ -1,9 +1,7 @@
-//! Open ballots: what was moved, and how each member voted.
+//! Open ballots and the majority that decides them.
 //!
-//! In: votes. Out: whether a motion passes or falls.
-//! Holds: a member has one vote on a ballot; only votes of members who have one now count, so a
-//! member that left or was excluded decides nothing.
-//! Elsewhere: what a motion does (`apply_operation`).
+//! Each member votes once per ballot. Votes are stored by admission number and counted against the
+//! current membership, so the vote of a member that has left or was excluded no longer counts.
 
 use std::collections::BTreeSet;
 
@@ -12,27 +10,28 @@ use serde::{Deserialize, Serialize};
 use super::operation::Motion;
 use crate::committee::Height;
 
-/// Ballots opened by members, at most; a further one is refused until one is over.
+/// The maximum number of open ballots that members have proposed. Further proposals are rejected
+/// until one closes.
 pub const BALLOTS_MAX: usize = 64;
-/// Open ballots that one member moved, at most; a further one is refused.
+/// The maximum number of open ballots that one member has proposed.
 pub const BALLOTS_PER_MEMBER_MAX: usize = 8;
-/// Newcomers that asked to be members and were not invited, at most; the oldest without any vote
-/// gives way to the next, and where all have votes the next is refused.
+/// The maximum number of pending requests to join. When it is reached, a new request evicts the
+/// oldest one without votes, or is rejected if all have votes.
 pub const REQUESTS_MAX: usize = 64;
-/// Blocks after which a ballot or a request is over.
+/// The number of blocks after which a ballot or request expires.
 pub const BALLOT_BLOCKS_MAX: u64 = 200_000;
 
-/// How many votes a change needs.
+/// The number of votes that a motion needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Majority {
-    /// Members who have a vote.
+    /// The number of members that have a vote.
     pub members: usize,
-    /// Votes that carry a motion: n − f.
+    /// The number of approvals needed to pass: n − f.
     pub needed: usize,
 }
 
 impl Majority {
-    /// Of `members` members; none carry nothing.
+    /// Returns the majority for `members` voters. At least one approval is always needed.
     pub fn of(members: usize) -> Self {
         let faulty = members.saturating_sub(1) / 3;
         Self {
@@ -41,29 +40,29 @@ impl Majority {
         }
     }
 
-    /// Whether so many rejections leave too few to carry a motion.
+    /// Returns whether this many rejections make it impossible to pass a motion.
     pub fn is_blocked_by(&self, rejections: usize) -> bool {
         self.members.saturating_sub(rejections) < self.needed
     }
 }
 
-/// A ballot that is open.
+/// An open ballot on a change to the register.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ballot {
-    /// What would be done.
+    /// The proposed change.
     pub motion: Motion,
-    /// When it was opened.
+    /// The height at which the ballot was opened.
     pub opened: Height,
-    /// The number of the member that moved it; none where a newcomer's request did.
+    /// The admission number of the proposer, or `None` if a newcomer's request opened the ballot.
     pub by: Option<u32>,
-    /// Numbers of the members who approved it.
+    /// The admission numbers of the members that voted in favour.
     pub approvals: BTreeSet<u32>,
-    /// Numbers of the members who rejected it.
+    /// The admission numbers of the members that voted against.
     pub rejections: BTreeSet<u32>,
 }
 
 impl Ballot {
-    /// A ballot on `motion` without any vote.
+    /// Creates a ballot without votes.
     pub(super) fn new(motion: Motion, opened: Height, by: Option<u32>) -> Self {
         Self {
             motion,
@@ -74,17 +73,17 @@ impl Ballot {
         }
     }
 
-    /// Whether it is over at `height`.
+    /// Returns whether the ballot has expired at `height`.
     pub fn is_over(&self, height: Height) -> bool {
         self.opened.plus(BALLOT_BLOCKS_MAX) < height
     }
 
-    /// Whether nobody said anything.
+    /// Returns whether the ballot has no votes.
     pub fn is_untouched(&self) -> bool {
         self.approvals.is_empty() && self.rejections.is_empty()
     }
 
-    /// Whether the member of that number voted.
+    /// Returns whether the member with this admission number has voted.
     pub fn has_vote_of(&self, number: u32) -> bool {
         self.approvals.contains(&number) || self.rejections.contains(&number)
     }

@@ -1,11 +1,15 @@
-//! What of a block is settled before the application runs: who signed, and what [`Act`]s do.
+//! The register's pass over a block before the application executes it.
 //!
-//! Source: `docs/reference/formats.md`, 'Who signed'. In: the transactions that execute, in order.
-//! Out: the course of each, and the roster behind the block. Holds: members are those at the start
-//! of the block, clients and votes as the transaction before left them; everything is checked
-//! before anything changes; the register stays as it is until [`Register::install`].
-//! Elsewhere: all other operations of the ledger, which run behind the application
-//! (`apply_operation`).
+//! The application must know who signed each operation, and a vote can release an operation for it
+//! to execute. A [`Draft`] therefore walks through the block's transactions first, resolves signers
+//! and applies [`Act`]s. All other ledger operations run after the application. See
+//! `docs/reference/formats.md`.
+//!
+//! Invariants:
+//! - Each transaction sees the members as of the start of the block, and the clients and votes as
+//!   the previous transaction left them.
+//! - A rejected operation changes nothing.
+//! - The register is not modified until [`Register::install`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,36 +27,36 @@ use crate::blocks::{Outcome, Signer};
 use crate::committee::{Height, MemberId};
 use crate::crypto::{Digest, PublicKey, Verifier};
 
-/// What becomes of a transaction that executes.
+/// How a transaction is to be executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Course {
-    /// The application executes this, and its outcome is the transaction's.
+    /// The application executes this operation for this signer and determines the outcome.
     Application(Bytes, Signer),
-    /// It is done with, and gave this.
+    /// The draft has already executed the transaction, with this outcome.
     Settled(Outcome),
-    /// The register carries it out behind the application.
+    /// The register executes the transaction after the application has run.
     Register,
 }
 
-/// One block under way.
+/// The pending changes to names and application ballots while a block is processed.
 pub(crate) struct Draft<'a> {
     register: &'a Register,
     verifier: &'a Verifier,
-    /// The place of the next transaction.
+    /// The position of the next transaction.
     next: Moment,
     drafted: Drafted,
-    /// Who signed the operation before: most blocks have long runs of one client.
+    /// Caches the previous signer, because most blocks contain long runs from one client.
     last: Option<Signer>,
 }
 
-/// What a block changes before the application runs.
+/// The changes that a finished draft makes to the register.
 #[derive(Clone, Debug)]
 pub(crate) struct Drafted {
     roster: Option<Arc<Roster>>,
     notes: Vec<Entry>,
 }
 
-/// The code of a refusal.
+/// A rejection code.
 struct Refused(u16);
 
 impl From<Refusal> for Refused {
@@ -68,7 +72,7 @@ impl From<ClientRefusal> for Refused {
 }
 
 impl<'a> Draft<'a> {
-    /// Begins the block at `height`, the one behind `register`.
+    /// Starts a draft for the block at `height`, which directly follows the state in `register`.
     pub(crate) fn new(register: &'a Register, height: Height, verifier: &'a Verifier) -> Self {
         Self {
             register,
@@ -82,7 +86,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Takes the next transaction that executes.
+    /// Processes the block's next transaction and returns how it is to be executed.
     pub(crate) fn take(&mut self, key: &PublicKey, operation: &Bytes) -> Course {
         self.next.index += 1;
         if !is_own(operation) {
@@ -106,7 +110,8 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// What [`Register::install`] takes once the block has its results.
+    /// Returns the changes, if any, to pass to [`Register::install`] once the block has its
+    /// results.
     pub(crate) fn finish(self) -> Option<Drafted> {
         let pair = self.drafted.roster.as_ref();
         let (new, old) = pair.zip(self.register.roster.as_ref())?;
@@ -137,7 +142,7 @@ impl<'a> Draft<'a> {
         Arc::make_mut(roster.expect("acts are taken on ledgers of version 2 alone"))
     }
 
-    /// The member whose identity `key` is, if it has a vote.
+    /// Returns the member whose identity key is `key`, if it has a vote.
     fn voter(&self, key: &PublicKey) -> Result<Holder, Refusal> {
         self.register.voter(key)?;
         let holder = self.roster().names.present.get(key);
@@ -162,13 +167,14 @@ impl<'a> Draft<'a> {
                 }
                 return self.vote(key, &id, true);
             }
-            // It changes the list, as every other exclusion does.
+            // This changes the membership, so it runs after the application like any other
+            // exclusion.
             Act::MoveAbsence(_) => return Ok(Course::Register),
         }
         Ok(settled(Done::Effective))
     }
 
-    /// The key that `member` lists under `name`.
+    /// Returns the key of `member`'s client called `name`.
     fn client(&self, member: &Holder, name: &str) -> Option<PublicKey> {
         let mut clients = self.roster().names.clients();
         let is_meant =
@@ -231,7 +237,7 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Votes count as on any other ballot, see [`Register::vote`].
+    /// Records a vote on an application ballot, by the same rules as [`Register::vote`].
     fn vote(&mut self, key: &PublicKey, id: &Digest, is_approval: bool) -> Result<Course, Refused> {
         let number = self.voter(key)?.number;
         let mut ballot = self.open(id).ok_or(Refusal::NoBallot)?.clone();
@@ -285,8 +291,8 @@ fn settled(done: Done) -> Course {
 }
 
 impl Register {
-    /// Takes over what a [`Draft`] of this register came to, before any other operation of its
-    /// block is carried out.
+    /// Applies the changes of a [`Draft`] of this register. Call it before executing the block's
+    /// other ledger operations.
     pub(crate) fn install(&mut self, drafted: Drafted) {
         self.roster = drafted.roster;
         for entry in drafted.notes {

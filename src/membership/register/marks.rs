@@ -1,9 +1,8 @@
-//! Recent header digests: what a newcomer names to show that it has caught up, before which it is
-//! not drawn.
+//! The header digests of recent blocks.
 //!
-//! In: applied headers. Out: whether a height and a digest are of a recent block.
-//! Holds: every 8th block is marked, the newest 64 are kept, so a mark is good for about 512
-//! blocks; it follows from the chain alone. Elsewhere: who is drawn then (`slate`).
+//! A newcomer becomes eligible for committees only after it shows that it has caught up, which it
+//! does by naming the height and digest of a recent block. Every 8th block is recorded as a *mark*
+//! and the latest 64 marks are retained, so a mark stays valid for about 512 blocks.
 
 use std::collections::VecDeque;
 
@@ -13,30 +12,30 @@ use crate::blocks::Link;
 use crate::committee::Height;
 use crate::crypto::Digest;
 
-/// Every so many blocks one is marked.
+/// The interval between marked blocks.
 pub const MARK_EVERY: u64 = 8;
-/// Marks that are kept; the oldest gives way.
+/// The number of marks that are retained.
 pub const MARKS_MAX: usize = 64;
 
-/// The newest marked blocks, oldest first.
+/// The heights and digests of the latest marked blocks, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Marks(VecDeque<Link>);
 
 impl Marks {
-    /// The marks of a chain that starts with `genesis`.
+    /// Creates the marks for a chain that starts with `genesis`.
     pub fn new(genesis: Link) -> Self {
         let mut marks = Self::default();
         marks.push(genesis);
         marks
     }
 
-    /// The highest height at or below `height` that may be named.
+    /// Returns the greatest marked height at or below `height`.
     pub fn height_below(height: Height) -> Height {
         Height(height.0 - height.0 % MARK_EVERY)
     }
 
-    /// Notes an applied block; most are not marked.
+    /// Records an applied block if its height is a multiple of [`MARK_EVERY`].
     pub fn push(&mut self, block: Link) {
         if !block.height.0.is_multiple_of(MARK_EVERY) {
             return;
@@ -52,17 +51,17 @@ impl Marks {
         }
     }
 
-    /// The newest.
+    /// Returns the latest mark.
     pub fn last(&self) -> Option<&Link> {
         self.0.back()
     }
 
-    /// The marks, oldest first.
+    /// Iterates over the marks, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = &Link> {
         self.0.iter()
     }
 
-    /// Whether the block of `height` is marked and has that digest.
+    /// Returns whether a retained mark has this height and digest.
     pub fn has(&self, height: Height, digest: &Digest) -> bool {
         let is_named = |mark: &&Link| mark.height == height;
         self.0

@@ -1,8 +1,7 @@
-//! One member in the register.
+//! A member's entry in the register.
 //!
-//! In: admissions. Out: what the chain says of a member. Holds: only members that have a vote are
-//! counted; only those that have caught up, with a key and a weight, may be drawn.
-//! Elsewhere: how a status changes (`apply_operation`, `next_view`).
+//! A member has a vote from the time it joins until it leaves or is excluded. To be eligible for a
+//! committee, it must also have caught up and have a consensus key and a nonzero weight.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,26 +10,26 @@ use crate::blocks::body;
 use crate::committee::{Height, KeyProof, ViewId};
 use crate::crypto::{Digest, PublicKey};
 
-/// What the chain says of a member.
+/// The stage of a member's life cycle, as recorded on the chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Status {
-    /// The members want it; it has not asked yet. It is not listed.
+    /// The members have approved it, but it has not asked to join. It is not listed yet.
     Invited,
-    /// It is listed and has not shown that it caught up.
+    /// It is listed, but has not yet shown that it has caught up.
     Joining,
-    /// It may be drawn and has no seat.
+    /// It has caught up and is eligible for committees, but has no seat.
     CaughtUp,
-    /// It has a seat in the present view.
+    /// It has a seat on the current committee.
     Seated,
-    /// It asked to leave: it has no vote any more, and the next view is made without it.
+    /// It has asked to leave. It has no vote, and the next view is formed without it.
     Leaving,
-    /// It was excluded: it has no vote any more, and the next view is made without it.
+    /// It was excluded. It has no vote, and the next view is formed without it.
     Excluded,
 }
 
 impl Status {
-    /// Its name in output.
+    /// Returns the name used in output.
     pub const fn name(self) -> &'static str {
         match self {
             Status::Invited => "invited",
@@ -42,30 +41,30 @@ impl Status {
         }
     }
 
-    /// Whether it is listed and neither leaves nor is excluded: it votes on changes.
+    /// Returns whether a member with this status may vote on ballots.
     pub const fn has_vote(self) -> bool {
         matches!(self, Status::Joining | Status::CaughtUp | Status::Seated)
     }
 
-    /// Whether it has caught up and stays.
+    /// Returns whether a member with this status has caught up and is not leaving or excluded.
     pub const fn is_ready(self) -> bool {
         matches!(self, Status::CaughtUp | Status::Seated)
     }
 }
 
-/// A consensus key that the chain certifies, and what its proofs speak of.
+/// A consensus key that the chain certifies, and the context that its proofs were signed for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certified {
-    /// The key.
+    /// The key and its proofs.
     pub proof: KeyProof,
-    /// The view of its proofs: 0 at admission.
+    /// The view that the proofs name. It is 0 for a key given at admission.
     pub view: ViewId,
-    /// The assemble block of its proofs: zero at admission.
+    /// The assemble block that the proofs name. It is zero for a key given at admission.
     pub assemble: Digest,
 }
 
 impl Certified {
-    /// A key from admission.
+    /// Wraps a key that was given at admission.
     pub fn admitted(proof: KeyProof) -> Self {
         Self {
             proof,
@@ -75,35 +74,35 @@ impl Certified {
     }
 }
 
-/// A member.
+/// Everything that the register records about one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its identity key; its id is the digest of it.
+    /// The member's identity key. Its digest is the member's id.
     pub identity: PublicKey,
-    /// Counts admissions: votes stand under it, also when the identity key changes.
+    /// The admission number. It survives a change of identity key, so votes are recorded under it.
     pub number: u32,
-    /// What it said of itself; empty while it is only invited.
+    /// The name that the member chose. Empty while it is only invited.
     pub name: String,
-    /// Where members reach it, `host:port`; may be empty.
+    /// The `host:port` at which other members reach it. May be empty.
     pub address: String,
-    /// Words about it, ascending.
+    /// The member's on-chain tags, sorted.
     pub tags: Vec<String>,
-    /// Virtual positions on each ring.
+    /// The member's weight when a committee is drawn: its number of positions on each ring.
     pub weight: u32,
-    /// Its certified consensus key.
+    /// The member's certified consensus key, if it has one.
     pub key: Option<Certified>,
-    /// When it was admitted, or invited.
+    /// The height at which the member was admitted or invited.
     pub admitted: Height,
-    /// What the chain says of it.
+    /// The member's current status.
     pub status: Status,
-    /// Whether it has a seat in the present view, whatever its status is by now.
+    /// Whether the member has a seat in the current view, even if it is leaving or excluded.
     pub is_seated: bool,
-    /// The member that leaves when this one has caught up.
+    /// The member that leaves once this one has caught up.
     pub replaces: Option<crate::committee::MemberId>,
 }
 
 impl Member {
-    /// A member that was invited and says nothing of itself yet.
+    /// Creates the entry for an invited member, whose name and address are not yet known.
     pub(super) fn invited(identity: PublicKey, number: u32, height: Height) -> Self {
         Self {
             identity,
@@ -120,7 +119,7 @@ impl Member {
         }
     }
 
-    /// It joins with what it says of itself.
+    /// Fills in the details from a request to join, and sets the status to joining.
     pub(super) fn join(&mut self, request: Request, height: Height) {
         let Request {
             name,
@@ -134,22 +133,25 @@ impl Member {
         self.status = Status::Joining;
     }
 
-    /// Whether members speak with it: from when it joined until it is out of its last view.
+    /// Returns whether other members communicate with this one, which they do from when it joins
+    /// until its last view ends.
     pub fn is_met(&self) -> bool {
         self.is_seated || self.status.has_vote()
     }
 
-    /// Its consensus key.
+    /// Returns the member's consensus key.
     pub fn consensus(&self) -> Option<PublicKey> {
         self.key.map(|certified| certified.proof.key)
     }
 
-    /// Whether it may be drawn: it has caught up, has a key and weighs something.
+    /// Returns whether the member is eligible for a committee: it has caught up and has a consensus
+    /// key and a nonzero weight.
     pub fn is_drawable(&self) -> bool {
         self.status.is_ready() && self.key.is_some() && self.weight > 0
     }
 
-    /// What a reconfiguration block says of it; nothing without a vote or a key.
+    /// Returns the member's entry for a reconfiguration block, or `None` if it has no vote or no
+    /// key.
     pub fn listed(&self) -> Option<body::Listed> {
         let certified = self.key.filter(|_| self.status.has_vote())?;
         Some(body::Listed {
@@ -161,12 +163,12 @@ impl Member {
         })
     }
 
-    /// Bytes that it takes in the list of a reconfiguration block, its tags counted too.
+    /// Returns the size of the member's entry in a reconfiguration block, plus its tags.
     pub(super) fn bytes(&self) -> usize {
         let tags: usize = self.tags.iter().map(|tag| 8 + tag.len()).sum();
         LISTED_BYTES + self.name.len() + self.address.len() + tags
     }
 }
 
-/// Bytes of a listed member beside its texts: two keys, two signatures, weight and lengths.
+/// The fixed part of an entry's size: two keys, two signatures, the weight and two lengths.
 const LISTED_BYTES: usize = 32 + 160 + 8 + 8 + 8;

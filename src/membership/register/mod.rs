@@ -1,12 +1,16 @@
-//! The register: the members as the chain certifies them, and the operations that change them.
+//! The register: the on-chain record of the members, and the operations that change it.
 //!
-//! In: the genesis document, operations in the order of the chain with their signers,
-//! reconfiguration blocks. Out: an outcome for each operation, the list and the candidates of the
-//! next view. Holds: it follows from the decided prefix alone; every part has a bound; what is
-//! refused changes nothing; somebody can be drawn at any time; no two members share a key, and no
-//! identity key is a consensus key; only members who have a vote are counted.
-//! Elsewhere: which transactions execute (`consortium::ledger`), when a view gives way
-//! (`fsm::view`), what others follow (`list`).
+//! The register is a deterministic state machine inside the ledger. It starts from the genesis
+//! document and applies ledger operations (joins, departures and votes) and reconfiguration blocks
+//! in chain order. It yields an outcome for each operation, and the members and candidates of the
+//! next view.
+//!
+//! Invariants:
+//! - The state depends only on the decided blocks, and every part of it has a size limit.
+//! - A rejected operation changes nothing.
+//! - At least one member is always eligible for a committee.
+//! - No two members share a key, and no identity key is also a consensus key.
+//! - A tally counts only members that currently have a vote.
 
 mod absence;
 mod act;
@@ -63,45 +67,47 @@ use crate::blocks::{Bounds, Clients, Genesis, Outcome, ViewRules};
 use crate::committee::{Height, KeyProof, MemberId, SeatKey, ViewId};
 use crate::crypto::{Digest, PublicKey, Verifier};
 
-/// Bytes of the list of a reconfiguration block, at most, tags counted too: it must fit a proposal
-/// beside 256 seats and a certificate. A further member or a longer text is refused.
+/// The maximum size of the member list in a reconfiguration block, counting tags too. The list must
+/// fit in a proposal together with 256 seats and a certificate. An operation that would exceed it
+/// is rejected.
 pub const LIST_BYTES_MAX: usize = 768 << 10;
 
-/// Where an operation executes, and what it is checked against.
+/// The context in which an operation executes.
 #[derive(Clone, Copy, Debug)]
 pub struct Place<'a> {
-    /// The height of its block.
+    /// The height of the operation's block.
     pub height: Height,
-    /// Recent blocks below it.
+    /// The marks of recent earlier blocks.
     pub marks: &'a Marks,
-    /// Sizes that proposals obey, for evidence.
+    /// The size limits of proposals, needed to check evidence.
     pub bounds: &'a Bounds,
-    /// Heights that may be ordered above a carried certificate, for evidence.
+    /// How many heights may be ordered above a proposal's certificate, needed to check evidence.
     pub ahead_max: u32,
-    /// The signature scheme.
+    /// The scheme used to verify signatures.
     pub verifier: &'a Verifier,
 }
 
-/// What an operation did. Its bytes stand in the outcome of the transaction.
+/// The result of an accepted operation. Its encoding is stored in the transaction's outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Done {
-    /// It holds.
+    /// The operation took effect.
     Effective,
-    /// It waits for votes.
+    /// The operation's ballot needs more votes.
     Open {
-        /// What names the ballot.
+        /// The ballot's id.
         ballot: Digest,
-        /// Approvals that count now.
+        /// The number of approvals that currently count.
         approvals: u32,
-        /// Approvals that carry it.
+        /// The number of approvals needed to pass.
         needed: u32,
     },
-    /// Too many rejected it: the ballot is over.
+    /// The ballot failed, or a contribution to a threshold key was invalid.
     Fell,
 }
 
 impl Done {
-    /// `00`; or `01`, the ballot, approvals and needed ones; or `02`.
+    /// Encodes the result. `Effective` is `00` and `Fell` is `02`. `Open` is `01` followed by the
+    /// ballot id and the two counts.
     pub fn to_bytes(&self) -> Bytes {
         match self {
             Done::Effective => Bytes::from_static(&[0]),
@@ -120,7 +126,7 @@ impl Done {
         }
     }
 
-    /// Reads what [`Done::to_bytes`] wrote.
+    /// Decodes the output of [`Done::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         match bytes {
             [0] => Some(Done::Effective),
@@ -140,7 +146,7 @@ impl Done {
     }
 }
 
-/// A newcomer's request that waits for approval.
+/// A newcomer's request to join that is waiting for approval.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) struct Asked {
     identity: PublicKey,
@@ -148,40 +154,40 @@ pub(super) struct Asked {
     request: Request,
 }
 
-/// The members as the chain certifies them.
+/// The membership state of a ledger: members, ballots, clients and the rules for committees.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Register {
     chain: Digest,
-    /// The present view and its seats.
+    /// The current view, whose committee is in `seats`.
     view: ViewId,
     seats: Vec<SeatKey>,
     members: BTreeMap<MemberId, Member>,
-    /// The number of the next admission.
+    /// The next admission number.
     number: u32,
     requests: BTreeMap<MemberId, Asked>,
     ballots: BTreeMap<Digest, Ballot>,
-    /// None where any client may submit.
+    /// The clients that may submit, or `None` if any client may.
     clients: Option<BTreeSet<PublicKey>>,
-    /// The rules of the next view.
+    /// The rules for the next view.
     rules: ViewRules,
-    /// What the present view was made of.
+    /// The candidates and rules from which the current view was formed.
     base: Footing,
-    /// What the next view will be made of, once that is fixed.
+    /// The list from which the next view will be formed, once it has been frozen.
     frozen: Option<Slate>,
-    /// The threshold key of the committee that is named, under way.
+    /// The threshold key generation in progress for the next committee.
     generation: Option<Generation>,
-    /// The threshold key of the present committee.
+    /// The current committee's threshold key.
     threshold: Option<ThresholdKey>,
-    /// Seated members that asked for a fresh key since the present view began.
+    /// The seated members that have requested a new consensus key during the current view.
     renewals: BTreeSet<MemberId>,
     audit: Audit,
-    /// None on a ledger of version 1.
+    /// Names and application ballots. `None` on a version 1 ledger.
     roster: Option<Arc<Roster>>,
     founders: Founders,
 }
 
 impl Register {
-    /// The register at height 0: the founders, who all have a seat.
+    /// Returns the register at height 0, in which every founder is seated.
     pub fn genesis(genesis: &Genesis) -> Self {
         let founders = (0..).zip(&genesis.founders).map(|(number, founder)| {
             let member = Member {
@@ -230,12 +236,12 @@ impl Register {
         register
     }
 
-    /// Carries out one operation of the ledger, signed by `signer`.
+    /// Executes one ledger operation signed by `signer`.
     ///
-    /// A refusal changes nothing; its code is that of [`Refusal`] and it has no bytes. What was
-    /// done has code 0 and the bytes of [`Done`]. Checks the two signatures of one key proof, or
-    /// those of evidence. An [`Act`] is malformed here: the ledger carries it out before the
-    /// application runs.
+    /// An accepted operation has code 0 and an encoded [`Done`]. A rejected one has a [`Refusal`]
+    /// code and no bytes, and changes nothing. Execution may verify the signatures of a key proof
+    /// or of evidence. An [`Act`] other than `MoveAbsence` is rejected as malformed here, because
+    /// the ledger executes those before the application runs.
     pub fn execute(&mut self, place: &Place<'_>, signer: &PublicKey, operation: &[u8]) -> Outcome {
         let noted = self.audit.count();
         let done = match Operation::from_bytes(operation) {
@@ -247,7 +253,7 @@ impl Register {
                 Ok(_) | Err(_) => Err(Refusal::Malformed),
             },
         };
-        // Nobody comes or goes without an entry in the audit trail.
+        // Every change of membership adds an audit entry, so names need updating only then.
         if let Some(roster) = self.roster.as_mut().filter(|_| self.audit.count() > noted) {
             let names = &mut Arc::make_mut(roster).names;
             names.follow(&self.members, place.height.next());
@@ -264,7 +270,8 @@ impl Register {
         }
     }
 
-    /// As [`Register::execute`], but refuses what would make more than `members_max` members.
+    /// Like [`Register::execute`], but rejects an operation that would result in more than
+    /// `members_max` members.
     pub(crate) fn execute_within(
         &mut self,
         members_max: usize,
@@ -272,7 +279,7 @@ impl Register {
         signer: &PublicKey,
         operation: &[u8],
     ) -> Outcome {
-        // One vote may settle several ballots, so only the result tells.
+        // One vote may settle several ballots, so execute first and roll back if needed.
         let is_near = self.members.len() + self.ballots.len() >= members_max;
         let before = is_near.then(|| self.clone());
         let outcome = self.execute(place, signer, operation);
@@ -286,54 +293,56 @@ impl Register {
         }
     }
 
-    /// Whether an operation of the ledger, which was carried out, asks for a snapshot.
+    /// Returns whether an executed ledger operation was an accepted request for a snapshot.
     pub fn asks_snapshot(operation: &[u8], outcome: &Outcome) -> bool {
         outcome.code == 0 && Operation::from_bytes(operation) == Ok(Operation::Snapshot)
     }
 
-    /// The chain.
+    /// Returns the chain id.
     pub fn chain(&self) -> &Digest {
         &self.chain
     }
 
-    /// The present view.
+    /// Returns the current view.
     pub fn view(&self) -> ViewId {
         self.view
     }
 
-    /// The seats of the present view.
+    /// Returns the seats of the current committee.
     pub fn seats(&self) -> &[SeatKey] {
         &self.seats
     }
 
-    /// Everybody in the register by ascending id, also who is only invited, leaves, or is excluded.
+    /// Iterates over all entries in order of id, including invited, leaving and excluded members.
     pub fn members(&self) -> impl ExactSizeIterator<Item = (&MemberId, &Member)> {
         self.members.iter()
     }
 
-    /// The member of that id.
+    /// Looks up a member by id.
     pub fn get(&self, id: &MemberId) -> Option<&Member> {
         self.members.get(id)
     }
 
-    /// Newcomers that asked and wait for approval: id, identity key, what they say, and when.
+    /// Iterates over the pending requests to join. Each item is the newcomer's id, its identity
+    /// key, its request and the height of the request.
     pub fn requests(&self) -> impl Iterator<Item = (&MemberId, &PublicKey, &Request, Height)> {
         self.requests
             .iter()
             .map(|(id, asked)| (id, &asked.identity, &asked.request, asked.height))
     }
 
-    /// Open ballots by what names them; those that are over stay until the next one opens.
+    /// Iterates over the ballots and their ids. Expired ballots are included until the next one
+    /// opens.
     pub fn ballots(&self) -> impl Iterator<Item = (&Digest, &Ballot)> {
         self.ballots.iter()
     }
 
-    /// The members who approved a ballot and have a vote.
+    /// Returns the members that approved `ballot` and still have a vote.
     pub fn approvals(&self, ballot: &Ballot) -> Vec<MemberId> {
         self.of_numbers(&ballot.approvals)
     }
 
-    /// The members who rejected a ballot and have a vote.
+    /// Returns the members that rejected `ballot` and still have a vote.
     pub fn rejections(&self, ballot: &Ballot) -> Vec<MemberId> {
         self.of_numbers(&ballot.rejections)
     }
@@ -344,27 +353,27 @@ impl Register {
         found.map(|(id, _)| *id).collect()
     }
 
-    /// How many members have a vote and how many votes a change needs.
+    /// Returns the number of voting members and the number of approvals that a motion needs.
     pub fn majority(&self) -> Majority {
         let voters = self.members.values().filter(|m| m.status.has_vote());
         Majority::of(voters.count())
     }
 
-    /// Whether `client` may submit operations of the application. On a ledger of version 2 a
-    /// member with a vote always may; a client that it names is admitted like any other key.
+    /// Returns whether `client` may submit application operations. On a version 2 ledger, a voting
+    /// member always may. Being a member's named client does not grant this permission.
     pub fn is_client(&self, client: &PublicKey) -> bool {
         let listed = self.clients.as_ref();
         listed.is_none_or(|keys| keys.contains(client))
             || self.knows_acts() && self.voter(client).is_ok()
     }
 
-    /// The listed clients; none where any client may submit.
+    /// Returns the clients that may submit, or `None` if any client may.
     pub fn clients(&self) -> Option<&BTreeSet<PublicKey>> {
         self.clients.as_ref()
     }
 
-    /// Whether `key` is the identity key of somebody who is in the register, asked to be, or is
-    /// about to be invited: it may submit operations of the ledger.
+    /// Returns whether `key` may submit ledger operations. That is the case if it is the identity
+    /// key of an entry in the register, of a pending request, or of a newcomer on a ballot.
     pub fn knows(&self, key: &PublicKey) -> bool {
         let id = MemberId::of(key);
         let is_newcomer = |ballot: &Ballot| ballot.motion.newcomer() == Some(key);
@@ -373,22 +382,22 @@ impl Register {
             || self.ballots.values().any(is_newcomer)
     }
 
-    /// The rules of the next view.
+    /// Returns the rules for the next view.
     pub fn rules(&self) -> &ViewRules {
         &self.rules
     }
 
-    /// The rules of the present view.
+    /// Returns the rules of the current view.
     pub fn present_rules(&self) -> &ViewRules {
         &self.base.rules
     }
 
-    /// The newest entries of the audit trail.
+    /// Returns the most recent entries of the audit trail.
     pub fn audit(&self) -> &Audit {
         &self.audit
     }
 
-    /// Whether anything changed since genesis.
+    /// Returns whether the register has changed since genesis.
     pub fn is_touched(&self) -> bool {
         let has_named = |roster: &Arc<Roster>| roster.names.is_touched();
         self.audit.count() > 0
@@ -405,7 +414,8 @@ impl Register {
         });
     }
 
-    /// Whether a consensus key is anybody's: certified, in the present view, or asked for.
+    /// Returns whether `key` is in use as an identity or consensus key by a member, a seat or a
+    /// pending request.
     pub(crate) fn uses(&self, key: &PublicKey) -> bool {
         let is_members =
             |member: &Member| member.identity == *key || member.consensus() == Some(*key);
@@ -415,18 +425,18 @@ impl Register {
             || self.seats.iter().any(|seat| seat.key == Some(*key))
     }
 
-    /// Whether the proofs of a key from admission hold.
+    /// Verifies the proofs of a consensus key that is given at admission.
     fn is_proved(&self, place: &Place<'_>, identity: &PublicKey, proof: &KeyProof) -> bool {
         let checks = proof.checks(&self.chain, ViewId(0), &Digest::ZERO, identity);
         place.verifier.all_valid(&checks)
     }
 
-    /// Bytes of the list, tags counted, with everybody who may come into it.
+    /// Returns the encoded size of the list with tags, counting invited members too.
     fn list_bytes(&self) -> usize {
         self.members.values().map(Member::bytes).sum()
     }
 
-    /// Weights of everybody who is or may be listed.
+    /// Returns the total weight, counting invited members too.
     fn positions(&self) -> usize {
         self.members
             .values()

@@ -1,9 +1,12 @@
-//! Names: what applications call the members, and the clients that members list as their own.
+//! The names by which applications know members and their clients.
 //!
-//! Source: `docs/reference/formats.md`, 'Who signed'. In: the members after each change, listings.
-//! Out: who a key is, and who it was. Holds: a name is given once, and passes only to the member
-//! that replaces its holder; a key has one holder at a time; what is forgotten of the past reads as
-//! a plain key, never as somebody else. Elsewhere: who may list (`draft`).
+//! Applications grant rights to names, so this module maps each key to its current name and keeps a
+//! bounded history of former names. See `docs/reference/formats.md`.
+//!
+//! Invariants:
+//! - A member name is assigned once. It passes only to a member that replaces its holder.
+//! - A key has at most one name at a time.
+//! - A key whose history has been evicted resolves to a plain key, never to another holder's name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,17 +19,19 @@ use crate::blocks::{Founder, Signer, is_name};
 use crate::committee::{Height, MemberId};
 use crate::crypto::PublicKey;
 
-/// Clients that one member lists, at most; a further one is refused.
+/// The maximum number of named clients per member.
 pub const CLIENTS_PER_MEMBER_MAX: usize = 128;
-/// Clients that all members list together, at most; a further one is refused.
+/// The maximum number of named clients of all members together.
 pub const NAMED_CLIENTS_MAX: usize = 4096;
-/// Keys whose former names are kept; the one that lost its name first gives way.
+/// The number of former names that are retained. The one that ended first is evicted first.
 pub const FORMER_NAMES_MAX: usize = 4096;
-/// Names that a ledger ever gives as they were asked for; later members are called by number.
+/// The maximum number of chosen member names over a ledger's lifetime. Later members are named by
+/// number.
 const NAMES_MAX: usize = 8192;
 
-/// Whether a member or a client can be called `text` before applications: a name without `/`, `,`
-/// and `#` or a space at either end, which is neither `everybody` nor 64 hex digits.
+/// Returns whether `text` is valid as the name of a member or client in applications. It must be a
+/// valid name without `/`, `,`, `#` or surrounding spaces, and must not be `everybody` or 64 hex
+/// digits.
 pub fn is_signer_name(text: &str) -> bool {
     let is_key = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_name(text)
@@ -36,17 +41,17 @@ pub fn is_signer_name(text: &str) -> bool {
         && !is_key
 }
 
-/// A key that has a name now.
+/// A key that currently has a name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Named {
-    /// The key, its member, and what that calls it.
+    /// The key, its member, and its client name if it is a client.
     pub signer: Signer,
-    /// The first block in which it could sign so.
+    /// The first block in which the key could sign under this name.
     pub since: Height,
 }
 
-/// The place of an executed transaction.
+/// The position of an executed transaction in the chain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Moment {
     pub(super) height: Height,
@@ -59,13 +64,13 @@ impl Moment {
     }
 }
 
-/// Who a key is.
+/// The name that a key has, and since when.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Holder {
-    /// The member's number.
+    /// The member's admission number.
     pub(super) number: u32,
     pub(super) member: String,
-    /// None for the member's identity key.
+    /// The client's name, or `None` for the member's own identity key.
     pub(super) client: Option<String>,
     pub(super) since: Moment,
 }
@@ -87,28 +92,30 @@ impl Holder {
     }
 }
 
-/// The names of a ledger of version 2.
+/// The current and former names on a version 2 ledger.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Names {
-    /// Identity keys of the members who have a vote, and their clients.
+    /// The identity keys of the voting members, and the keys of their clients.
     pub(super) present: BTreeMap<PublicKey, Holder>,
-    /// By key and the first moment at which it was that no more.
+    /// Former names, indexed by key and by the first position at which the name no longer applied.
     former: BTreeMap<(PublicKey, Moment), Holder>,
-    /// Every name that was ever given, with ASCII in lower case.
+    /// Every member name that was ever assigned, in ASCII lower case.
     taken: BTreeSet<String>,
-    /// By a newcomer's number, the name that it takes over once it has caught up.
+    /// For each replacement member's admission number, the name that it inherits once it has caught
+    /// up.
     heirs: BTreeMap<u32, String>,
 }
 
 impl Names {
-    /// The founders' names.
+    /// Assigns the founders' names.
     pub(super) fn genesis(members: &BTreeMap<MemberId, Member>) -> Self {
         let mut names = Self::default();
         names.follow(members, Height(0));
         names
     }
 
-    /// From the block at `height` on exactly those of `members` have names who have a vote.
+    /// Updates the names so that, from the block at `height`, exactly the voting members and their
+    /// clients have one.
     pub(super) fn follow(&mut self, members: &BTreeMap<MemberId, Member>, height: Height) {
         let since = Moment::start(height);
         let voters = members.values().filter(|member| member.status.has_vote());
@@ -125,7 +132,8 @@ impl Names {
         };
         let clients = self.present.iter().filter(|(_, old)| old.client.is_some());
         let clients = clients.map(|(key, old)| (*key, holder(old.number, old.client.clone())));
-        // Behind the clients: a key that becomes a member's identity is nobody's client any more.
+        // Identities come last, so a client key that becomes a member's identity stops being a
+        // client.
         let identities = voters
             .values()
             .map(|m| (m.identity, holder(m.number, None)));
@@ -145,7 +153,7 @@ impl Names {
         }
     }
 
-    /// What each of `voters` is called, by number.
+    /// Returns the name of each voter by admission number, assigning new names as needed.
     fn call(
         &mut self,
         members: &BTreeMap<MemberId, Member>,
@@ -159,7 +167,8 @@ impl Names {
             let give = || give(&mut self.taken, &voter.name, *number);
             called.entry(*number).or_insert_with(give);
         }
-        // The name is noted while its holder is there: it may be gone before its heir is ready.
+        // Remember an inherited name early, because its holder may leave before the replacement has
+        // caught up.
         let mut before = std::mem::take(&mut self.heirs);
         let counts =
             |member: &&Member| member.status.has_vote() || member.status == Status::Invited;
@@ -178,7 +187,7 @@ impl Names {
         called
     }
 
-    /// From `until` on `key` is a plain key.
+    /// Ends the name of `key` at `until`, and moves it to the history.
     pub(super) fn end(&mut self, key: &PublicKey, until: Moment) {
         let holder = self.present.remove(key);
         if let Some(holder) = holder.filter(|holder| holder.since < until) {
@@ -191,7 +200,7 @@ impl Names {
         }
     }
 
-    /// Who `key` was first from `from` to `to`.
+    /// Returns the first name that `key` had between `from` and `to`.
     fn between(&self, key: &PublicKey, from: Moment, to: Moment) -> Option<&Holder> {
         let later = self.former.range((*key, from)..);
         let mut ended = later.take_while(|((other, _), _)| other == key);
@@ -200,12 +209,12 @@ impl Names {
         first.filter(|holder| holder.since <= to)
     }
 
-    /// The clients of all members.
+    /// Iterates over the named clients of all members.
     pub(super) fn clients(&self) -> impl Iterator<Item = (&PublicKey, &Holder)> + Clone {
         self.present.iter().filter(|(_, it)| it.client.is_some())
     }
 
-    /// Whether a client was ever listed, or a name has ended.
+    /// Returns whether any client has been registered or any name has ended.
     pub(super) fn is_touched(&self) -> bool {
         !self.former.is_empty() || self.clients().next().is_some()
     }
@@ -231,7 +240,7 @@ impl Names {
     }
 }
 
-/// The name of the member of `number` that asks for `wanted`.
+/// Assigns the name `wanted` if it is valid and unused, and otherwise `member#NUMBER`.
 fn give(taken: &mut BTreeSet<String>, wanted: &str, number: u32) -> String {
     let fits = is_signer_name(wanted) && taken.len() < NAMES_MAX;
     match fits && taken.insert(wanted.to_ascii_lowercase()) {
@@ -244,11 +253,12 @@ fn numbered(number: u32) -> String {
     format!("member#{number}")
 }
 
-/// The founders' names by number, for a ledger of version 1, whose rows have no room for names.
+/// The founders' names by admission number. A version 1 ledger needs them because it stores no
+/// names.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Founders(Arc<[String]>);
 
-/// They follow from the chain, which registers compare.
+/// Always equal, because the founders follow from the chain id, which registers already compare.
 impl PartialEq for Founders {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -258,7 +268,8 @@ impl PartialEq for Founders {
 impl Eq for Founders {}
 
 impl Register {
-    /// Tells a register that was read from its rows what only the genesis document says.
+    /// Restores the founders' names from the genesis document after the register is loaded from
+    /// storage.
     pub(crate) fn recall(&mut self, founders: &[Founder]) {
         let mut taken = BTreeSet::new();
         let names = (0..).zip(founders);
@@ -266,18 +277,18 @@ impl Register {
         self.founders = Founders(names.collect());
     }
 
-    /// Who `key` was in the block at `height`; where that changed within the block, the first name
-    /// that it had there. [`Register::signer_at`] tells the transactions of a block apart.
+    /// Returns who `key` was in the block at `height`. If that changed within the block, returns
+    /// its first name there. Use [`Register::signer_at`] for one particular transaction.
     ///
-    /// It knows the last [`FORMER_NAMES_MAX`] names that ended; a key that lost its name before
-    /// them reads as a plain key. A ledger of version 1 keeps no former names.
+    /// Only the last [`FORMER_NAMES_MAX`] former names are retained, and a key with an older one
+    /// resolves to a plain key. A version 1 ledger retains no former names.
     pub fn signer(&self, key: &PublicKey, height: Height) -> Signer {
         let index = u32::MAX;
         self.signer_between(key, Moment::start(height), Moment { height, index })
     }
 
-    /// As [`Register::signer`], for the transaction that executed at `index` of its block: what
-    /// the application was told.
+    /// Like [`Register::signer`], but for the transaction executed at `index` in the block. This is
+    /// the signer that the application saw.
     pub fn signer_at(&self, key: &PublicKey, height: Height, index: u32) -> Signer {
         let moment = Moment { height, index };
         self.signer_between(key, moment, moment)
@@ -295,7 +306,8 @@ impl Register {
         signer.unwrap_or(Signer::Key(*key))
     }
 
-    /// What a member is called where no names are kept: only a founder's is known to be its own.
+    /// Returns a member's name on a version 1 ledger. Only founders' names are known to be unique,
+    /// so other members are named by number.
     fn unkept(&self, member: &Member) -> Option<Holder> {
         let Member {
             number, admitted, ..
@@ -312,7 +324,8 @@ impl Register {
         })
     }
 
-    /// Every key that has a name now, by member, each member before its clients.
+    /// Returns every key that currently has a name, sorted by member, with each member before its
+    /// clients.
     pub fn named(&self) -> Vec<Named> {
         let mut all: Vec<(PublicKey, Holder)> = match &self.roster {
             Some(roster) => roster.names.present.clone().into_iter().collect(),
@@ -329,7 +342,7 @@ impl Register {
         all.iter().map(named).collect()
     }
 
-    /// The names of the members who have a vote.
+    /// Returns the names of the voting members.
     pub(crate) fn voters_names(&self) -> BTreeSet<Arc<str>> {
         let name = |member: &Member| match &self.roster {
             Some(roster) => {

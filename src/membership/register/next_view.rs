@@ -1,9 +1,9 @@
-//! What the next view is made of, and what a reconfiguration block does.
+//! The register's part in a view change.
 //!
-//! In: freeze and reconfiguration blocks. Out: candidates, the list, whether another view is due.
-//! Holds: what a reconfiguration block lists is what was frozen; a member that left before that
-//! goes with it, one that left after it stays for one more view.
-//! Elsewhere: when blocks are proposed (`fsm::view`), what they must prove (`blocks::body`).
+//! The register decides when a new view is due, freezes the list from which the next committee is
+//! drawn, and applies the reconfiguration block. That block lists the members as they were at the
+//! freeze. A member that left before the freeze is removed by it, and one that left afterwards
+//! stays for one more view.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::committee::{Candidate, Height, MemberId, SeatKey};
 use crate::crypto::Digest;
 
 impl Register {
-    /// Who may be drawn now, and under which rules.
+    /// Returns the members that are currently eligible for a committee, and the rules of the draw.
     pub fn footing(&self) -> Footing {
         let stake = |(id, member): (&MemberId, &Member)| {
             let key = member.consensus().filter(|_| member.is_drawable())?;
@@ -27,24 +27,28 @@ impl Register {
         }
     }
 
-    /// Members that may be drawn now.
+    /// Returns the members that are currently eligible for a committee.
     pub fn candidates(&self) -> Vec<Candidate> {
         self.footing().candidates()
     }
 
-    /// The committee that `seed` gives now; everyone when few.
+    /// Draws a committee from the current candidates with `seed`. In a small group, everyone is
+    /// seated.
     ///
-    /// Errors: [`CommitteeError`].
+    /// # Errors
+    ///
+    /// Returns a [`CommitteeError`] if no committee can be drawn.
     pub fn committee(&self, seed: &Digest) -> Result<Vec<MemberId>, CommitteeError> {
         self.footing().committee(seed)
     }
 
-    /// Every member with a vote and a key by ascending id, as a reconfiguration block lists them.
+    /// Returns the list for a reconfiguration block: every member with a vote and a key, in order
+    /// of id.
     pub fn listed(&self) -> Vec<Listed> {
         self.members.values().filter_map(Member::listed).collect()
     }
 
-    /// The list as it stands, fixed at `height`.
+    /// Returns a snapshot of the current list, labelled with `height`.
     pub fn slate(&self, height: Height) -> Slate {
         Slate {
             height,
@@ -53,30 +57,30 @@ impl Register {
         }
     }
 
-    /// The digest of the list as it stands, for a freeze block.
+    /// Returns the digest of the current list, for a freeze block.
     pub fn digest(&self) -> Digest {
         self.slate(Height(0)).digest()
     }
 
-    /// Fixes what the next view is made of; an earlier fixing is dropped.
+    /// Freezes the list for the next view, replacing any earlier freeze.
     pub fn freeze(&mut self, height: Height) {
         self.frozen = Some(self.slate(height));
     }
 
-    /// What the next view is made of, since the last freeze.
+    /// Returns the frozen list for the next view, if there is one.
     pub fn frozen(&self) -> Option<&Slate> {
         self.frozen.as_ref()
     }
 
-    /// What the present view was made of.
+    /// Returns the candidates and rules from which the current view was formed.
     pub fn base(&self) -> &Footing {
         &self.base
     }
 
-    /// Whether another view is due: somebody new may be drawn, or with another key or weight;
-    /// somebody goes; the rules are others; a member wants a fresh key.
+    /// Returns whether a new view is due. That is the case if a candidate was added or removed, a
+    /// candidate's key or weight changed, the rules changed, or a member requested a new key.
     ///
-    /// Who rejoins is missed only once it has caught up: until then the present view goes on.
+    /// A member that rejoins triggers a new view only once it has caught up.
     pub fn is_changed(&self) -> bool {
         let now = self.footing();
         let is_new = |(id, stake): (&MemberId, &Stake)| self.base.members.get(id) != Some(stake);
@@ -90,12 +94,12 @@ impl Register {
             || self.base.members.keys().any(goes)
     }
 
-    /// A reconfiguration block made the next view: who sits, with which keys, who is gone.
+    /// Applies a reconfiguration block: installs the new committee and its keys, and removes the
+    /// members that have left.
     ///
-    /// The block was judged before; seats of members that the register lacks stay without effect.
-    ///
-    /// `made` is what the generation of its threshold key came to; the block says whether it
-    /// counts.
+    /// The block must already have been validated. Seats of unknown members are ignored. `made` is
+    /// the result of the threshold key generation, and is used only if the block names a threshold
+    /// key.
     pub fn reconfigured(
         &mut self,
         height: Height,
@@ -128,14 +132,15 @@ impl Register {
         self.note(height, None, None, Deed::View(block.next));
     }
 
-    /// Fresh keys of seats are what the chain certifies from now on.
+    /// Records the new key of each seat as its member's certified consensus key.
     fn renew_keys(&mut self, block: &Reconfiguration) {
         for seat in &block.seats {
             let Some(fresh) = seat.fresh else { continue };
             let Some(member) = self.members.get_mut(&seat.member) else {
                 continue;
             };
-            // Who rejoined after the freeze has a newer key, and no secret of this one.
+            // A member that rejoined after the freeze keeps its newer key, because it does not have
+            // the secret for this one.
             let stake = self.base.members.get_mut(&seat.member);
             let before = stake.map(|stake| std::mem::replace(&mut stake.key, fresh.key));
             if before.is_none() || before == member.consensus() {

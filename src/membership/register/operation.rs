@@ -1,9 +1,8 @@
-//! The ledger's own operations and their one encoding.
+//! The ledger's own operations and their canonical encoding.
 //!
-//! Source: `docs/reference/formats.md`, 'Operations of the ledger'.
-//! In: bytes. Out: [`Operation`]s, and back. Holds: the first byte is 0, so that no application
-//! ever sees one; one operation has one encoding; what decodes is within every bound.
-//! Elsewhere: what operations do (`apply_operation`), who signs them (`consortium::ledger`).
+//! Ledger operations start with the byte 0, which distinguishes them from application operations.
+//! Each has exactly one encoding, and decoding enforces all size limits. The encoding is specified
+//! in `docs/reference/formats.md`.
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -17,113 +16,117 @@ use crate::committee::{EVERYONE_BELOW, Height, KeyProof, MemberId, Risk, ViewId}
 use crate::crypto::threshold::{KEY_BYTES, POINT_BYTES};
 use crate::crypto::{Digest, PublicKey, Signature};
 
-/// The first byte of every operation of the ledger itself; applications never see it.
+/// The first byte of every ledger operation. Applications never see operations that start with it.
 pub const OWN: u8 = 0;
 
-/// Bytes of evidence in one operation, at most; the parameters may allow less.
+/// The maximum size of the evidence in one operation. The ledger's parameters may allow less.
 pub const EVIDENCE_MAX: usize = 1 << 20;
 
-/// Whether `operation` is the ledger's own.
+/// Returns whether `operation` is a ledger operation rather than an application operation.
 pub fn is_own(operation: &[u8]) -> bool {
     operation.first() == Some(&OWN)
 }
 
-/// What a newcomer says of itself.
+/// The details that a newcomer provides when it asks to join.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Request {
-    /// Its name, for people.
+    /// The newcomer's display name.
     pub name: String,
-    /// Where members reach it, `host:port`; may be empty.
+    /// The `host:port` at which other members reach it. May be empty.
     pub address: String,
-    /// Words about it, ascending: see [`is_tags`].
+    /// The newcomer's tags, which must satisfy [`is_tags`].
     pub tags: Vec<String>,
-    /// Its consensus key, certified by the identity key that signs the transaction; the proofs name
-    /// the chain, view 0 and assemble zero.
+    /// The newcomer's consensus key, certified by the identity key that signs the transaction. The
+    /// proofs are signed for this chain, view 0 and an all-zero assemble digest.
     pub key: KeyProof,
 }
 
-/// What changes by votes of the listed members.
+/// A change that the members must approve by vote.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Motion {
-    /// The holder of this identity key becomes a member.
+    /// Admits the holder of this identity key as a member.
     Invite(PublicKey),
-    /// A member is listed no more.
+    /// Removes a member.
     Exclude(MemberId),
-    /// The holder of an identity key takes the place of a member, with its weight, once it has
-    /// caught up.
+    /// Admits the holder of the identity key with the given member's weight. That member leaves
+    /// once the newcomer has caught up.
     Replace(MemberId, PublicKey),
-    /// A member weighs so much in the draw.
+    /// Sets a member's weight in committee draws.
     Weight(MemberId, u32),
-    /// A client may submit, or may no more.
+    /// Adds a client to (`true`) or removes it from the list of clients that may submit.
     Client(PublicKey, bool),
-    /// The rules of views, from the next view on.
+    /// Changes the rules for committees, starting with the next view.
     Rules(ViewRules),
 }
 
-/// One act on the register. Whoever signs the transaction acts.
+/// An operation on the register, performed by the signer of the transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// A listed member moves something and approves it; where it was moved before, it approves it.
+    /// Proposes a motion and approves it. If its ballot is already open, this only approves it.
     Move(Motion),
-    /// A newcomer asks to be a member.
+    /// Asks to become a member.
     Join(Request),
-    /// A listed member approves a ballot.
+    /// Votes in favour of the ballot with this id.
     Approve(Digest),
-    /// A listed member rejects a ballot.
+    /// Votes against the ballot with this id.
     Reject(Digest),
-    /// The signer leaves.
+    /// Ends the signer's membership.
     Leave,
-    /// A member is excluded at once, by evidence that convicts it.
+    /// Excludes a member without a vote, given encoded evidence of its fault.
     Convict(Vec<u8>),
-    /// The signer is reached elsewhere.
+    /// Changes the signer's network address.
     Address(String),
-    /// The signer goes on under another identity key, which vouches for the key in it.
+    /// Changes the signer's identity key. The new identity key must certify the given consensus
+    /// key.
     Identity(PublicKey, KeyProof),
-    /// The signer has applied the block of this height, whose header has this digest.
+    /// Declares that the signer has applied the block with this height and header digest.
     CaughtUp(Height, Digest),
-    /// The signer, listed already, has a fresh consensus key.
+    /// Gives the signer, which is already a member, a new consensus key. It must then catch up
+    /// again.
     Rejoin(KeyProof),
-    /// The signer, who has a seat, wants a fresh key for it: another view is due.
+    /// Requests a new consensus key for the signer's seat, which triggers a view change.
     Renew,
-    /// A named member's part in the threshold key of its committee.
+    /// Contributes to the threshold key of the next committee, on which the signer has a seat.
     Threshold(Call, Step),
-    /// The signer wants a snapshot to be taken, as the next block allows.
+    /// Requests a snapshot at the next opportunity.
     Snapshot,
 }
 
-/// A part in the generation of a threshold key.
+/// A member's contribution to one stage of threshold key generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Values for the signer are encrypted to this.
+    /// The key to which dealers encrypt the signer's shares.
     Key(Bytes),
-    /// What the signer deals.
+    /// The signer's dealing, with an encrypted share for each receiver.
     Deal(Bytes),
-    /// The dealings with a wrong value for the signer; the others hold.
+    /// Complaints about the dealings that gave the signer an invalid share. The signer accepts all
+    /// others.
     Judge(Vec<Complaint>),
 }
 
-/// A dealer that is said to have dealt wrongly.
+/// A claim that a dealer sent an invalid share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Complaint {
-    /// Its seat.
+    /// The dealer's seat.
     pub dealer: u16,
-    /// What shows it.
+    /// The value that lets anyone decrypt the share and check the claim.
     pub opening: Bytes,
 }
 
-/// The bytes are no operation of the ledger. Whoever wrote them is at fault.
+/// The bytes are not a valid ledger operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not an operation of the ledger")]
 pub struct MalformedError;
 
 impl Motion {
-    /// What names its ballot: the digest of the operation that moves it.
+    /// Returns the id of this motion's ballot, which is the digest of the operation that proposes
+    /// it.
     pub fn ballot(&self) -> Digest {
         let bytes = Operation::Move(self.clone()).to_bytes();
         Digest::of(crate::crypto::Domain::Operation, &bytes)
     }
 
-    /// Its name in output, in snake case.
+    /// Returns the motion's `snake_case` name, as used in output.
     pub const fn name(&self) -> &'static str {
         match self {
             Motion::Invite(_) => "invite",
@@ -135,7 +138,7 @@ impl Motion {
         }
     }
 
-    /// The identity key that would be admitted.
+    /// Returns the identity key that the motion would admit, if any.
     pub fn newcomer(&self) -> Option<&PublicKey> {
         match self {
             Motion::Invite(identity) | Motion::Replace(_, identity) => Some(identity),
@@ -143,7 +146,8 @@ impl Motion {
         }
     }
 
-    /// The member that it is about: the newcomer's id where there is one.
+    /// Returns the member that the motion concerns. For an invitation or replacement, this is the
+    /// newcomer.
     pub fn member(&self) -> Option<MemberId> {
         match self {
             Motion::Invite(identity) | Motion::Replace(_, identity) => Some(MemberId::of(identity)),
@@ -164,7 +168,7 @@ impl Motion {
     }
 }
 
-/// What would be done, for those who vote.
+/// Describes the proposed change for voters.
 impl fmt::Display for Motion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -175,7 +179,7 @@ impl fmt::Display for Motion {
             Motion::Client(key, true) => write!(f, "client_listed {key}"),
             Motion::Client(key, false) => write!(f, "client_struck {key}"),
             Motion::Rules(rules) => {
-                // Whole: who votes must see everything that would change.
+                // Destructure without `..`, because voters must see every field that would change.
                 let ViewRules {
                     rotation_blocks,
                     assemble_blocks,
@@ -202,7 +206,7 @@ impl fmt::Display for Motion {
 }
 
 impl Operation {
-    /// Its name in output, in snake case.
+    /// Returns the operation's `snake_case` name, as used in output.
     pub const fn name(&self) -> &'static str {
         match self {
             Operation::Move(motion) => motion.name(),
@@ -221,8 +225,8 @@ impl Operation {
         }
     }
 
-    /// The encoding that `docs/reference/formats.md` describes. What is out of bounds is written
-    /// all the same and refused by [`Operation::from_bytes`].
+    /// Encodes the operation as described in `docs/reference/formats.md`. Size limits are checked
+    /// only by [`Operation::from_bytes`].
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = Writer(vec![OWN]);
         match self {
@@ -255,9 +259,11 @@ impl Operation {
         out.0
     }
 
-    /// Reads what [`Operation::to_bytes`] wrote.
+    /// Decodes the output of [`Operation::to_bytes`].
     ///
-    /// Errors: [`MalformedError`] for everything else.
+    /// # Errors
+    ///
+    /// Returns [`MalformedError`] for any other input.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, MalformedError> {
         Self::read(bytes).ok_or(MalformedError)
     }
@@ -358,7 +364,7 @@ impl Writer {
     }
 }
 
-/// Bytes not yet read. No length is believed before the bytes are there and within its bound.
+/// A cursor over undecoded bytes. It checks each length against the remaining input and its limit.
 pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -454,7 +460,7 @@ impl<'a> Reader<'a> {
                 let mut complaints: Vec<Complaint> = Vec::new();
                 for _ in 0..count {
                     let (dealer, opening) = (self.u16()?, copied(self.bytes(POINT_BYTES)?));
-                    // By dealer, each once.
+                    // Complaints must be sorted by dealer, without duplicates.
                     if complaints.last().is_some_and(|last| last.dealer >= dealer) {
                         return None;
                     }

@@ -1,15 +1,13 @@
-//! Why an operation of the ledger did nothing.
+//! The reasons for rejecting a ledger operation.
 //!
-//! Source: `docs/reference/formats.md`, 'Operations of the ledger'. In: codes of outcomes.
-//! Out: a name and a sentence for each. Holds: codes start at 256, above those of applications, and
-//! never change their meaning; whatever is refused changed nothing.
-//! Elsewhere: who refuses (`apply_operation`).
+//! A transaction's outcome contains only the numeric code. Codes start at 256, above those of
+//! applications, and never change their meaning. They are listed in `docs/reference/formats.md`.
 
 use serde::{Deserialize, Serialize};
 
 macro_rules! refusals {
     ($($(#[$doc:meta])* $name:ident = $code:literal, $text:literal;)*) => {
-        /// Why an operation was refused. Its signer is at fault; nothing changed.
+        /// The reason why a ledger operation was rejected. A rejected operation changes nothing.
         #[derive(
             Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize,
             thiserror::Error,
@@ -21,70 +19,70 @@ macro_rules! refusals {
         }
 
         impl Refusal {
-            /// Every refusal, by code.
+            /// All variants.
             pub const ALL: &'static [Refusal] = &[$(Refusal::$name,)*];
         }
     };
 }
 
 refusals! {
-    /// Not in the format, or out of a bound.
+    /// The operation is malformed or exceeds a size limit.
     Malformed = 256, "these bytes are no operation of the ledger";
-    /// Only a listed member may do this.
+    /// The signer is not a listed member.
     NotListed = 257, "the signer is no listed member";
-    /// It asked to leave before.
+    /// The member has already asked to leave.
     Leaving = 258, "the member is leaving";
-    /// It is excluded.
+    /// The member has been excluded.
     Excluded = 259, "the member is excluded";
-    /// The member named is not listed.
+    /// The operation names a member that is not listed.
     NoMember = 260, "no such member is listed";
-    /// It is a member.
+    /// The identity key already belongs to a member.
     AlreadyListed = 261, "this identity key is a listed member's already";
-    /// It was invited.
+    /// The identity key has already been invited.
     AlreadyInvited = 262, "this identity key is invited already: its holder may join";
-    /// A consensus key must be nobody else's, and no identity key.
+    /// The key is already in use as an identity key, consensus key or client key.
     KeyUsed = 263, "this key is in use already";
-    /// A signature of the proof does not hold.
+    /// A signature in the key proof is invalid.
     BadProof = 264, "the proofs of the consensus key do not hold for this chain and identity";
-    /// There is none, or it is over.
+    /// The ballot does not exist, or has closed or expired.
     NoBallot = 265, "no such ballot is open";
-    /// A vote is final.
+    /// The member has already voted, and a vote cannot be changed.
     AlreadyVoted = 266, "this member has voted on it already";
-    /// A bound of the register is reached.
+    /// The operation would exceed a size limit of the register.
     Full = 267, "there is no room: the register keeps its bounds";
-    /// Votes of one member that wait for others are bounded.
+    /// The member has reached its limit of open ballots.
     TooManyBallots = 268, "this member has as many open ballots as one may have";
-    /// Without it nobody could be drawn.
+    /// No member would remain eligible for a committee.
     LastMember = 269, "nobody would be left to draw a committee from";
-    /// It would change nothing.
+    /// The operation would have no effect.
     NoChange = 270, "it is so already";
-    /// A weight is at most 256.
+    /// The weight exceeds 256.
     BadWeight = 271, "a weight is 0 to 256";
-    /// Evidence that proves nothing in the present view.
+    /// The evidence does not prove a fault in the current view.
     BadEvidence = 272, "the evidence convicts nobody in the present view";
-    /// No recent block has that digest.
+    /// No recent marked block has this height and digest.
     BadMark = 273, "no recent block of that height has this digest";
-    /// It has no consensus key yet.
+    /// The member has no consensus key.
     NoKey = 274, "the member has no consensus key: it must rejoin with one";
-    /// The rules make no committee.
+    /// The rules are invalid, or no committee can be drawn under them.
     BadRules = 275, "no committee can be drawn under these parameters";
-    /// Any client may submit.
+    /// The ledger accepts all clients, so it has no client list.
     ClientsOpen = 276, "any client may submit on this ledger: there is no list to change";
-    /// Who is about to be excluded or replaced may not slip away.
+    /// A member cannot change its identity key to escape a ballot that would exclude or replace it.
     UnderBallot = 277, "a ballot to exclude or replace this member is open";
-    /// No part of it is taken now, or it gave that part before.
+    /// No threshold key generation expects this contribution now, or it was already made.
     NotAsked = 280, "no key generation waits for this part of this member";
-    /// Fresh keys come with seats.
+    /// Only a seated member can request a new consensus key.
     NoSeat = 278, "the member has no seat in the present view";
 }
 
 impl Refusal {
-    /// The code of its outcome.
+    /// Returns the code that appears in the transaction's outcome.
     pub const fn code(self) -> u16 {
         self as u16
     }
 
-    /// The refusal of that code.
+    /// Returns the variant with this code, if there is one.
     pub fn of(code: u16) -> Option<Self> {
         Self::ALL.iter().copied().find(|known| known.code() == code)
     }

@@ -1,8 +1,5 @@
-//! What only the register of a ledger of version 2 holds: names, and ballots on operations of the
-//! application.
-//!
-//! In: nothing by itself. Out: open ballots, its part of the digest. Holds: a ledger of version 1
-//! has none of it. Elsewhere: what changes it (`draft`, `names`), where it is stored (`rows`).
+//! The part of the register that exists only on version 2 ledgers: names, and ballots on
+//! application operations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +12,7 @@ use super::{BALLOT_BLOCKS_MAX, Register};
 use crate::committee::{Height, MemberId};
 use crate::crypto::Digest;
 
-/// The register's part of version 2.
+/// The names and application ballots of a version 2 ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Roster {
     pub(super) names: Names,
@@ -26,7 +23,7 @@ impl Roster {
     pub(super) fn hash_into(&self, out: &mut Fields<'_>) {
         self.names.hash_into(out);
         out.number(self.ballots.len() as u64);
-        // An id is the digest of the operation.
+        // The id is the digest of the operation, so the operation need not be hashed again.
         for (id, ballot) in &self.ballots {
             out.raw(id.as_bytes()).number(ballot.opened.0);
             out.number(ballot.by.into());
@@ -40,42 +37,44 @@ impl Roster {
     }
 }
 
-/// An open ballot on an operation of the application.
+/// An open ballot on an application operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ApplicationBallot {
-    /// What the application would execute.
+    /// The operation that the application executes if the ballot passes.
     pub operation: Bytes,
-    /// When it was opened.
+    /// The height at which the ballot was opened.
     pub opened: Height,
-    /// The number of the member that moved it.
+    /// The admission number of the proposer.
     pub by: u32,
-    /// Numbers of the members who approved it.
+    /// The admission numbers of the members that voted in favour.
     pub approvals: BTreeSet<u32>,
-    /// Numbers of the members who rejected it.
+    /// The admission numbers of the members that voted against.
     pub rejections: BTreeSet<u32>,
 }
 
 impl ApplicationBallot {
-    /// Whether it is over at `height`.
+    /// Returns whether the ballot has expired at `height`.
     pub fn is_over(&self, height: Height) -> bool {
         self.opened.plus(BALLOT_BLOCKS_MAX) < height
     }
 }
 
 impl Register {
-    /// Whether the ledger knows [`Act`](super::Act)s: its genesis document is of version 2.
+    /// Returns whether the ledger supports [`Act`](super::Act)s, which requires a version 2 genesis
+    /// document.
     pub fn knows_acts(&self) -> bool {
         self.roster.is_some()
     }
 
-    /// Ballots on operations of the application by what names them; those that are over stay until
-    /// the next one opens.
+    /// Iterates over the application ballots and their ids. Expired ballots are included until the
+    /// next one opens.
     pub fn application_ballots(&self) -> impl Iterator<Item = (&Digest, &ApplicationBallot)> {
         self.roster.iter().flat_map(|roster| &roster.ballots)
     }
 
-    /// The members who have a vote and approved `ballot`, and those who rejected it.
+    /// Returns the members that approved `ballot` and those that rejected it, omitting any that no
+    /// longer have a vote.
     pub fn votes_on(&self, ballot: &ApplicationBallot) -> (Vec<MemberId>, Vec<MemberId>) {
         let approvals = self.of_numbers(&ballot.approvals);
         (approvals, self.of_numbers(&ballot.rejections))

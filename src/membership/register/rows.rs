@@ -1,9 +1,8 @@
-//! The register as it is stored, and the digest that members compare.
+//! Serializes the register for storage, and hashes it so that members can compare their states.
 //!
-//! In: the register. Out: five rows, and back. Holds: each encoded value fits the codec however
-//! full the register is; what is read back belongs to the chain; version 2 adds to one row and to
-//! the digest, and nothing to those of version 1.
-//! Elsewhere: where rows are kept and when (`node`).
+//! The register is split into five rows, so that each stays within the codec's size limit even when
+//! the register is full. Version 2 extends the clients row and the digest. The rows and digest of a
+//! version 1 ledger are unaffected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +17,7 @@ use crate::blocks::codec::{self, DecodeError, ENCODED_BYTES_MAX};
 use crate::committee::{KeyProof, MemberId, SeatKey, ViewId};
 use crate::crypto::{Digest, Hasher, PublicKey};
 
-/// The names of the rows, ascending.
+/// The keys of the register's rows, in ascending order.
 pub const ROW_KEYS: [&[u8]; 5] = [
     b"register",
     b"register-clients",
@@ -27,8 +26,9 @@ pub const ROW_KEYS: [&[u8]; 5] = [
     b"register-threshold",
 ];
 
-/// Where the row of clients goes on in the tables of a ledger of version 2, ascending: it may be
-/// larger than a table's value. All are written, so that none stays behind from a larger register.
+/// The keys under which a version 2 ledger continues the clients row, which can exceed the size
+/// limit of a table value. All of them are always written, so that no stale piece of a larger
+/// register remains.
 pub(crate) const CONTINUED_KEYS: [&[u8]; 7] = [
     b"register-clients-1",
     b"register-clients-2",
@@ -38,13 +38,13 @@ pub(crate) const CONTINUED_KEYS: [&[u8]; 7] = [
     b"register-clients-6",
     b"register-clients-7",
 ];
-/// Bytes of that row under one key, at most.
+/// The maximum size of one piece of the clients row.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// The first byte of the row of clients on a ledger of version 2; on one of version 1 it is 0 or 1.
+/// The first byte of the clients row on a version 2 ledger. On version 1 it is 0 or 1.
 const WITH_ROSTER: u8 = 2;
 
-/// Everything but what may be large by itself.
+/// The first row. It contains everything except the large parts, which have their own rows.
 #[derive(Serialize, Deserialize)]
 struct Core {
     chain: Digest,
@@ -60,24 +60,24 @@ struct Core {
     audit: Audit,
 }
 
-/// Why rows make no register. Whoever kept them is at fault.
+/// The stored rows do not form a valid register.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RowsError {
-    /// A row is not in the format.
+    /// A row cannot be decoded.
     #[error("the register: {0}")]
     Decode(#[from] DecodeError),
-    /// It is of another chain.
+    /// The register belongs to a different chain.
     #[error("the register is of chain {got}, not {want}")]
     OtherChain {
-        /// Its chain.
+        /// The chain id in the rows.
         got: Digest,
-        /// Ours.
+        /// The expected chain id.
         want: Digest,
     },
 }
 
 impl Register {
-    /// The rows of [`ROW_KEYS`], in order.
+    /// Encodes the register as one value for each of [`ROW_KEYS`], in order.
     pub fn to_rows(&self) -> [Vec<u8>; 5] {
         let core = Core {
             chain: self.chain,
@@ -101,7 +101,8 @@ impl Register {
         ]
     }
 
-    /// The rows as tables hold them, by ascending key.
+    /// Returns the rows for the table store in order of key, with the clients row split into
+    /// pieces.
     pub(crate) fn to_table_rows(&self) -> Vec<(&'static [u8], Vec<u8>)> {
         let mut rows: Vec<_> = ROW_KEYS.into_iter().zip(self.to_rows()).collect();
         if self.roster.is_some() {
@@ -117,8 +118,8 @@ impl Register {
         rows
     }
 
-    /// The listed clients; with a roster the mark, then they, the names and the ballots, each
-    /// behind its length.
+    /// Encodes the clients row. On version 2 it is a marker byte followed by the clients, names and
+    /// ballots, each prefixed with its length.
     fn clients_row(&self) -> Vec<u8> {
         let clients = codec::encode(&self.clients);
         let Some(roster) = &self.roster else {
@@ -134,9 +135,11 @@ impl Register {
         row
     }
 
-    /// The register that [`Register::to_rows`] wrote, of `chain`.
+    /// Decodes the output of [`Register::to_rows`].
     ///
-    /// Errors: [`RowsError`].
+    /// # Errors
+    ///
+    /// Returns a [`RowsError`] if a row is malformed or the register does not belong to `chain`.
     pub fn from_rows(chain: &Digest, rows: [&[u8]; 5]) -> Result<Self, RowsError> {
         let [core, clients, frozen, generation, threshold] = rows;
         let core: Core = codec::decode(core, ENCODED_BYTES_MAX)?;
@@ -170,9 +173,9 @@ impl Register {
         })
     }
 
-    /// Adds everything here to a digest by which members compare their states: field by field,
-    /// fixed-width, variable parts behind their length. Of the audit trail it takes how long it
-    /// ever was, since every entry follows from the rest of the chain.
+    /// Feeds the register into the digest by which members compare their states. Numbers have a
+    /// fixed width and variable parts have a length prefix. Only the length of the audit trail is
+    /// included, because its entries follow from the chain.
     pub fn hash_into(&self, hasher: &mut Hasher) {
         let mut out = Fields(hasher);
         out.raw(self.chain.as_bytes()).number(self.view.0);
@@ -231,7 +234,7 @@ impl Register {
     }
 }
 
-/// The encoded clients in their row, and the roster where one stands there.
+/// Splits the clients row into the encoded clients and, on version 2, the roster.
 fn split_roster(row: &[u8]) -> Result<(&[u8], Option<Roster>), DecodeError> {
     let Some(mut rest) = row.strip_prefix(&[WITH_ROSTER]) else {
         return Ok((row, None));
@@ -256,7 +259,7 @@ fn split_roster(row: &[u8]) -> Result<(&[u8], Option<Roster>), DecodeError> {
     Ok((clients, Some(roster)))
 }
 
-/// Writes fields into a digest.
+/// Feeds fields into a hasher in a canonical form.
 pub(super) struct Fields<'a>(&'a mut Hasher);
 
 impl Fields<'_> {

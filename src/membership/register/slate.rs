@@ -1,8 +1,7 @@
-//! The list that a committee is drawn from.
+//! A snapshot of the membership list from which a committee is drawn.
 //!
-//! In: the register at one height. Out: the list as a reconfiguration block has it, its digest, the
-//! committee under a seed. Holds: everything here follows from the list alone; later changes wait.
-//! Elsewhere: the draw itself (`committee`), who proposes the blocks (`fsm::view`).
+//! The committee depends only on this snapshot and a seed, so later changes to the register wait
+//! for the following view.
 
 use std::collections::BTreeMap;
 
@@ -13,51 +12,51 @@ use crate::blocks::body::Listed;
 use crate::committee::{Candidate, Candidates, DrawError, Height, MemberId, RiskError};
 use crate::crypto::{Digest, Domain, Hasher, PublicKey};
 
-/// The version of a list's digest.
+/// The format version of a list's digest.
 const LIST_VERSION: u8 = 1;
 
-/// What a member brings into a draw.
+/// A candidate's weight and key in a committee draw.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stake {
-    /// Its weight, above zero.
+    /// The candidate's weight, which is greater than zero.
     pub weight: u32,
-    /// Its certified consensus key.
+    /// The candidate's certified consensus key.
     pub key: PublicKey,
 }
 
-/// Who may be drawn, and under which rules: where this changes, another view is due.
+/// The candidates and rules for a committee draw. A change to either makes a new view due.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Footing {
-    /// The members that may be drawn.
+    /// The members that are eligible for a seat.
     pub members: BTreeMap<MemberId, Stake>,
-    /// The rules.
+    /// The rules that determine the committee's size and rotation.
     pub rules: ViewRules,
 }
 
-/// The register's list at one height.
+/// The register's member list, frozen at one height.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slate {
-    /// When it was fixed.
+    /// The height at which the list was frozen.
     pub height: Height,
-    /// Every member with a vote and a key, by ascending id: the list of a reconfiguration block.
+    /// Every member with a vote and a key, in order of id, as a reconfiguration block lists them.
     pub listed: Vec<Listed>,
-    /// Who may be drawn.
+    /// The candidates and rules for the draw.
     pub footing: Footing,
 }
 
-/// Why no committee follows from a list. The parameters or the list are at fault.
+/// No committee can be drawn from this list under these rules.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommitteeError {
-    /// Nobody can be drawn.
+    /// The candidates are not valid for a draw, for example because there are none.
     #[error("{0}")]
     Draw(#[from] DrawError),
-    /// No size bears the risk.
+    /// No permitted committee size meets the configured risk.
     #[error("{0}")]
     Risk(#[from] RiskError),
 }
 
 impl Footing {
-    /// Who may be drawn, as the draw takes it.
+    /// Returns the candidates in the form that the draw takes.
     pub fn candidates(&self) -> Vec<Candidate> {
         let candidate = |(member, stake): (&MemberId, &Stake)| Candidate {
             member: *member,
@@ -66,9 +65,11 @@ impl Footing {
         self.members.iter().map(candidate).collect()
     }
 
-    /// The seats of the next committee.
+    /// Returns the size of the next committee.
     ///
-    /// Errors: [`CommitteeError`].
+    /// # Errors
+    ///
+    /// Returns a [`CommitteeError`] if no committee can be drawn.
     pub fn seats(&self) -> Result<usize, CommitteeError> {
         let candidates = Candidates::new(&self.candidates())?;
         Ok(self.size(&candidates)?)
@@ -83,16 +84,20 @@ impl Footing {
         risk.seats(candidates, *everyone_below)
     }
 
-    /// Whether all who may be drawn sit: then nothing is left to chance.
+    /// Returns whether every candidate gets a seat, in which case no random sample is needed.
     ///
-    /// Errors: [`CommitteeError`].
+    /// # Errors
+    ///
+    /// Returns a [`CommitteeError`] if no committee can be drawn.
     pub fn is_everyone(&self) -> Result<bool, CommitteeError> {
         Ok(self.seats()? == self.members.len())
     }
 
-    /// The committee under `seed`, by seat; everyone when few.
+    /// Draws the committee for `seed`, in order of seat. In a small group, everyone is seated.
     ///
-    /// Errors: [`CommitteeError`].
+    /// # Errors
+    ///
+    /// Returns a [`CommitteeError`] if no committee can be drawn.
     pub fn committee(&self, seed: &Digest) -> Result<Vec<MemberId>, CommitteeError> {
         let candidates = Candidates::new(&self.candidates())?;
         let seats = self.size(&candidates)?;
@@ -101,8 +106,8 @@ impl Footing {
 }
 
 impl Slate {
-    /// What a freeze block names: the list and who of it may be drawn
-    /// (`docs/reference/formats.md`).
+    /// Returns the digest that a freeze block contains. It covers the list, each member's
+    /// eligibility and the rules (see `docs/reference/formats.md`).
     pub fn digest(&self) -> Digest {
         let mut hasher = Hasher::new(Domain::List);
         hasher.update(&[LIST_VERSION]);

@@ -1,15 +1,12 @@
-//! The tags that a member may carry.
-//!
-//! Source: `docs/reference/formats.md`. In: text. Out: whether it is a list of tags.
-//! Holds: one set of tags has one form. Elsewhere: names and addresses (`blocks`).
+//! Validates a member's on-chain tags. They must be sorted, so that each set has one encoding.
 
-/// Tags of one member, at most; more are malformed.
+/// The maximum number of on-chain tags per member.
 pub const TAGS_MAX: usize = 8;
-/// Bytes of one tag, at most.
+/// The maximum length of one tag.
 pub const TAG_BYTES_MAX: usize = 32;
 
-/// Whether these are tags: at most [`TAGS_MAX`], ascending, each 1 to [`TAG_BYTES_MAX`] lower-case
-/// letters, digits and `-._:=/`.
+/// Returns whether `tags` is valid. It must contain at most [`TAGS_MAX`] tags in strictly ascending
+/// order, each made of 1 to [`TAG_BYTES_MAX`] lower-case letters, digits and `-._:=/`.
 pub fn is_tags(tags: &[String]) -> bool {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-._:=/".contains(c);
     let is_tag =

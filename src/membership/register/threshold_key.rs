@@ -1,18 +1,20 @@
-//! The threshold key of the committee that is named next: made in the chain, without a dealer.
+//! Distributed generation of the next committee's threshold key, without a trusted dealer.
 //!
-//! Source: joint Feldman (Pedersen, 1991), here over an ordered log.
-//! In: what named members say in transactions, heights. Out: what each owes now, the key.
-//! Holds: each step ends by a count or by a height, so it follows from the prefix alone; a key
-//! counts only if n − f of its committee say that they hold good shares and have the seats for
-//! them, of whom f + 1 are correct; a complaint is an opening, which anybody can judge; only
-//! dealings that nobody could convict are in it, of f + 1 dealers, of whom one is correct.
-//! Elsewhere: the arithmetic (`crypto::threshold`), when a committee is named (`next_view`), what
-//! is signed with the key (`consortium::views`).
+//! This is the joint Feldman protocol (Pedersen, 1991), with the ledger as its broadcast channel.
+//! Members publish encryption keys, then dealings, then complaints about invalid shares. Each stage
+//! ends when enough members have contributed or when a fraction of the allowed blocks has passed,
+//! so the result depends only on the chain. `crypto::threshold` implements the arithmetic.
 //!
 //! ```text
 //! keys --all, or a quarter of the wait--> dealing --enough, or a half--> judging
 //!                                       judging --all, or three quarters--> over
 //! ```
+//!
+//! Invariants:
+//! - A key is used only if n − f members confirm valid shares and take their seats. At least f + 1
+//!   of those are correct, which is enough to sign.
+//! - Anyone can verify a complaint.
+//! - The key combines f + 1 dealings without a valid complaint, so at least one dealer is correct.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,65 +29,65 @@ use crate::committee::{Height, MemberId, Sizes, ViewId, Voter};
 use crate::crypto::threshold::{Party, Receiver, Terms};
 use crate::crypto::{Digest, Domain, Hasher, PublicKey, SecretKey, SignBytes};
 
-/// Bytes of all dealings of one generation, at most; the largest committee has less.
+/// The maximum total size of the dealings in one generation. The largest committee needs less.
 pub const DEALINGS_BYTES_MAX: usize = 3 << 20;
 
-/// A committee that makes a threshold key has so many times as many blocks to answer as one that
-/// does not: each of three steps takes a transaction of every member. Where all answer, all is over
-/// in a few blocks.
+/// The factor by which key generation extends a new committee's deadline, because each of its three
+/// stages needs a transaction from every member. If all members respond, it takes only a few
+/// blocks.
 pub(super) const STEPS_TIMES: u32 = 16;
 
-/// Which step is under way.
+/// The current stage of key generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
-    /// Members say to which keys values are encrypted for them.
+    /// Members publish the keys to which their shares will be encrypted.
     Keys,
-    /// Members deal.
+    /// Members publish dealings.
     Dealing,
-    /// Members say which values are wrong.
+    /// Members verify their shares and complain about invalid ones.
     Judging,
-    /// Nothing more is taken.
+    /// No more contributions are accepted.
     Over,
 }
 
-/// A threshold key under way.
+/// A threshold key generation in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Generation {
     call: Call,
-    /// The assemble block, and how many blocks its committee has.
+    /// The height of the assemble block. The committee has `wait` blocks from there.
     from: Height,
     wait: u64,
     committee: Vec<MemberId>,
     context: Digest,
-    /// Points that values are encrypted to, by seat.
+    /// The encryption keys, by seat.
     pub(super) keys: BTreeMap<u16, Bytes>,
-    /// Dealings by the dealer's seat.
+    /// The dealings, by the dealer's seat.
     dealings: BTreeMap<u16, Bytes>,
-    /// Who judged, and whether its complaints held.
+    /// The seats that have judged, and whether all their complaints were valid.
     judged: BTreeMap<u16, bool>,
-    /// Dealers that were convicted.
+    /// The dealers against which there is a valid complaint.
     guilty: BTreeSet<u16>,
-    /// Who gave a key or a dealing that is not its own: checking one costs everybody pairings, so
-    /// no other is taken.
+    /// The seats that sent an invalid key or dealing. They get no second attempt, because every
+    /// check costs each member pairing computations.
     spoilt: BTreeSet<u16>,
 }
 
-/// A committee's threshold key, with what its holders find their shares in.
+/// A committee's threshold key, with the dealings from which each holder derives its share.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ThresholdKey {
     context: Digest,
     degree: usize,
     receivers: Vec<Receiver>,
-    /// Seats that found every value right.
+    /// The seats that verified their shares and made no false complaint.
     pub(super) holders: BTreeSet<u16>,
     public: Bytes,
-    /// Dealings that count, by the dealer's seat.
+    /// The dealings that make up the key, by the dealer's seat.
     pub(super) dealings: Vec<(u16, Bytes)>,
 }
 
 impl Generation {
-    /// The generation for the committee that the assemble block at `from` names, which has `wait`
-    /// blocks.
+    /// Starts key generation for the committee named by the assemble block at `from`, with a
+    /// deadline of `wait` blocks.
     pub(super) fn new(
         chain: &Digest,
         call: Call,
@@ -115,22 +117,22 @@ impl Generation {
         Sizes::of(self.committee.len())
     }
 
-    /// Keys, and verdicts, that make a threshold key: n − f.
+    /// Returns n − f, the number of encryption keys and of verdicts that a threshold key needs.
     fn need(&self) -> usize {
         self.sizes().n - self.sizes().f
     }
 
-    /// Dealings that are taken: 2f + 1, so that f + 1 are left of them whatever f do.
+    /// Returns how many dealings are accepted: up to 2f + 1, so that f + 1 remain if f are invalid.
     fn dealings_max(&self) -> usize {
         (2 * self.sizes().f + 1).min(self.keys.len())
     }
 
-    /// What it is for.
+    /// Returns the view and assemble block that this key is for.
     pub fn call(&self) -> Call {
         self.call
     }
 
-    /// The step that operations of the block at `height` belong to.
+    /// Returns the stage that applies to operations in the block at `height`.
     pub fn stage(&self, height: Height) -> Stage {
         let until = |quarters: u64| self.from.plus(self.wait * quarters / 4);
         if self.keys.len() < self.committee.len() && height <= until(1) {
@@ -166,8 +168,8 @@ impl Generation {
         u16::try_from(seat).ok()
     }
 
-    /// What `member`, whose fresh key for this call has `secret`, should say in the block at
-    /// `height`.
+    /// Returns the contribution that `member` should submit for the block at `height`, if any.
+    /// `secret` is its new consensus key for the next view.
     pub fn owed(&self, member: &MemberId, secret: &SecretKey, height: Height) -> Option<Operation> {
         let seat = self.seat_of(member)?;
         if !self.takes(seat, self.stage(height)) {
@@ -200,7 +202,7 @@ impl Generation {
         Some(Operation::Threshold(self.call, step))
     }
 
-    /// Whether a part of `seat` is waited for in this stage.
+    /// Returns whether `stage` still expects a contribution from `seat`.
     fn takes(&self, seat: u16, stage: Stage) -> bool {
         let is_in = self.keys.contains_key(&seat) && !self.spoilt.contains(&seat);
         match stage {
@@ -237,8 +239,8 @@ impl Generation {
         }
     }
 
-    /// Takes the complaints of one receiver, once. The first that does not hold voids its verdict
-    /// and ends the reading of it; what was shown before stays shown.
+    /// Processes one receiver's complaints. The first invalid complaint voids the receiver's
+    /// verdict and stops processing, but dealers that it has already exposed remain disqualified.
     fn judge(&mut self, receivers: &[Receiver], seat: u16, complaints: &[Complaint]) -> Done {
         let place = receivers.iter().position(|receiver| receiver.seat == seat);
         let place = place.expect("who judges has given a key");
@@ -260,8 +262,8 @@ impl Generation {
         }
     }
 
-    /// The key, once nothing more is taken in the block at `height`; nothing where it came to none.
-    /// Costs (f + 1)² points.
+    /// Returns the key if generation has finished by `height` and succeeded. This costs (f + 1)²
+    /// curve point operations.
     pub fn key(&self, height: Height) -> Option<ThresholdKey> {
         let (f, receivers) = (self.sizes().f, self.receivers());
         let good = self.judged.iter().filter(|(_, holds)| **holds);
@@ -286,7 +288,7 @@ impl Generation {
         })
     }
 
-    /// Adds what it holds to a digest by which members compare their states.
+    /// Feeds this state into the digest by which members compare their states.
     pub(super) fn hash_into(&self, hasher: &mut Hasher) {
         hasher.update(self.context.as_bytes());
         hasher.update(&self.from.0.to_le_bytes());
@@ -319,18 +321,18 @@ fn receiver(seat: u16, key: &Bytes) -> Receiver {
 }
 
 impl ThresholdKey {
-    /// The public key as a reconfiguration block names it.
+    /// Returns the public key as it appears in a reconfiguration block.
     pub fn public(&self) -> &Bytes {
         &self.public
     }
 
-    /// How many shares make a signature.
+    /// Returns the number of shares needed for a signature.
     pub fn need(&self) -> usize {
         self.degree + 1
     }
 
-    /// Whether enough of its holders have the seats for which they made their shares: who carries
-    /// an older key over has forgotten the secret that its share follows from.
+    /// Returns whether at least n − f share holders have their new key in `seats`. A member that
+    /// carries over an older key no longer has the secret from which its share is derived.
     pub fn is_held(&self, seats: &[NextSeat]) -> bool {
         let sizes = Sizes::of(seats.len());
         let is_holder = |(seat, _): &(u16, &NextSeat)| self.holders.contains(seat);
@@ -338,7 +340,7 @@ impl ThresholdKey {
         holders.filter(|(_, seat)| seat.fresh.is_some()).count() >= sizes.n - sizes.f
     }
 
-    /// What `voter`'s seat signs of the committee's statement; nothing where it has no share.
+    /// Returns `voter`'s signature share for `statement`, or `None` if its seat holds no share.
     pub fn share(&self, voter: &Voter, statement: &SignBytes) -> Option<Bytes> {
         let of_seat = |receiver: &Receiver| receiver.seat == voter.seat().0;
         let place = self.receivers.iter().position(of_seat)?;
@@ -359,7 +361,7 @@ impl ThresholdKey {
 }
 
 impl Step {
-    /// The stage that it belongs to.
+    /// Returns the stage in which this contribution is accepted.
     fn stage(&self) -> Stage {
         match self {
             Step::Key(_) => Stage::Keys,
@@ -370,7 +372,7 @@ impl Step {
 }
 
 impl ThresholdKey {
-    /// Adds what it holds to a digest by which members compare their states.
+    /// Feeds this key into the digest by which members compare their states.
     pub(super) fn hash_into(&self, hasher: &mut Hasher) {
         hasher.update(self.context.as_bytes());
         hasher.update(&self.public);
@@ -385,17 +387,18 @@ impl ThresholdKey {
 }
 
 impl Register {
-    /// The threshold key under way for the committee that is named.
+    /// Returns the key generation in progress for the next committee, if any.
     pub fn generation(&self) -> Option<&Generation> {
         self.generation.as_ref()
     }
 
-    /// The present committee's threshold key.
+    /// Returns the current committee's threshold key, if it has one.
     pub fn threshold(&self) -> Option<&ThresholdKey> {
         self.threshold.as_ref()
     }
 
-    /// Whether committees are samples, now or since the last freeze: then threshold keys decide.
+    /// Returns whether the ledger needs threshold keys, because a current, frozen or upcoming
+    /// committee is a sample of the members.
     pub fn needs_threshold(&self) -> bool {
         let is_sample = |footing: &Footing| footing.is_everyone() == Ok(false);
         let frozen = self.frozen.as_ref();
@@ -405,13 +408,13 @@ impl Register {
             || frozen.is_some_and(|slate| is_sample(&slate.footing))
     }
 
-    /// Whether a threshold key is under way that the block at `height` may still change.
+    /// Returns whether a key generation still accepts contributions in the block at `height`.
     pub fn is_generating(&self, height: Height) -> bool {
         let generation = self.generation.as_ref();
         generation.is_some_and(|generation| generation.stage(height) != Stage::Over)
     }
 
-    /// How many blocks the committee that is named has to answer.
+    /// Returns how many blocks the next committee has to respond to its assemble block.
     pub fn answer_blocks(&self) -> u64 {
         let blocks = u64::from(self.base.rules.assemble_blocks);
         match self.generation {
@@ -420,13 +423,13 @@ impl Register {
         }
     }
 
-    /// How many blocks a beacon may take.
+    /// Returns how many blocks the committee has to produce a beacon.
     pub fn beacon_blocks(&self) -> u64 {
         u64::from(self.base.rules.assemble_blocks) * u64::from(STEPS_TIMES)
     }
 
-    /// The assemble block at `at` named a committee. One that was drawn from more makes a threshold
-    /// key, since the next one will be drawn too.
+    /// Records that the assemble block `at` named the next committee. If that committee is a
+    /// sample, starts generating its threshold key, which it needs to draw its own successor.
     pub fn name(&mut self, at: Link, next: ViewId, committee: &[MemberId]) {
         let frozen = self.frozen.as_ref();
         let is_drawn = frozen.is_some_and(|slate| slate.footing.is_everyone() == Ok(false));

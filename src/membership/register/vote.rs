@@ -1,9 +1,8 @@
-//! Motions and the votes on them.
+//! Motions and voting.
 //!
-//! In: motions, approvals, rejections. Out: what passes is done at once.
-//! Holds: a motion is checked when it is moved and again when it passes, so what passes can be
-//! done; votes of members that have none any more do not count.
-//! Elsewhere: what members do without a vote (`apply_operation`).
+//! A motion takes effect as soon as it has n − f approvals. It is validated when it is proposed and
+//! again when it passes, because the register may have changed in between. Only the votes of
+//! members that still have a vote are counted.
 
 use super::member::{Member, Status};
 use super::operation::Motion;
@@ -16,7 +15,8 @@ use crate::committee::{Height, MemberId, POSITIONS_MAX, WEIGHT_MAX};
 use crate::crypto::{Digest, PublicKey};
 
 impl Register {
-    /// A member moves something; where it was moved before, this approves it.
+    /// Opens a ballot on `motion` and records the signer's approval. If the ballot is already open,
+    /// only records the approval.
     pub(super) fn propose(
         &mut self,
         place: &Place<'_>,
@@ -45,7 +45,7 @@ impl Register {
         self.vote(place, signer, &id, true)
     }
 
-    /// A member approves or rejects a ballot.
+    /// Records a vote, and closes the ballot if that decides it.
     pub(super) fn vote(
         &mut self,
         place: &Place<'_>,
@@ -69,8 +69,8 @@ impl Register {
             true => votes >= majority.needed,
             false => majority.is_blocked_by(votes),
         };
-        // Members who go make the others' votes weigh more: then one who voted says it again, and
-        // the ballot is over.
+        // Departures lower the majority, so existing votes can become decisive. A member may then
+        // repeat its vote to close the ballot.
         if ballot.has_vote_of(number) && !(is_repeat && is_over) {
             return Err(Refusal::AlreadyVoted);
         }
@@ -98,7 +98,7 @@ impl Register {
         }
     }
 
-    /// How a ballot stands.
+    /// Returns the current tally of an open ballot.
     pub(super) fn standing_of(&self, id: &Digest) -> Done {
         let approvals = match self.ballots.get(id) {
             Some(ballot) => self.of_numbers(&ballot.approvals).len(),
@@ -112,7 +112,7 @@ impl Register {
         }
     }
 
-    /// Whether a motion can be carried out now.
+    /// Checks that `motion` can be applied to the current register.
     fn check(&self, motion: &Motion) -> Result<(), Refusal> {
         match motion {
             Motion::Invite(identity) => self.check_newcomer(identity, 1, false),
@@ -198,7 +198,7 @@ impl Register {
         footing.seats().map(|_| ()).map_err(|_| Refusal::BadRules)
     }
 
-    /// Does what passed; [`Self::check`] found that it can be done.
+    /// Applies a motion that has passed and that [`Self::check`] has accepted.
     fn carry_out(&mut self, height: Height, by: MemberId, motion: Motion) -> Result<Done, Refusal> {
         match motion {
             Motion::Invite(identity) => self.admit(height, by, identity, None),
@@ -228,12 +228,12 @@ impl Register {
         Ok(Done::Effective)
     }
 
-    /// A newcomer is invited, and joins where it asked already.
+    /// Invites a newcomer. If it has already asked to join, it joins immediately.
     fn admit(&mut self, height: Height, by: MemberId, identity: PublicKey, old: Option<MemberId>) {
         let id = MemberId::of(&identity);
         let weight = old.and_then(|old| self.members.get(&old)).map(|m| m.weight);
         let asked = self.requests.remove(&id);
-        // Whichever motion passed, the newcomer needs no other invitation.
+        // A separate ballot to invite this newcomer is now redundant.
         self.ballots.remove(&Motion::Invite(identity).ballot());
         if !self.members.contains_key(&id) {
             let number = self.number;
@@ -254,7 +254,7 @@ impl Register {
         }
     }
 
-    /// A motion fell: who asked is forgotten.
+    /// Handles a failed motion. A rejected newcomer's request is removed.
     fn turn_away(&mut self, motion: &Motion) -> Result<Done, Refusal> {
         if let Motion::Invite(identity) = motion {
             self.requests.remove(&MemberId::of(identity));

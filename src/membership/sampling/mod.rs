@@ -1,9 +1,10 @@
-//! What `brahms` and `basalt` share: their messages, probing, and neighbours out of the sample.
+//! The mesh shared by `brahms` and `basalt`: their messages, liveness probes and choice of
+//! neighbours.
 //!
-//! In: what a [`Sampler`] holds, gossip, what links report. Out: gossip, and neighbours.
-//! Holds: a member chooses its own neighbours, and nobody who attaches itself takes their place;
-//! a probe that fails changes the sample and never whom anybody suspects.
-//! Elsewhere: the samplers (`brahms`, `basalt`), `docs/internals/sampling.md`.
+//! A member chooses a few neighbours from its [`Sampler`]. Other peers may attach to it as well,
+//! but they never displace the chosen ones, so an attacker cannot eclipse a member by connecting to
+//! it. A failed probe removes a peer from the sample and does not make it a suspect. See
+//! `docs/internals/sampling.md`.
 
 mod probes;
 
@@ -19,57 +20,58 @@ use crate::blocks::codec;
 use crate::committee::MemberId;
 use crate::crypto::{Digest, sha256};
 
-/// Peers in a view, at most.
+/// The maximum number of peers in a view.
 pub(crate) const VIEW_MAX: usize = 256;
-/// Bytes of a message: a view is the longest.
+/// The size of the largest message, which is a full view.
 const MESSAGE_BYTES_MAX: usize = 12 + 32 * VIEW_MAX;
 
-/// Neighbours that a member chooses.
+/// The number of neighbours that a member chooses itself.
 const CHOSEN: usize = 4;
-/// Neighbours in all; others who attach themselves are refused.
+/// The maximum number of neighbours. Further peers that try to attach are rejected.
 const NEIGHBOURS_MAX: usize = 128;
-/// Once in so many rounds a chosen neighbour that is not in the sample is replaced.
+/// The interval, in rounds, at which one chosen neighbour that is no longer in the sample is
+/// replaced.
 const RENEW_EVERY: u64 = 30;
 
-/// What members of a sampling overlay say.
+/// A message of a sampling overlay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Gossip {
-    /// Brahms' push of its sender's id, with what allows it.
+    /// A Brahms push, which advertises the sender's id.
     Push {
-        /// Periods since the epoch of the clock.
+        /// The sender's clock time divided by the period.
         round: u64,
-        /// The number of a ticket, or the nonce of a proof of work.
+        /// A ticket number, or the nonce of a proof of work.
         proof: u64,
     },
-    /// BASALT's push of its sender's view.
+    /// A BASALT push, which contains the sender's view.
     Tell(Ids),
-    /// Send your view.
+    /// Requests the receiver's view.
     Pull,
-    /// The answer.
+    /// The response to a pull.
     View(Ids),
-    /// Answer, for the sake of this member.
+    /// A liveness probe on behalf of the given member, which may be the sender.
     Ping(MemberId),
-    /// The answer.
+    /// The response to a ping, with the same member id.
     Pong(MemberId),
-    /// Ping this member for me.
+    /// Asks the receiver to ping the given member for the sender.
     Relay(MemberId),
-    /// It answered.
+    /// The given member responded to a relayed ping.
     Vouch(MemberId),
-    /// We are neighbours.
+    /// The sender has added the receiver as a neighbour.
     Attach,
-    /// We are none.
+    /// The sender has removed or rejected the receiver as a neighbour.
     Detach,
 }
 
 impl Gossip {
-    /// The message of `body`; none for any other bytes.
+    /// Decodes a message. Returns `None` if it is malformed.
     pub(crate) fn of(body: &[u8]) -> Option<Self> {
         codec::decode(body, MESSAGE_BYTES_MAX).ok()
     }
 
-    /// Signs and sends it.
+    /// Signs the message and sends it to `to`.
     pub(crate) fn send(&self, to: MemberId, post: &mut Post) {
-        // Edges change in order with the broadcasts on them.
+        // Edge changes use the link, so that they stay in order with the broadcasts on the edge.
         let is_ordered = matches!(self, Self::Attach | Self::Detach);
         let part = if is_ordered {
             Part::Mesh
@@ -80,59 +82,61 @@ impl Gossip {
     }
 }
 
-/// Ids one after the other; the codec would take each byte by itself.
+/// Concatenated member ids. A plain list would make the codec process each byte separately.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ids(Bytes);
 
 impl Ids {
-    /// These ids.
+    /// Concatenates `ids`.
     pub(crate) fn of(ids: &[MemberId]) -> Self {
         let ids: Vec<_> = ids.iter().map(|id| id.0.0).collect();
         Self(Bytes::from(ids.into_flattened()))
     }
 
-    /// The ids; bytes that are left over are none.
+    /// Iterates over the ids, ignoring any trailing bytes.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = MemberId> + '_ {
         let ids = self.0.as_chunks().0.iter();
         ids.map(|id| MemberId(Digest(*id)))
     }
 }
 
-/// A member's secret, by which it ranks ids.
+/// The secret with which a member ranks ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ranker(pub(crate) [u8; 16]);
 
 impl Ranker {
-    /// SHA-256 of the secret and `id`, cut to 64 bits: nobody else can tell which id ranks low.
+    /// Returns the first 64 bits of SHA-256 over the secret and `id`. Other members cannot predict
+    /// which ids rank low.
     pub(crate) fn rank(&self, id: &MemberId) -> u64 {
         word(&sha256(&[&self.0, id.0.as_bytes()]))
     }
 }
 
-/// The first 64 bits of `digest`.
+/// Returns the first 64 bits of `digest`.
 pub(crate) fn word(digest: &Digest) -> u64 {
     u64::from_be_bytes(*digest.0.first_chunk().expect("a digest has 32 bytes"))
 }
 
-/// Keeps a view and a sample. It takes in only peers that [`Probes::admits`].
+/// A peer sampling protocol, which maintains a view and a sample. It must accept only peers that
+/// [`Probes::admits`].
 pub(crate) trait Sampler: Send {
-    /// A period is over; gives those who did not answer a pull.
+    /// Runs one round, and returns the peers that did not respond to the previous round's pulls.
     fn round(&mut self, probes: &Probes, post: &mut Post) -> Vec<MemberId>;
-    /// Takes a push or a view.
+    /// Handles a push or a pull response.
     fn hear(&mut self, from: MemberId, gossip: Gossip, probes: &Probes, post: &mut Post);
-    /// The list or the observers changed.
+    /// Handles a change to the list of members or observers.
     fn relist(&mut self, post: &Post) {
         self.forget(&|id| !post.is_known(id));
     }
-    /// Forgets those that are `gone`.
+    /// Removes the peers for which `gone` returns true.
     fn forget(&mut self, gone: &dyn Fn(&MemberId) -> bool);
-    /// Whom it gossips with, and what it answers to a pull.
+    /// Returns the peers to gossip with, which are also the response to a pull.
     fn view(&self) -> Vec<MemberId>;
-    /// Its sample, each peer once.
+    /// Returns the sample, without duplicates.
     fn sample(&self) -> Vec<MemberId>;
-    /// Every peer that it holds.
+    /// Returns every peer that the sampler stores.
     fn held(&self) -> Vec<MemberId>;
-    /// Adds its numbers.
+    /// Adds the sampler's metrics to `report`.
     fn report(&self, report: &mut OverlayReport);
     /// See [`Mesh::parameters`].
     fn parameters(&self) -> Vec<OverlayParameter>;
@@ -144,18 +148,18 @@ pub(crate) trait Sampler: Send {
     fn restore(&mut self, kept: &[u8]);
 }
 
-/// The mesh of a sampler.
+/// A mesh that chooses its neighbours from a sampler.
 pub(crate) struct Sampled {
     sampler: Box<dyn Sampler>,
     probes: Probes,
-    /// Each with whether we chose it.
+    /// Each neighbour, and whether we chose it.
     neighbours: BTreeMap<MemberId, bool>,
     round: u64,
     has_left: bool,
 }
 
 impl Sampled {
-    /// A mesh without neighbours.
+    /// Creates a mesh without neighbours.
     pub(crate) fn mesh(sampler: Box<dyn Sampler>) -> Box<dyn Mesh> {
         Box::new(Self {
             sampler,
@@ -171,7 +175,8 @@ impl Sampled {
         chosen.map(|(id, _)| *id).collect()
     }
 
-    /// Chooses the neighbours that are missing: from the sample, and else from the list.
+    /// Chooses neighbours until there are enough, from the sample if possible and otherwise from
+    /// the list.
     fn choose(&mut self, post: &mut Post) {
         while !self.has_left && self.chosen().len() < CHOSEN {
             let is_free = |id: &_| !self.neighbours.contains_key(id) && !self.probes.shuns(id);
@@ -186,7 +191,7 @@ impl Sampled {
         }
     }
 
-    /// Drops a neighbour and tells it so.
+    /// Removes a neighbour and notifies it.
     fn part(&mut self, id: MemberId, post: &mut Post) {
         if self.remove(id, post) {
             Gossip::Detach.send(id, post);
@@ -203,7 +208,7 @@ impl Sampled {
 
     fn attached(&mut self, from: MemberId, post: &mut Post) {
         if self.neighbours.contains_key(&from) {
-            return; // both chose at once
+            return; // both ends chose each other at the same time
         }
         if self.neighbours.len() >= NEIGHBOURS_MAX || self.has_left {
             return Gossip::Detach.send(from, post);
@@ -212,7 +217,8 @@ impl Sampled {
         post.attach(from);
     }
 
-    /// Probes the next in turn of the sample, of the neighbours, and of all that are held.
+    /// Removes peers whose probes failed, and starts new probes: of the `silent` peers, of the next
+    /// peer in the sample, and alternately of the next neighbour or stored peer.
     fn validate(&mut self, silent: Vec<MemberId>, post: &mut Post) {
         let (sample, held) = (self.sampler.sample(), self.sampler.held());
         for id in self.probes.round(&sample, post) {
@@ -279,7 +285,7 @@ impl Mesh for Sampled {
 
     fn link(&mut self, id: MemberId, is_up: bool, post: &mut Post) {
         if is_up {
-            // Its grafts may be lost, or all its memory: both ends begin anew.
+            // The peer may have lost grafts or restarted, so reset the edge at both ends.
             self.part(id, post);
             self.probes.answered(&id);
         } else {
@@ -296,7 +302,7 @@ impl Mesh for Sampled {
     }
 
     fn merge(&mut self, id: MemberId, post: &mut Post) {
-        // It does not count as chosen: it could have withheld the broadcast to be so.
+        // Do not count it as chosen, because it may have withheld the broadcast to gain that place.
         Gossip::Attach.send(id, post);
         self.attached(id, post);
     }

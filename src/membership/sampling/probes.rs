@@ -1,8 +1,8 @@
-//! Finds out whether a sampled peer still answers: directly, and then through others.
+//! Checks whether a sampled peer is alive, first directly and then through helpers, as in SWIM.
 //!
-//! Source: SWIM (Das et al., 2002), 3.1. In: whom to probe, answers. Out: pings, and who is gone.
-//! Holds: at most [`PROBES_MAX`] probes run; only a helper that was asked can vouch.
-//! Elsewhere: whose turn it is (`sampling`).
+//! At most [`PROBES_MAX`] probes run at a time, and only a helper that was asked can vouch for a
+//! peer. A peer that fails is *shunned* for a while, so that other members' views do not
+//! reintroduce it.
 
 use std::collections::BTreeMap;
 
@@ -12,29 +12,29 @@ use crate::machine::{Span, Time};
 use crate::membership::OverlayReport;
 use crate::membership::plumtree::Post;
 
-/// Probes at a time; a further one is left to its next turn.
+/// The maximum number of concurrent probes. Further peers wait for their next turn.
 const PROBES_MAX: usize = 16;
-/// Peers that are asked to ping one that did not answer.
+/// The number of peers asked to ping a peer that did not respond.
 const HELPERS: usize = 3;
-/// How long each half of a probe waits, at least; it ends with a round.
+/// The minimum wait for each of a probe's two phases. A phase ends only at the end of a round.
 const PATIENCE: Span = Span::from_ms(500);
-/// Peers that are shunned; beyond it a further one is only forgotten.
+/// The maximum number of shunned peers. Further failed peers are removed without being shunned.
 const SHUNNED_MAX: usize = 1024;
-/// For so many rounds a peer that is gone is not taken from the views of others.
+/// For how many rounds a failed peer is ignored in other members' views.
 const SHUNNED_ROUNDS: u64 = 120;
 
 #[derive(Debug)]
 struct Probe {
     until: Time,
-    /// None while it is direct.
+    /// `None` during the direct phase.
     helpers: Option<Vec<MemberId>>,
 }
 
-/// See the module's head.
+/// The running probes and the shunned peers.
 #[derive(Debug, Default)]
 pub(crate) struct Probes {
     running: BTreeMap<MemberId, Probe>,
-    /// Each with the round in which it ends.
+    /// Each shunned peer, and the round in which it is accepted again.
     shunned: BTreeMap<MemberId, u64>,
     round: u64,
     indirect: u64,
@@ -42,12 +42,12 @@ pub(crate) struct Probes {
 }
 
 impl Probes {
-    /// Whether `id` may enter a view or a sample.
+    /// Returns whether `id` may enter a view or sample.
     pub(crate) fn admits(&self, id: &MemberId, post: &Post) -> bool {
         !self.shuns(id) && post.is_reached(id)
     }
 
-    /// Whether a probe of `id` failed lately.
+    /// Returns whether a probe of `id` failed recently.
     pub(crate) fn shuns(&self, id: &MemberId) -> bool {
         self.shunned.contains_key(id)
     }
@@ -60,7 +60,7 @@ impl Probes {
         }
     }
 
-    /// `id` itself said something.
+    /// Records a sign of life from `id` itself, which ends any probe or shunning.
     pub(super) fn answered(&mut self, id: &MemberId) {
         self.running.remove(id);
         self.shunned.remove(id);
@@ -73,7 +73,8 @@ impl Probes {
         }
     }
 
-    /// Asks helpers of `sample` where a ping was not answered; gives those that are gone.
+    /// Moves timed-out direct probes to helpers from `sample`, and returns the peers whose indirect
+    /// probes have timed out.
     pub(super) fn round(&mut self, sample: &[MemberId], post: &mut Post) -> Vec<MemberId> {
         self.round += 1;
         self.shunned.retain(|_, until| *until > self.round);

@@ -1,9 +1,11 @@
-//! A membership list without a ledger: read, changed and followed alike over every engine.
+//! A replicated membership list for programs that do not run a ledger.
 //!
-//! Source: `docs/use/write-an-engine.md`. In: edits, messages, time. Out: records, messages, a
-//! [`Roster`]. Holds: the members of each list agree on the next one; it is taken when the engine
-//! emits it, or when more members say that it did than may be faulty.
-//! Elsewhere: who may propose (the program's [`EditRule`]), links and the disk (the program).
+//! The members of each list use a consensus engine to agree on the next list. A member adopts the
+//! next list when its engine emits it, or when f + 1 members report the same result. The API is the
+//! same for every engine.
+//!
+//! The program provides the network, the disk and the clock, and its [`EditRule`] decides who may
+//! propose which changes. `docs/use/write-an-engine.md` has an example.
 
 mod proposal;
 mod round;
@@ -22,28 +24,31 @@ use crate::consensus::{ChoiceError, EngineFault, EngineInput, JournalRecord, PAY
 use crate::crypto::SecretKey;
 use crate::machine::{Span, Time, To};
 
-/// How often a member tells the others where it stands; those who are further answer.
+/// How often a member announces its height. Members that are further ahead reply with the result
+/// that it is missing.
 const TELL_EVERY: Span = Span::from_ms(500);
-/// Bytes of a message or a record, at most; a longer message is ignored.
+/// The maximum size of a message or record. Larger messages are ignored.
 const ENTRY_BYTES_MAX: usize = 16 << 20;
 
-/// One member's copy of the list. It has no clock, socket or disk of its own.
+/// One member's replica of a shared membership list. It performs no I/O and reads no clock.
 pub struct SharedList {
     setup: SharedListSetup,
     roster: Roster,
     round: Round,
-    /// The round before runs on: others may still need our messages to finish it.
+    /// The previous round keeps running, because other members may need our messages to finish it.
     previous: Option<Round>,
-    /// Agreed proposals by height, for members that lag; the newest [`CHANGES_KEPT_MAX`].
+    /// The latest [`CHANGES_KEPT_MAX`] agreed proposals by height, for members that lag.
     history: BTreeMap<u64, Bytes>,
     tell_at: Time,
 }
 
 impl SharedList {
-    /// Begins at the list of `setup`, and goes on through the records that were `saved`.
+    /// Starts from the list in `setup` and replays the `saved` records.
     ///
-    /// Errors: [`SharedListError::Engine`], [`SharedListError::Journal`],
-    /// [`SharedListError::Size`].
+    /// # Errors
+    ///
+    /// Returns [`SharedListError::Size`] if the list is empty, [`SharedListError::Engine`] if the
+    /// engine cannot be created, and [`SharedListError::Journal`] if the records are invalid.
     pub fn start(
         now: Time,
         setup: SharedListSetup,
@@ -77,20 +82,23 @@ impl SharedList {
         Ok(shared)
     }
 
-    /// The newest list and the changes that led to it.
+    /// Returns the latest list and its change feed.
     pub fn roster(&self) -> &Roster {
         &self.roster
     }
 
-    /// What the engine promises about the next list.
+    /// Returns the engine's consistency guarantee for the next list.
     pub fn consistency(&self) -> Consistency {
         Consistency::of(&*self.round.engine)
     }
 
-    /// Asks that the next list differ by `edits`. The roster shows what became of it: another
-    /// member's proposal may be taken instead.
+    /// Proposes `edits` for the next list. Watch the roster for the outcome, because another
+    /// member's proposal may win instead.
     ///
-    /// Errors: [`SharedListError::Busy`], or why the others would refuse it.
+    /// # Errors
+    ///
+    /// Returns [`SharedListError::Busy`] if a proposal is already in progress, or the reason why
+    /// the other members would reject this one.
     pub fn propose(
         &mut self,
         now: Time,
@@ -102,15 +110,18 @@ impl SharedList {
         }
         let proposal = self.round.basis.proposal(&self.setup.identity, edits);
         let next = self.round.basis.apply(&proposal)?;
-        // Parameters of the engine may not fit the size of the next list.
+        // Check that the engine's parameters are valid for the size of the next list.
         Round::new(&self.setup, next, Vec::new())?;
         self.round.submit(now, proposal, out);
         self.advance(now, out)
     }
 
-    /// Takes in a message; the link vouches for `from`. Bytes that make no sense are ignored.
+    /// Processes a message from `from`, whom the transport must have authenticated. Malformed
+    /// messages are ignored.
     ///
-    /// Errors: [`SharedListError::Engine`] where no engine can be made for the list that is agreed.
+    /// # Errors
+    ///
+    /// Returns [`SharedListError::Engine`] if no engine can be created for a newly agreed list.
     pub fn receive(
         &mut self,
         now: Time,
@@ -121,7 +132,7 @@ impl SharedList {
         let Some((place, entry)) = Entry::decode(bytes) else {
             return Ok(());
         };
-        // Also for those who are not listed: that is how a newcomer learns that it is.
+        // Reply to unlisted senders too, because this is how a newcomer learns that it was added.
         if let (Entry::Open(_), Some(agreed)) = (&entry, self.history.get(&place)) {
             let bytes = Entry::Agreed(agreed.clone()).encode(place);
             out.push(ListOutput::Send { to: from, bytes });
@@ -144,9 +155,11 @@ impl SharedList {
         self.advance(now, out)
     }
 
-    /// Lets time pass; call it every 10 ms or so.
+    /// Runs the timers that are due. Call this about every 10 ms.
     ///
-    /// Errors: those of [`SharedList::receive`].
+    /// # Errors
+    ///
+    /// The same as for [`SharedList::receive`].
     pub fn tick(&mut self, now: Time, out: &mut Vec<ListOutput>) -> Result<(), SharedListError> {
         self.rounds().for_each(|round| round.run_timers(now, out));
         if now >= self.tell_at {
@@ -161,7 +174,7 @@ impl SharedList {
         self.previous.iter_mut().chain([&mut self.round])
     }
 
-    /// Moves on to the next list, if it is agreed.
+    /// Installs the next list if it has been agreed.
     fn advance(&mut self, now: Time, out: &mut Vec<ListOutput>) -> Result<(), SharedListError> {
         let Some(agreed) = self.round.agreed.clone() else {
             return Ok(());
@@ -191,72 +204,74 @@ impl SharedList {
     }
 }
 
-/// What a [`SharedList`] is made from. Group, engine and rule are the same at every member.
+/// The arguments for starting a [`SharedList`]. The group, engine and rule must be the same at
+/// every member.
 #[derive(Clone)]
 pub struct SharedListSetup {
-    /// A name that no other group with these keys has.
+    /// The group's name. It must differ from that of any other group that uses the same keys.
     pub group: String,
-    /// The engine: `quorum-broadcast`, `snowball:beta=12`.
+    /// The engine and its parameters, for example `quorum-broadcast` or `snowball:beta=12`.
     pub engine: String,
-    /// Who may propose what.
+    /// Decides who may propose which edits.
     pub rule: EditRule,
-    /// The first list, or a later one that this member trusts.
+    /// The initial list, or a later one that this member trusts.
     pub list: List,
-    /// This member's key. While it is not listed, it only follows.
+    /// This member's identity key. A member that is not listed follows the list without voting.
     pub identity: SecretKey,
-    /// Where all chance comes from: secret, and drawn anew for each start.
+    /// The seed for all randomness. Keep it secret, and generate a new one for each start.
     pub seed: [u8; 32],
 }
 
-/// What the program has to do, in order, before it acts on the roster.
+/// An action that the program must perform, in order, before it acts on the roster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListOutput {
-    /// Make it durable before anything behind it leaves. A start needs the records whose place is
-    /// above the height of its list.
+    /// Make this record durable before performing any later action. On restart, supply the records
+    /// whose `place` is above the height of the initial list.
     Save(JournalRecord),
-    /// Send; the message may be lost.
+    /// Send a message. Delivery need not be reliable.
     Send {
-        /// Whom to.
+        /// The recipient.
         to: MemberId,
-        /// What.
+        /// The encoded message.
         bytes: Bytes,
     },
-    /// The engine saw somebody break a rule.
+    /// The engine detected a protocol violation by another member.
     Fault(EngineFault),
 }
 
-/// Why the list stays as it is.
+/// An error from a [`SharedList`]. The list is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SharedListError {
-    /// Nobody's fault: propose again once the height has risen.
+    /// A proposal is already in progress. Try again after the height has increased.
     #[error("another proposal is under way")]
     Busy,
-    /// The proposer is at fault.
+    /// The proposer is not listed, or the [`EditRule`] rejects its edits.
     #[error("the proposer is not listed, or the rule forbids its edits")]
     NotAllowed,
-    /// The proposer is at fault.
+    /// The list would be empty or too large, or the proposal is too large.
     #[error("a list has 1 to {MEMBERS_MAX} members, a proposal at most {PAYLOAD_BYTES_MAX} bytes")]
     Size,
-    /// The proposer is at fault: the edits make no list.
+    /// The edits would produce an invalid list.
     #[error(transparent)]
     List(#[from] ListError),
-    /// The setup is at fault.
+    /// The configured engine cannot be created.
     #[error(transparent)]
     Engine(#[from] ChoiceError),
-    /// The disk is at fault, or the records are another group's.
+    /// The saved records are corrupt or belong to a different group.
     #[error("the saved records do not follow from this list")]
     Journal,
 }
 
-/// What is said, or saved, about the list at one height.
+/// A message or saved record about the list at one height.
 #[derive(Serialize, Deserialize)]
 enum Entry {
-    /// It is not agreed here; with the proposal that this member submitted.
+    /// The sender has no result for this height yet. Contains the proposal that it submitted, if
+    /// any.
     Open(Option<Bytes>),
-    /// A message or a record of the engine.
+    /// A message or record of the engine.
     Engine(Bytes),
-    /// This proposal makes it.
+    /// This proposal was agreed.
     Agreed(Bytes),
 }
 

@@ -1,8 +1,7 @@
-//! A signed wish to change a list, and whether it may be granted.
+//! Signed proposals to change a shared list, and their validation.
 //!
-//! In: edits, or bytes of anybody. Out: signed bytes, the next list. Holds: a proposal is good for
-//! one list of one group; the verdict on it follows from that list and its bytes alone.
-//! Elsewhere: which proposal is taken (`super`).
+//! A proposal is valid for only one list of one group. Validation depends only on that list and the
+//! proposal's bytes, so every member reaches the same verdict.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,23 +16,24 @@ use crate::consensus::{Item, PAYLOAD_BYTES_MAX};
 use crate::crypto::{Digest, Domain, SecretKey, SignBytes, Signature, Verifier};
 use crate::membership::{List, Listed};
 
-/// One change of a list.
+/// One change to a shared list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Edit {
-    /// Lists a member, or lists it otherwise.
+    /// Adds a member, or replaces its entry.
     Put(Listed),
-    /// Lists it no more.
+    /// Removes a member.
     Remove(MemberId),
 }
 
-/// Whether this member may make these edits of this list. It must answer alike at every member.
+/// Decides whether a member may apply the given edits to the given list. It must return the same
+/// result at every member.
 pub type EditRule = Arc<dyn Fn(&Listed, &[Edit], &List) -> bool + Send + Sync>;
 
-/// A list, as proposals are made for it and judged by it.
+/// The current list, against which proposals are created and validated.
 pub(super) struct Basis {
     pub(super) list: List,
-    /// Names the group and the list; all that is signed about the next list names it.
+    /// Identifies the group and the list. Every signature about the next list covers it.
     pub(super) digest: Digest,
     rule: EditRule,
 }
@@ -44,7 +44,7 @@ impl Basis {
         Self { list, digest, rule }
     }
 
-    /// The height of the next list.
+    /// Returns the height of the next list.
     pub(super) fn place(&self) -> u64 {
         self.list.height().next().0
     }
@@ -62,7 +62,7 @@ impl Basis {
         }
     }
 
-    /// The list that `proposal` leads to.
+    /// Validates `proposal` and returns the list that it produces.
     pub(super) fn apply(&self, proposal: &[u8]) -> Result<List, SharedListError> {
         let (author, edits, signature): (MemberId, Vec<Edit>, Signature) =
             codec::decode(proposal, PAYLOAD_BYTES_MAX).map_err(|_| SharedListError::Size)?;
@@ -89,7 +89,7 @@ impl Basis {
         )?)
     }
 
-    /// No engine signs this: their names have no spaces.
+    /// The tag contains a space, so it cannot collide with the name of an engine.
     fn statement(&self, edits: &[Edit]) -> SignBytes {
         SignBytes::of_engine("shared list", &self.digest).bytes(&codec::encode(&edits))
     }

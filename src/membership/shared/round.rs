@@ -1,8 +1,7 @@
-//! The engine by which the members of one list agree on the next.
+//! One engine instance, in which the members of a list agree on the next list.
 //!
-//! In: a list, what was saved about the next, inputs. Out: records, messages, the proposal that
-//! is agreed. Holds: this member submits one proposal, also across restarts.
-//! Elsewhere: how long a round lives (`super`).
+//! A member submits at most one proposal per round. It saves that proposal first, so this also
+//! holds across restarts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,9 +21,9 @@ use crate::membership::List;
 pub(super) struct Round {
     pub(super) basis: Arc<Basis>,
     pub(super) engine: Box<dyn Engine>,
-    /// The first good proposal that came here.
+    /// The first valid proposal that this member made or received.
     pub(super) proposal: Option<Bytes>,
-    /// What each member says was agreed.
+    /// The digest of the result that each member has reported.
     claims: BTreeMap<MemberId, Digest>,
     pub(super) agreed: Option<Bytes>,
     me: MemberId,
@@ -89,7 +88,7 @@ impl Round {
         }
     }
 
-    /// Takes up a proposal that was judged.
+    /// Saves, announces and submits a proposal that has been validated.
     pub(super) fn submit(&mut self, now: Time, proposal: Bytes, out: &mut Vec<ListOutput>) {
         assert!(self.proposal.is_none(), "a member submits one proposal");
         self.proposal = Some(proposal.clone());
@@ -99,7 +98,8 @@ impl Round {
         self.handle(now, EngineInput::Submit(self.basis.item(proposal)), out);
     }
 
-    /// A listed member says that `proposal` was agreed. Of f + 1 who say so, one is correct.
+    /// Records a listed member's report that `proposal` was agreed. With f + 1 matching reports, at
+    /// least one comes from a correct member, so the result is accepted.
     pub(super) fn count_claim(&mut self, from: MemberId, proposal: Bytes) {
         let digest = sha256(&[&proposal]);
         self.claims.insert(from, digest);
@@ -119,7 +119,7 @@ impl Round {
 
     pub(super) fn handle(&mut self, now: Time, input: EngineInput, out: &mut Vec<ListOutput>) {
         if self.basis.list.get(&self.me).is_none() {
-            return; // It learns what was agreed from those who are listed.
+            return; // An unlisted member learns the result from the listed members' reports.
         }
         let mut outputs = Vec::new();
         self.engine.handle(now, input, &mut outputs);

@@ -1,12 +1,15 @@
-//! The `swim` overlay: each member probes one other in a period, and news rides on the probes.
+//! The `swim` overlay: failure detection by periodic probes, with updates piggybacked on them.
 //!
-//! Source: SWIM (Das, Gupta and Motivala, 2002); Lifeguard (Dadgar, Phillips and Currey, 2018).
-//! In: the list, notices, messages of known senders. Out: the same, deliveries, who is gone.
-//! Holds: only a member's own signature raises its incarnation; nobody is dead on another's word,
-//! but by a timer that runs here; nothing that an observer says changes the table; all memory is
-//! bounded by the list, the observers and the bounds named here.
-//! Elsewhere: probes (`probes`), suspicion (`news`), broadcasts (`relay`), the whole in words
-//! (`docs/internals/swim.md`).
+//! It implements SWIM (Das, Gupta and Motivala, 2002) with the Lifeguard extensions (Dadgar,
+//! Phillips and Currey, 2018), and signs all gossip so that it tolerates Byzantine members.
+//! `probes` is the failure detector, `news` handles suspicion and gossip, and `relay` handles
+//! broadcasts. `docs/internals/swim.md` describes the whole protocol.
+//!
+//! Invariants:
+//! - Only a member's own signature can raise its incarnation.
+//! - A member is declared dead only when a local timer expires, never because a peer says so.
+//! - An observer's messages never change the recorded state of other members.
+//! - Memory is bounded by the numbers of members and observers and by the limits in this module.
 
 mod news;
 mod packet;
@@ -42,28 +45,28 @@ use super::{
 use crate::committee::MemberId;
 use crate::machine::{Span, Time};
 
-/// The registry's entry.
+/// This overlay's entry in the registry.
 pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
     name: "swim",
     about: "each member probes one other in a period and news rides along; for thousands",
     make: |setup| Box::new(Swim::new(&setup)),
 };
 
-/// The timer of the next period.
+/// The timer that starts the next protocol period.
 const PERIOD: u64 = 0;
-/// The timer of the wait for direct answers.
+/// The timer for the timeout of direct probes.
 const ANSWER: u64 = 1;
-/// The timer of the oldest probe that is made for another.
+/// The timer for the next nack of an indirect probe that we run for another member.
 const ERRAND: u64 = 2;
-/// The timer of the suspicion that is over first.
+/// The timer for the earliest suspicion deadline.
 const VERDICT: u64 = 3;
 
-/// Signatures that are checked for one sender. Beyond it they are dropped unseen.
+/// The rate limit on signature checks for one sender. Excess input is dropped unverified.
 const CHECKED_SHARE: Share = Share {
     messages: 2_048,
     bytes: 128 << 20,
 };
-/// What one peer gets for its requests. Beyond it they are not answered.
+/// The rate limit for responses to one peer's requests. Excess requests are ignored.
 const SERVED_SHARE: Share = Share {
     messages: 512,
     bytes: 32 << 20,
@@ -71,7 +74,7 @@ const SERVED_SHARE: Share = Share {
 
 type Out = Vec<OverlayOutput>;
 
-/// See the module's head.
+/// The state of the SWIM protocol at one member or observer.
 #[derive(Debug)]
 pub(crate) struct Swim {
     seal: Seal,
@@ -81,23 +84,24 @@ pub(crate) struct Swim {
     probes: Probes,
     news: News,
     relay: Relay,
-    /// Only of those who spent something: a probe and its answer cost nobody's share.
+    /// Rate limiter state, created on first use. Plain probes and acks are not charged, so an idle
+    /// group needs no entries.
     accounts: BTreeMap<MemberId, Account>,
     rng: Xoshiro256PlusPlus,
     stats: OverlayStats,
     counts: Counts,
 }
 
-/// Who there is.
+/// The known members and observers.
 #[derive(Debug, Default)]
 struct Group {
     members: Arc<Directory>,
-    /// Whether this member is among them; otherwise it is an observer.
+    /// Whether this node is a listed member rather than an observer.
     is_member: bool,
-    /// On how many packets a piece of news rides in a group of this size.
+    /// How many packets carry each update, for the current group size.
     transmissions: u32,
     observers: BTreeSet<MemberId>,
-    /// The members and observers to which a link is known to stand.
+    /// The members and observers whose link is up.
     linked: BTreeSet<MemberId>,
 }
 
@@ -111,7 +115,7 @@ impl Group {
     }
 }
 
-/// What one peer has used of its shares.
+/// The rate limiter state for one peer.
 #[derive(Debug, Default)]
 struct Account {
     checked: Budget,
@@ -120,7 +124,7 @@ struct Account {
     faulted: Option<Time>,
 }
 
-/// The counters of [`Overlay::report`].
+/// The counters that [`Overlay::report`] returns.
 #[derive(Debug, Default)]
 struct Counts {
     probes: u64,
@@ -133,11 +137,11 @@ struct Counts {
     pulls: u64,
 }
 
-/// Who sent what is being read.
+/// A peer that sent a message or is to receive one.
 #[derive(Clone, Copy, Debug)]
 struct Sender {
     id: MemberId,
-    /// Otherwise it is an observer.
+    /// Whether the peer is a listed member rather than an observer.
     is_member: bool,
 }
 
@@ -158,13 +162,15 @@ impl Swim {
         }
     }
 
-    /// Takes the certified list, as [`OverlayInput::Members`] does, and makes no copy of it.
+    /// Installs the certified list like [`OverlayInput::Members`], but shares it instead of copying
+    /// it.
     pub(crate) fn list(&mut self, now: Time, members: Arc<Directory>, out: &mut Out) {
         let is_new = self.group.members != members;
         self.group.is_member = members.place(&self.seal.me()).is_some();
         self.group.transmissions = self.settings.transmissions(members.len());
         self.group.members = members;
-        // Not before: an observer that becomes a member keeps its link.
+        // Prune links only after installing the list, so that an observer that becomes a member
+        // keeps its link.
         let linked = std::mem::take(&mut self.group.linked).into_iter();
         self.group.linked = linked.filter(|id| self.group.knows(id)).collect();
         if is_new {
@@ -188,7 +194,7 @@ impl Swim {
 
     fn reachable(&mut self, now: Time, id: MemberId, is_up: bool, out: &mut Out) {
         if id == self.seal.me() || !self.group.knows(&id) {
-            return; // an overlay never widens the list
+            return; // an overlay never adds members to the list
         }
         if is_up {
             self.group.linked.insert(id);
@@ -214,7 +220,9 @@ impl Swim {
                 if is_member {
                     self.hear(now, id, &head, records, out);
                 } else if let Some(own) = records.into_iter().find(accuses) {
-                    // A member may have told this observer alone: it is refuted all the same.
+                    // Observers' records are ignored, except for an accusation against us. Its
+                    // signer may have shown it only to this observer, and we still have to refute
+                    // it.
                     self.merge(now, id, own, true, out);
                 }
                 if offers.is_empty() || self.may_check(now, id, 0) {
@@ -228,7 +236,8 @@ impl Swim {
         }
     }
 
-    /// A packet whose records were heard, and whether one of them accused this member.
+    /// Handles the body and offers of a packet whose records have been merged. `is_accused` is true
+    /// if one of those records accused this member.
     fn packet(
         &mut self,
         now: Time,
@@ -261,8 +270,8 @@ impl Swim {
         self.offered(from.id, offers, out);
     }
 
-    /// Sends a packet with what rides on it. Offers and records have a room each, so neither
-    /// starves the other.
+    /// Sends a packet with piggybacked offers and records. Each kind has its own space in the
+    /// packet, so neither can starve the other.
     fn post(&mut self, now: Time, letter: Letter, out: &mut Out) {
         let Letter { to, by_link, .. } = letter;
         let offers = self.riding_offers(now, to);
@@ -273,7 +282,7 @@ impl Swim {
         self.send(to.id, bytes.into(), out);
     }
 
-    /// Sends a packet of just these offers and records, over the link.
+    /// Sends a packet over the link with exactly these offers and records.
     fn post_bare(
         &mut self,
         to: MemberId,
@@ -306,7 +315,8 @@ impl Swim {
         out.push(OverlayOutput::Send { to, bytes });
     }
 
-    /// Whether a signature over so many bytes may be checked for `from`; counts it if not.
+    /// Charges `from` for verifying a signature over `bytes` bytes. Returns false, and counts a
+    /// drop, if it is over its limit.
     fn may_check(&mut self, now: Time, from: MemberId, bytes: usize) -> bool {
         let account = self.accounts.entry(from).or_default();
         let fits = account.checked.take(now, bytes, CHECKED_SHARE);
@@ -314,7 +324,8 @@ impl Swim {
         fits
     }
 
-    /// Whether so many bytes may be sent at the request of `to`; counts it if not.
+    /// Charges `to` for a response of `bytes` bytes. Returns false, and counts a drop, if it is
+    /// over its limit.
     fn may_serve(&mut self, now: Time, to: MemberId, bytes: usize) -> bool {
         let account = self.accounts.entry(to).or_default();
         let fits = account.served.take(now, bytes, SERVED_SHARE);
@@ -331,10 +342,10 @@ impl Swim {
         }
     }
 
-    /// Up to `count` other members that are taken for alive, drawn by chance.
+    /// Returns up to `count` random other members that are believed to be alive.
     fn draw(&mut self, count: usize) -> Vec<MemberId> {
         let size = self.group.members.len();
-        // A shuffle that is written down only where it has moved something.
+        // A partial Fisher-Yates shuffle that stores only the entries it has moved.
         let mut moved = BTreeMap::new();
         let mut drawn = Vec::new();
         for i in 0..size {
@@ -358,15 +369,15 @@ impl Swim {
     }
 }
 
-/// A packet on which news may ride.
+/// An outgoing packet, before updates are piggybacked on it.
 #[derive(Debug)]
 struct Letter {
     to: Sender,
     body: Body,
     by_link: bool,
-    /// Whether the receiver's own record goes first.
+    /// Whether to include the receiver's record, so that it learns what we believe about it.
     tells: bool,
-    /// Whether this member's own record does.
+    /// Whether to include our own record, to refute an accusation.
     refutes: bool,
 }
 
@@ -434,7 +445,7 @@ impl Overlay for Swim {
 
     fn notice(&mut self, _now: Time, notice: Notice, out: &mut Out) {
         match notice {
-            Notice::Kept(_) => {} // the others remember its incarnation
+            Notice::Kept(_) => {} // nothing is persisted: peers remember our incarnation
             Notice::Observers(observers) => {
                 self.group.observers = observers.into_iter().map(|(id, _)| id).collect();
                 self.forget_strangers(out);
@@ -468,7 +479,7 @@ impl Overlay for Swim {
     fn report(&self) -> OverlayReport {
         let (counts, members) = (&self.counts, self.group.members.len());
         let suspicion = self.settings.suspicion_timeout(members, usize::MAX);
-        // Each of the others picks this member for each of its probes with the same chance.
+        // The probability that no member probes us in a period, assuming uniform choices.
         let others = members.saturating_sub(1).max(1) as f64;
         let unprobed = (1.0 - (self.settings.probes as f64 / others).min(1.0)).powf(others);
         OverlayReport {

@@ -1,10 +1,20 @@
-//! Suspicion and what spreads of it: accusations, refutations, tags, farewells, and pulls.
+//! Suspicion and gossip in SWIM (sections 4.1 and 4.2 of the paper, with Lifeguard's timeouts).
 //!
-//! Source: SWIM, sections 4.1 and 4.2; Lifeguard, 'Local Health Aware Suspicion'.
-//! In: records of members, failed probes. Out: records, and who is gone or back.
-//! Holds: the table takes only what its signer said; a higher incarnation ends every accusation;
-//! a member signs at most one refutation in a period; no verdict is passed on.
-//! Elsewhere: the form of a record (`packet`), which rides first (`queue`).
+//! Members gossip *records*. A record contains the latest statement that a member signed about
+//! itself (a [`Word`]: its incarnation, its tags and whether it has left) and the signed
+//! accusations against that incarnation. A member that receives an accusation starts a local
+//! suspicion timer, which further accusers shorten. The accused refutes all accusations by signing
+//! a higher incarnation. If the timer expires first, the accused is declared dead locally.
+//!
+//! A changed record is piggybacked on a limited number of packets, so a member can miss it. To
+//! repair that, every packet carries a summary of the sender's table, and a receiver whose summary
+//! differs pulls the records that differ.
+//!
+//! Invariants:
+//! - The table contains only statements and accusations with valid signatures.
+//! - A higher incarnation cancels all accusations against lower ones.
+//! - A member signs at most one refutation per period.
+//! - The verdict that a member is dead is never gossiped.
 
 use rand::RngExt as _;
 
@@ -20,37 +30,40 @@ use crate::membership::{
     Accusation, DATAGRAM_BYTES_MAX, Liveness, OverlayFaultKind, OverlayOutput,
 };
 
-/// Records that ride on one packet beside its receiver's own, at most.
+/// The maximum number of queued records that are piggybacked on one packet.
 const RIDING_MAX: usize = 8;
-/// Records in the answer to one pull; the rest comes with the next.
+/// The maximum number of records in the response to a pull. Later pulls fetch the rest.
 const PULLED_MAX: usize = 1_024;
-/// Bytes that a pull is charged with, whatever its answer: it is a walk through the table.
+/// The fixed rate limit charge for a pull. It is high because a pull scans the whole table, however
+/// small the response is.
 const PULL_BYTES: usize = 8 << 20;
-/// While news rides, summaries differ as a matter of course, and pulls are so many times rarer.
+/// The factor by which pulls are less frequent while we have updates queued. Summaries are expected
+/// to differ during that time.
 const BUSY: u64 = 6;
-/// Members that are told of a farewell directly.
+/// The number of members that are told directly when this member leaves.
 const FAREWELLS: usize = 16;
-/// Words and accusations that are taken from one signer in a period: twice what probes can yield.
+/// The number of statements and accusations accepted per signer and period. This is twice as many
+/// as a correct member can produce with the highest `probes` setting.
 const SIGNED_MAX: u64 = 36;
 
-/// What this member says and passes on.
+/// The gossip state of this member.
 #[derive(Debug, Default)]
 pub(super) struct News {
     pub(super) queue: Queue,
-    /// Ours, as a word has them.
+    /// Our own tags, encoded as in a [`Word`].
     pub(super) tags: Box<[u8]>,
     pub(super) has_left: bool,
-    /// The incarnation that our next word must exceed, where one is due.
+    /// If a refutation is pending, the incarnation that it must exceed.
     refuted: Option<u64>,
     refuted_at: Option<Time>,
     pulled_at: Option<Time>,
-    /// When the last packet of a member came.
+    /// When we last received a packet from a member.
     heard_at: Time,
-    /// When the verdicts' timer is meant to run out.
+    /// When the suspicion timer is expected to fire. Used to detect that this process stalled.
     verdict_at: Time,
 }
 
-/// The accusation of one of `record`'s accusers.
+/// Converts one of `record`'s accusers into a standalone accusation.
 pub(super) fn accusation(record: &Record, by: &(MemberId, Signature)) -> Accusation {
     Accusation {
         accuser: by.0,
@@ -61,7 +74,8 @@ pub(super) fn accusation(record: &Record, by: &(MemberId, Signature)) -> Accusat
 }
 
 impl Swim {
-    /// Takes the records of a member's packet, and asks for more if it still knows otherwise.
+    /// Merges the records in a member's packet. If our table still differs from the sender's, pulls
+    /// the difference, subject to a rate limit.
     pub(super) fn hear(
         &mut self,
         now: Time,
@@ -100,12 +114,12 @@ impl Swim {
             return;
         }
         if !self.group.lists(&id) {
-            self.stats.refused += 1; // its sender may know another list
+            self.stats.refused += 1; // not a fault: the sender may have a different list
             return;
         }
         let mut entry = self.table.entry(id);
         if record.incarnation() < entry.record.incarnation() {
-            // Whoever says what is refuted has missed the refutation: it goes round again.
+            // The sender has missed the newer incarnation, so gossip it again.
             self.stats.repeated += 1;
             if is_news && !self.news.queue.has(&id) {
                 self.spread(id);
@@ -122,7 +136,8 @@ impl Swim {
             }
             entry.record.word.clone_from(&record.word);
         }
-        // Accusations that are pulled may be old, so they do not confirm each other.
+        // Pulled accusations may be stale, so take only one. More would count as confirmations and
+        // shorten the suspicion timeout.
         let most = if is_news { self.accusers_max() } else { 1 };
         let known = entry.record.accusers.len();
         for by in &record.accusers {
@@ -144,7 +159,8 @@ impl Swim {
         }
     }
 
-    /// Whether an accuser of `record`, or else its member, signed it and is within its share.
+    /// Verifies the signature of `accuser`, or of the record's own statement if `accuser` is
+    /// `None`. Also returns false if the sender or the signer is over its rate limit.
     fn has_signed(
         &mut self,
         now: Time,
@@ -155,7 +171,7 @@ impl Swim {
     ) -> bool {
         let signer = accuser.map_or(record.member, |(id, _)| *id);
         let Some(place) = self.group.members.place(&signer) else {
-            self.stats.refused += 1; // an observer, or one that another list has
+            self.stats.refused += 1; // the signer is an observer or is not on our list
             return false;
         };
         if !self.may_check(now, from, 0) {
@@ -181,21 +197,23 @@ impl Swim {
         fits
     }
 
-    /// A probe of ours has failed.
+    /// Accuses `id` after our probe of it has failed.
     pub(super) fn accuse(&mut self, now: Time, id: MemberId, out: &mut Out) {
         let (me, mut entry) = (self.seal.me(), self.table.entry(id));
         let record = &mut entry.record;
         if record.has_left() || record.accusers.iter().any(|(by, _)| *by == me) {
             return;
         }
-        // Beyond the confirmations it is kept as evidence, and is no news.
+        // If the suspicion is already fully confirmed or the member is dead, keep our accusation as
+        // evidence but do not gossip it.
         let is_news = record.accusers.len() < self.accusers_max() && entry.trial != Trial::Lost;
         let accusation = self.seal.accuse(id, record.incarnation());
         record.accusers.push((me, accusation.signature));
         self.enter(now, entry, is_news, out);
     }
 
-    /// Puts what is now known of another member into the table, and says what follows.
+    /// Stores another member's updated entry, starts or shortens its suspicion timer, and reports
+    /// whether it has gone or come back. Gossips the entry if `is_news`.
     fn enter(&mut self, now: Time, mut entry: Entry, is_news: bool, out: &mut Out) {
         let (id, accusers) = (entry.record.member, entry.record.accusers.len());
         let since = match entry.trial {
@@ -230,11 +248,13 @@ impl Swim {
         }
     }
 
-    /// The suspects whose time is over are dead.
+    /// Handles expired suspicions. A suspect first gets a last direct ping, if `last_call` is
+    /// enabled, and is then declared dead.
     pub(super) fn give_verdicts(&mut self, now: Time, out: &mut Out) {
         let period = self.settings.periods(1);
         if now - self.news.verdict_at > period {
-            // This member stood still, and refutations may wait to be read.
+            // The timer fired late, so this process was stalled. Wait one more period, because
+            // refutations may be waiting in our input queue.
             self.news.verdict_at = now + period;
             return arm(VERDICT, period, out);
         }
@@ -254,10 +274,11 @@ impl Swim {
         self.arm_verdict(now, out);
     }
 
-    /// What a trial becomes whose time is over.
+    /// Returns the next state of a suspicion whose deadline has passed.
     fn next_stage(&self, now: Time, trial: Trial) -> Trial {
         let period = self.settings.periods(1);
-        // Who hears nobody may be the one that is cut off, and waits as if nobody had confirmed.
+        // If we have heard from no member for a whole period, we may be the partitioned one, so we
+        // use the longest suspicion timeout.
         let is_deaf = now - self.news.heard_at > period;
         let longest = self.settings.suspicion_timeout(self.group.members.len(), 1);
         match trial {
@@ -271,7 +292,8 @@ impl Swim {
         }
     }
 
-    /// Others accuse this member, or hold a word of its earlier life.
+    /// Handles a record about this member. If it contains accusations, or an outdated statement
+    /// from before a restart, schedules a refutation.
     fn hear_of_oneself(&mut self, now: Time, entry: Entry) {
         let record = &entry.record;
         if record.accusers.is_empty() && self.is_true(record) {
@@ -281,7 +303,8 @@ impl Swim {
         self.refute_if_due(now);
     }
 
-    /// Signs a higher incarnation where one is due, unless it did so in the last period.
+    /// Signs a higher incarnation if a refutation is pending and none was signed in the last
+    /// period.
     pub(super) fn refute_if_due(&mut self, now: Time) {
         let period = self.settings.periods(1);
         if self.news.refuted.is_some() && self.news.refuted_at.is_none_or(|at| now - at >= period) {
@@ -292,14 +315,14 @@ impl Swim {
         }
     }
 
-    /// Signs a word where the last one is no longer true.
+    /// Signs a new statement if our tags or our intention to leave differ from the last one.
     pub(super) fn say_what_changed(&mut self) {
         if self.group.is_member && !self.is_true(&self.table.entry(self.seal.me()).record) {
             self.say();
         }
     }
 
-    /// Whether `record` says of this member what it would say now.
+    /// Returns whether `record` matches this member's current tags and leave flag.
     fn is_true(&self, record: &Record) -> bool {
         let tags = record.word.as_ref().map_or(&[][..], |word| &word.tags);
         *tags == *self.news.tags && record.has_left() == self.news.has_left
@@ -310,7 +333,7 @@ impl Swim {
         if !self.group.is_member {
             return;
         }
-        // Nobody else can raise it, and it rises by one at a time: 64 bits are never used up.
+        // Only we can raise our incarnation, and we add one at a time, so it cannot overflow.
         let last = self.table.incarnation(&me).max(refuted.unwrap_or(0));
         let mut word = Word {
             incarnation: last.saturating_add(1),
@@ -325,7 +348,7 @@ impl Swim {
         self.spread(me);
     }
 
-    /// Says farewell to some members at once, who pass it on.
+    /// Announces that this member is leaving to a few random members, which gossip it further.
     pub(super) fn leave(&mut self, out: &mut Out) {
         self.news.has_left = true;
         self.say_what_changed();
@@ -343,7 +366,8 @@ impl Swim {
         }
     }
 
-    /// Writes the records of `first`, and then those of the queue, as far as they fit a datagram.
+    /// Appends the records of `first` and then queued records to `bytes`, as long as the packet
+    /// fits in a datagram.
     pub(super) fn riding_records(
         &mut self,
         to: Sender,
@@ -351,7 +375,7 @@ impl Swim {
         bytes: &mut Vec<u8>,
     ) {
         let (table, accusers) = (&self.table, self.accusers_max());
-        // Any one record fits, so none blocks the queue.
+        // Any single record fits in a datagram, so no record can block the queue.
         let mut write = |id: &MemberId| {
             let before = bytes.len();
             if let Some(entry) = table.get(id) {
@@ -366,14 +390,15 @@ impl Swim {
             write(id);
         }
         for (rank, id) in self.news.queue.first(RIDING_MAX) {
-            // Observers use nothing up.
+            // Packets to observers do not count towards a record's transmissions.
             if !first.contains(&Some(id)) && write(&id) && to.is_member {
                 self.news.queue.sent(rank, self.group.transmissions);
             }
         }
     }
 
-    /// Sends the records of the buckets that differ: who is missing first, and then the rest.
+    /// Responds to a pull with the records in the buckets that differ. The requester's own record
+    /// and those of members that are not alive come first.
     pub(super) fn serve_pull(
         &mut self,
         now: Time,
@@ -393,7 +418,7 @@ impl Swim {
         }
     }
 
-    /// The first accuser and those that confirm it.
+    /// Returns how many accusers a record carries: the first one plus the confirmations.
     pub(super) fn accusers_max(&self) -> usize {
         self.settings.confirmations as usize + 1
     }

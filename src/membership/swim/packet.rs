@@ -1,11 +1,10 @@
-//! What members of `swim` send, and its bytes.
+//! The wire format of the `swim` overlay.
 //!
-//! In: bytes of any content. Out: messages whose lengths are in bounds, their signatures unchecked.
-//! Holds: nothing is allocated for a length that is only claimed; one message has one form;
-//! integers are little-endian. Elsewhere: who sent it (the host), signatures (`news`, `relay`).
+//! Integers are little-endian, and every message has exactly one encoding. Decoding checks all
+//! lengths and never allocates on the basis of a claimed length. It does not verify signatures.
 //!
 //! ```text
-//! payload  kind, [id at which the receiver's stretch ends], envelope
+//! payload  kind, [id at which the receiver's range ends], envelope
 //! packet   kind, incarnation, summary, body, count of offers, offers, records up to the end
 //! offer    origin, newest counter, bits
 //! record   member, incarnation, [left, length of tags, tags, signature], count, accusers
@@ -19,70 +18,72 @@ use crate::committee::MemberId;
 use crate::crypto::{Digest, Signature};
 use crate::membership::{TAGS_BYTES_MAX, TAGS_MAX, Tags};
 
-/// Accusers in one record, at most.
+/// The maximum number of accusers in an encoded record.
 pub(super) const ACCUSERS_MAX: usize = 4;
-/// Offers in one packet, at most.
+/// The maximum number of offers in a packet.
 pub(super) const OFFERS_MAX: usize = 16;
-/// Records in one packet, at most.
+/// The maximum number of records in a packet.
 pub(super) const RECORDS_MAX: usize = 32;
-/// Parts of a table that a pull compares one by one.
+/// The number of buckets into which a pull divides the table for comparison.
 pub(super) const BUCKETS: usize = 64;
 
-/// Bytes of a probe or its answer on which nothing rides.
+/// The size of a ping or ack with nothing piggybacked.
 pub(super) const PROBE_BYTES: usize = 26;
 
-/// Bytes of a record that says anything, at least.
+/// A lower bound on the size of a record that contains a signature.
 const RECORD_BYTES_MIN: usize = 108;
 
-/// Set in the first byte of what must take the link.
+/// Set in the first byte of a message that must use the link instead of a datagram.
 const BY_LINK: u8 = 0x80;
 const PAYLOAD: u8 = BY_LINK | 0x40;
 const PAYLOAD_TO_PASS_ON: u8 = PAYLOAD | 1;
 
-/// What a packet is for. A probe and its answers have one number.
+/// The purpose of a packet. A probe and its responses carry the same sequence number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Body {
-    /// Answer, the way that this came.
+    /// A direct probe. The receiver acks over the same transport.
     Ping(u64),
-    /// Probe this member for me.
+    /// Asks the receiver to probe the given member (SWIM's `ping-req`).
     PingFor(u64, MemberId),
-    /// I live, or the member that you asked for does.
+    /// The sender, or the target of an indirect probe, is alive.
     Ack(u64),
-    /// The member that you asked for has not answered me.
+    /// The target of an indirect probe has not responded to the sender.
     Nack(u64),
-    /// Answer, and send me every broadcast for a while: I am an observer.
+    /// A probe from an observer, which also subscribes it to the receiver's broadcasts for a while.
     Follow(u64),
-    /// Send the records of the buckets in which your summary is not this one.
+    /// Requests the records in every bucket whose summary differs from the given one.
     Pull(Box<[u64; BUCKETS]>),
-    /// The records were pulled, and are no news.
+    /// The response to a pull. Its records are not gossiped further.
     Pulled,
-    /// Nothing but its records and offers.
+    /// Carries only records and offers.
     News,
-    /// Send the broadcasts that the offers name.
+    /// Requests the broadcasts named in the packet's offers.
     Want,
 }
 
-/// What a member signed of itself.
+/// A statement that a member signed about itself.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Word {
-    /// Never 0, which every member has until it signs. Of two words the greater holds.
+    /// Starts at 1, because 0 means that a member has signed nothing. The greater of two statements
+    /// wins.
     pub(super) incarnation: u64,
     pub(super) has_left: bool,
-    /// A line `name=value` for each tag.
+    /// One `name=value` line per tag.
     pub(super) tags: Box<[u8]>,
     pub(super) signature: Signature,
 }
 
-/// All that is said of one member; anybody can check it.
+/// The signed information about one member, which any receiver can verify.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) member: MemberId,
     pub(super) word: Option<Word>,
-    /// Those who accuse it at the incarnation of `word`, so none can name one that it never had.
+    /// The accusations against the incarnation in `word`. Because that incarnation is signed by the
+    /// member, an accuser cannot invent a higher one.
     pub(super) accusers: Vec<(MemberId, Signature)>,
 }
 
-/// Some broadcasts of one origin: bit `i` stands for the counter `newest - i`.
+/// A set of broadcasts from one origin. Bit `i` represents the counter `newest - i`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Offer {
     pub(super) origin: MemberId,
@@ -90,31 +91,32 @@ pub(super) struct Offer {
     pub(super) bits: u64,
 }
 
-/// The beginning of every packet.
+/// The header of a packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Head {
     pub(super) by_link: bool,
-    /// Of the sender.
+    /// The sender's incarnation.
     pub(super) incarnation: u64,
-    /// Of the sender's table.
+    /// The summary of the sender's table.
     pub(super) summary: u64,
     pub(super) body: Body,
 }
 
-/// Anything that a member sends.
+/// Any message of this overlay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Message<'a> {
     Packet(Head, Vec<Offer>, Vec<Record>),
-    /// An envelope, which the receiver passes on to the members between itself and this id.
+    /// A broadcast envelope. If an id is given, the receiver relays the broadcast to the members
+    /// between itself and that id.
     Payload(Option<MemberId>, &'a [u8]),
 }
 
-/// Whether a message of ours may travel as a datagram.
+/// Returns whether an encoded message may be sent as a datagram.
 pub(super) fn is_datagram(bytes: &[u8]) -> bool {
     bytes.first().is_some_and(|kind| kind & BY_LINK == 0)
 }
 
-/// The bytes of [`Message::Payload`].
+/// Encodes a [`Message::Payload`].
 pub(super) fn payload(until: Option<MemberId>, envelope: &[u8]) -> Bytes {
     let parts: [&[u8]; 3] = match &until {
         Some(until) => [&[PAYLOAD_TO_PASS_ON], until.0.as_bytes(), envelope],
@@ -124,7 +126,7 @@ pub(super) fn payload(until: Option<MemberId>, envelope: &[u8]) -> Bytes {
 }
 
 impl Head {
-    /// Writes a packet up to its records.
+    /// Encodes the header and offers. The caller appends the records.
     pub(super) fn write(&self, offers: &[Offer], to: &mut Vec<u8>) {
         let (kind, probe) = match self.body {
             Body::Ping(probe) => (0, Some(probe)),
@@ -166,7 +168,7 @@ impl Record {
         self.word.as_ref().is_some_and(|word| word.has_left)
     }
 
-    /// Writes it with its first `accusers`.
+    /// Encodes the record with at most `accusers` of its accusations.
     pub(super) fn write(&self, accusers: usize, to: &mut Vec<u8>) {
         to.put_slice(self.member.0.as_bytes());
         match &self.word {
@@ -186,7 +188,7 @@ impl Record {
 }
 
 impl Word {
-    /// What its signature is of.
+    /// Returns the bytes that the signature covers.
     pub(super) fn words(&self) -> Vec<u8> {
         let mut words = Vec::with_capacity(11 + self.tags.len());
         self.write(&mut words);
@@ -201,13 +203,13 @@ impl Word {
     }
 }
 
-/// Tags as a word has them.
+/// Encodes tags for a [`Word`].
 pub(super) fn lines_of(tags: &Tags) -> Box<[u8]> {
     let line = |(name, value): (&String, &String)| format!("{name}={value}\n").into_bytes();
     tags.as_map().iter().flat_map(line).collect()
 }
 
-/// The tags of a word; none where its signer wrote something else.
+/// Decodes the tags of a [`Word`]. Returns no tags if they are invalid.
 pub(super) fn tags_of(lines: &[u8]) -> Tags {
     let lines = std::str::from_utf8(lines).unwrap_or_default().lines();
     let pairs = lines.filter_map(|line| line.split_once('='));
@@ -216,7 +218,7 @@ pub(super) fn tags_of(lines: &[u8]) -> Tags {
 }
 
 impl<'a> Message<'a> {
-    /// The message of `bytes`; none for bytes that no member writes.
+    /// Decodes a message. Returns `None` if it is malformed.
     pub(super) fn read(bytes: &'a [u8]) -> Option<Self> {
         let mut reader = Reader(bytes);
         match reader.u8()? {
@@ -227,7 +229,7 @@ impl<'a> Message<'a> {
     }
 }
 
-/// The bytes that are not read yet.
+/// A cursor over the undecoded rest of a message.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {

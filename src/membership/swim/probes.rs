@@ -1,10 +1,15 @@
-//! The failure detector: probes in turn, through others and over the link, and how slow we are.
+//! SWIM's failure detector (section 3.1 of the paper).
 //!
-//! Source: SWIM, section 3.1; Lifeguard, 'Local Health Aware Probe' and 'Buddy System'.
-//! In: periods, answers, links that fall. Out: probes, accusations.
-//! Holds: nobody is accused before every way to it was tried; a member probes neither itself nor
-//! an observer, and believes only the answer of its target or of a member that it asked.
-//! Elsewhere: what an accusation leads to (`news`).
+//! In each period a member pings the next member in turn. If the ack is late, it asks a few
+//! *helpers* to probe the target, and also pings it over the TLS link. If there is still no ack
+//! when the period ends, it accuses the target. From Lifeguard it takes the local health
+//! multiplier, which slows down a member whose own probes keep failing, and the buddy system, which
+//! tells a suspect about the suspicion.
+//!
+//! Invariants:
+//! - A member is accused only after the direct and the configured fallback probes have been tried.
+//! - A member never probes itself or an observer.
+//! - An ack counts only if it comes from the target or from a helper that was asked.
 
 use std::collections::VecDeque;
 
@@ -18,31 +23,33 @@ use crate::committee::MemberId;
 use crate::machine::{Span, Time};
 use crate::membership::{Liveness, OverlayOutput};
 
-/// Probes that are made for one other member at a time; it is not answered beyond.
+/// The maximum number of concurrent indirect probes for one requester. Further requests are
+/// ignored.
 const ERRANDS_EACH_MAX: usize = 16;
-/// Probes that are made for others at a time; they are not answered beyond.
+/// The maximum number of concurrent indirect probes in total. Further requests are ignored.
 const ERRANDS_MAX: usize = 256;
-/// Members that wait for a probe out of turn; further ones wait for their turn.
+/// The maximum number of members waiting for an out-of-turn probe. Others wait for their turn.
 const URGENT_MAX: usize = 16;
-/// Turns that are passed over in a period since their members are gone.
+/// The maximum number of members examined per period while skipping those that are dead or have
+/// left.
 const SKIPPED_MAX: usize = 256;
 
-/// What the failure detector remembers.
+/// The state of the failure detector.
 #[derive(Debug, Default)]
 pub(super) struct Probes {
-    /// The number of the last probe; those of an earlier life are lower.
+    /// The sequence number of the last probe. It starts above any number used before a restart.
     number: u64,
-    /// When this period ends; none before the first list.
+    /// When the current period ends. `None` until the first list arrives.
     period_end: Option<Time>,
     turns: Turns,
     urgent: VecDeque<MemberId>,
-    /// Those of this period that have no answer yet.
+    /// This period's probes that have not been acked.
     open: Vec<Probe>,
     errands: VecDeque<Errand>,
     pub(super) round_trips: RoundTrips,
-    /// What periods and waits are multiplied by: Lifeguard's score of local health, plus one.
+    /// The multiplier for periods and timeouts: Lifeguard's local health score plus one.
     pub(super) slowdown: u64,
-    /// Who sends every broadcast to this observer.
+    /// If this node is an observer, the peer that forwards every broadcast to it.
     pub(super) feeder: Option<MemberId>,
 }
 
@@ -50,21 +57,21 @@ pub(super) struct Probes {
 struct Probe {
     number: u64,
     target: MemberId,
-    /// The target's when it was probed: a later one has not failed to answer.
+    /// The target's incarnation when the probe was sent. We do not accuse a later incarnation.
     incarnation: u64,
     sent: Time,
-    /// None until the direct answer is late; then those who were asked and have not said so too.
+    /// `None` until the direct ack is late. Then each helper, and whether it has sent a nack.
     helpers: Option<Vec<(MemberId, bool)>>,
 }
 
-/// A probe that is made for another member.
+/// An indirect probe that we run for another member.
 #[derive(Debug)]
 struct Errand {
     number: u64,
     target: MemberId,
-    /// Who asked, and its number for the probe.
+    /// The requester and its sequence number for the probe.
     asker: (MemberId, u64),
-    /// When the asker is told that there was no answer so far; none once it was.
+    /// When to send the requester a nack. `None` once it has been sent.
     nack_at: Option<Time>,
     until: Time,
 }
@@ -78,7 +85,7 @@ impl Probes {
         }
     }
 
-    /// The places of the list have changed.
+    /// Restarts the probe order. Called when the list changes, because indices are then invalid.
     pub(super) fn begin_pass(&mut self) {
         self.turns = Turns::default();
     }
@@ -90,7 +97,7 @@ impl Probes {
         self.feeder = self.feeder.filter(|id| !group.is_member && group.knows(id));
     }
 
-    /// A helper has no answer either, so the way to that helper is not at fault.
+    /// Records a helper's nack, which shows that our own connection to that helper works.
     pub(super) fn nacked(&mut self, from: MemberId, number: u64) {
         let probes = self.open.iter_mut().filter(|probe| probe.number == number);
         for (helper, has_nacked) in probes.flat_map(|probe| probe.helpers.iter_mut().flatten()) {
@@ -105,7 +112,7 @@ impl Probes {
 }
 
 impl Swim {
-    /// Begins the first period at a moment of chance, so that members do not probe in step.
+    /// Schedules the first period after a random delay, so that members do not probe in lockstep.
     pub(super) fn start(&mut self, out: &mut Out) {
         if self.probes.period_end.is_none() {
             let after = Span(self.rng.random_range(0..self.settings.periods(1).0));
@@ -114,7 +121,7 @@ impl Swim {
         }
     }
 
-    /// Ends a period and begins the next.
+    /// Ends the current period and starts the next.
     pub(super) fn period(&mut self, now: Time, out: &mut Out) {
         if self.news.has_left {
             return;
@@ -136,13 +143,13 @@ impl Swim {
         arm(PERIOD, after, out);
     }
 
-    /// A probe that had no answer in its period.
+    /// Handles a probe that was not acked within its period.
     fn conclude(&mut self, now: Time, probe: &Probe, out: &mut Out) {
         if self.probes.feeder == Some(probe.target) {
             self.probes.feeder = None;
         }
         let Some(helpers) = &probe.helpers else {
-            return; // no other way was tried: this member stood still, or is an observer
+            return; // no fallback was tried, because we stalled or are an observer
         };
         if !self.table.is_gone(&probe.target) {
             self.counts.probes_failed += 1;
@@ -158,12 +165,12 @@ impl Swim {
         self.probes.slowdown = (self.probes.slowdown + by).min(self.settings.slowdown);
     }
 
-    /// Probes those whose turn it is. One of the dead is probed besides, for as long as it is
-    /// listed: so the parts of a group find each other again.
+    /// Probes the members whose turn it is. At most one dead member is probed in addition, so that
+    /// the sides of a healed partition find each other again.
     fn probe_in_turn(&mut self, now: Time, out: &mut Out) {
         let size = self.group.members.len();
         let (mut living, mut dead) = (self.settings.probes, 1);
-        // Two passes hold everybody, wherever they begin.
+        // Two passes' worth of turns include every member, wherever they start.
         for _ in 0..SKIPPED_MAX.min(2 * size) {
             let place = self.probes.turns.next(size, &mut self.rng);
             let id = self.group.members.id(place);
@@ -187,7 +194,7 @@ impl Swim {
         }
     }
 
-    /// Whether `target` is probed now: this member is not, and nobody twice in a period.
+    /// Pings `target` and returns true, unless it is this member or a probe of it is already open.
     fn probe(&mut self, now: Time, target: MemberId, out: &mut Out) -> bool {
         let is_open = self.probes.open.iter().any(|probe| probe.target == target);
         if is_open || target == self.seal.me() {
@@ -224,7 +231,8 @@ impl Swim {
         self.post(now, letter, out);
     }
 
-    /// How long a direct answer is waited for. Half of the period is left for the other ways.
+    /// Returns the timeout for a direct ack. It leaves at least half of the period for the fallback
+    /// probes.
     pub(super) fn answer_timeout(&self) -> Span {
         let most = self.settings.periods(1).0 / 2;
         let least = Span::from_ms(self.settings.timeout_min_ms);
@@ -233,12 +241,14 @@ impl Swim {
         Span(timeout * self.probes.slowdown)
     }
 
-    /// Direct answers are late: others are asked, and the link is tried.
+    /// Starts indirect probes, and a probe over the link, for every direct probe that has timed
+    /// out.
     pub(super) fn ask_others(&mut self, now: Time, out: &mut Out) {
         let mut open = std::mem::take(&mut self.probes.open);
         let is_late = |probe: &&mut Probe| self.group.is_member && probe.helpers.is_none();
         let late: Vec<_> = open.iter_mut().filter(is_late).collect();
-        // A member that stood still gives the other ways their time all the same.
+        // If this process stalled, extend the period so that the fallback probes get a quarter of
+        // one.
         let needed = Span(self.settings.periods(self.probes.slowdown).0 / 4);
         if !late.is_empty() && self.probes.period_end < Some(now + needed) {
             self.probes.period_end = Some(now + needed);
@@ -264,7 +274,7 @@ impl Swim {
         self.probes.open = open;
     }
 
-    /// An answer, to a probe of ours or to one that is made for another.
+    /// Handles an ack for one of our own probes or for an indirect probe that we run.
     pub(super) fn acked(
         &mut self,
         now: Time,
@@ -297,7 +307,7 @@ impl Swim {
         }
     }
 
-    /// Probes `target` for `from`.
+    /// Starts an indirect probe of `target` on behalf of `from`.
     pub(super) fn run_errand(
         &mut self,
         now: Time,
@@ -308,7 +318,7 @@ impl Swim {
     ) {
         let is_between_members = from.is_member && self.group.is_member;
         if !is_between_members || target == self.seal.me() || !self.group.lists(&target) {
-            self.stats.refused += 1; // its sender may know another list
+            self.stats.refused += 1; // not a fault: the sender may have a different list
             return;
         }
         let errands = &self.probes.errands;
@@ -331,7 +341,7 @@ impl Swim {
         self.report_errands(now, out);
     }
 
-    /// Tells those who asked that there was no answer so far.
+    /// Sends nacks for the indirect probes that have timed out.
     pub(super) fn report_errands(&mut self, now: Time, out: &mut Out) {
         let is_due = |errand: &mut Errand| errand.nack_at.take_if(|at| *at <= now).is_some();
         let errands = self.probes.errands.iter_mut();
@@ -347,7 +357,7 @@ impl Swim {
         }
     }
 
-    /// Tells a member what is held against it; its answer would refute that.
+    /// Pings a member with our record of it, so that it can refute any accusation in its ack.
     pub(super) fn call(&mut self, now: Time, id: MemberId, out: &mut Out) {
         let ping = Body::Ping(self.probes.next_number());
         let letter = Letter {
@@ -358,7 +368,8 @@ impl Swim {
         self.post(now, letter, out);
     }
 
-    /// A new link stands: its other end hears what it missed, and whether it is taken for gone.
+    /// Handles a new link. Tells the peer if we do not consider it alive, and offers it the recent
+    /// broadcasts that it may have missed.
     pub(super) fn greet(&mut self, now: Time, id: MemberId, out: &mut Out) {
         if self.table.liveness(&id) != Liveness::Alive {
             self.call(now, id, out);
@@ -366,7 +377,8 @@ impl Swim {
         self.offer_latest(now, id, out);
     }
 
-    /// A link that falls is a reason to probe, and no more.
+    /// Schedules an out-of-turn probe when a link goes down. A lost link alone never causes an
+    /// accusation.
     pub(super) fn link_fell(&mut self, now: Time, id: MemberId, out: &mut Out) {
         let probes = &mut self.probes;
         let has_room = probes.urgent.len() < URGENT_MAX && !probes.urgent.contains(&id);
@@ -378,7 +390,8 @@ impl Swim {
         }
     }
 
-    /// An observer's period: it asks its feeder to go on, and anybody for what it may have missed.
+    /// Runs an observer's period. It renews its subscription, and pings a random peer whose ack
+    /// offers any broadcasts that it has missed.
     fn observe(&mut self, now: Time, out: &mut Out) {
         self.follow(now, out);
         if let Some(id) = self.draw_linked(|_, _| true) {
@@ -391,7 +404,8 @@ impl Swim {
         }
     }
 
-    /// Follows a living member where one is linked, or else another observer.
+    /// Subscribes to broadcasts from a connected live member if there is one, and otherwise from
+    /// any connected peer.
     fn follow(&mut self, now: Time, out: &mut Out) {
         let is_living =
             |swim: &Self, id: &MemberId| swim.group.lists(id) && !swim.table.is_gone(id);

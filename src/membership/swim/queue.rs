@@ -1,18 +1,17 @@
-//! Whose news rides on the next message: that which was sent least, and of that the newest.
+//! Chooses which updates to piggyback next (section 4.1 of the SWIM paper).
 //!
-//! Source: SWIM, section 4.1. In: members of whom there is news. Out: a few of them at a time.
-//! Holds: a member stands once, so the list bounds the queue; sending and adding take the
-//! logarithm of its length. Elsewhere: what the news is (`table`, `relay`).
+//! The updates that have been sent least often go first, and the newest wins a tie. The queue
+//! stores only member ids, each at most once, so the membership list bounds its size.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use crate::committee::MemberId;
 
-/// How often it was sent, and when it came.
+/// An update's priority: the number of times it was sent, then its arrival order, newest first.
 pub(super) type Rank = (u32, Reverse<u64>);
 
-/// See the module's head.
+/// A priority queue of the members about which there is an update to gossip.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     order: BTreeMap<Rank, MemberId>,
@@ -29,7 +28,7 @@ impl Queue {
         self.came.contains_key(id)
     }
 
-    /// There is news of `id`, which replaces what there was.
+    /// Queues an update about `id`, replacing any earlier one and resetting its send count.
     pub(super) fn push(&mut self, id: MemberId) {
         self.serial += 1;
         if let Some(came) = self.came.insert(id, Reverse(self.serial)) {
@@ -40,13 +39,13 @@ impl Queue {
         self.order.insert((0, Reverse(self.serial)), id);
     }
 
-    /// The first `count`.
+    /// Returns the `count` entries with the highest priority.
     pub(super) fn first(&self, count: usize) -> Vec<(Rank, MemberId)> {
         let first = self.order.iter().take(count);
         first.map(|(rank, id)| (*rank, *id)).collect()
     }
 
-    /// The news of that rank was sent once more; it leaves when that is `limit` times.
+    /// Counts one transmission of an entry, and removes the entry after `limit` transmissions.
     pub(super) fn sent(&mut self, (sent, came): Rank, limit: u32) {
         let id = self.order.remove(&(sent, came));
         let id = id.expect("a rank is used before the queue changes otherwise");

@@ -1,13 +1,17 @@
-//! Broadcasts: a tree that follows from the list, and offers on probes for what it lost.
+//! Broadcast for the `swim` overlay, over a tree derived from the membership list.
 //!
-//! Source: El-Ansary et al., 'Efficient Broadcast in Structured P2P Networks', 2003.
-//! In: broadcasts, offers, requests. Out: the same, and deliveries.
-//! Holds: a broadcast is delivered once and passed on once; where nobody fails, each member and
-//! observer gets one copy. Elsewhere: which observer follows whom (`probes`).
+//! Members form a ring in order of id. A member that is responsible for a range of the ring splits
+//! it into [`FAN_OUT`] parts and delegates each part to a live member near its start. The origin is
+//! responsible for the whole ring. A range is identified by the id at which it ends, so members
+//! with different lists still agree on it. See El-Ansary et al., "Efficient Broadcast in Structured
+//! P2P Networks", 2003.
 //!
-//! The members stand on a ring by their ids. Whoever has a stretch of it to serve cuts that into
-//! [`FAN_OUT`] parts and hands each to its first member that lives; the origin has the whole ring.
-//! A stretch is named by the id at which it ends, so members whose lists differ still agree on it.
+//! To repair losses, probes carry offers of recent broadcasts, and receivers request those that
+//! they are missing. Observers subscribe to one peer, which forwards every broadcast to them.
+//!
+//! Invariants:
+//! - A broadcast is delivered once and relayed down the tree once.
+//! - Without failures, each member and observer receives exactly one copy.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,48 +29,50 @@ use crate::membership::full_gossip::seen::Seen;
 use crate::membership::full_gossip::store::{Kept, Store};
 use crate::membership::{CONTENT_BYTES_MAX, Liveness, OverlayFaultKind, OverlayOutput};
 
-/// Parts into which a stretch is cut.
+/// The number of parts into which a range is split.
 const FAN_OUT: usize = 16;
-/// Offers that ride on one packet, at most; their room is not the records'.
+/// The maximum number of offers piggybacked on a packet. They do not compete with records.
 const RIDING_MAX: usize = 4;
-/// A younger broadcast is not offered: the tree is still bringing it.
+/// The minimum age of an offered broadcast. A younger one is probably still on its way down the
+/// tree.
 const RIPE: Span = Span::from_ms(200);
-/// An observer is fed for so many periods, or seconds if that is longer, after it last asked.
+/// How many periods an observer's subscription lasts. Periods under a second count as a second.
 const FED_PERIODS: u64 = 4;
 
-/// What we broadcast: half of what others take from us, so that jitter drops nothing.
+/// The rate limit for our own broadcasts. It is half of what peers accept, so that network jitter
+/// cannot cause drops.
 const OWN_SHARE: Share = Share {
     messages: 256,
     bytes: 32 << 20,
 };
-/// What is taken from one origin, whoever relays it. Beyond it its messages are dropped for good.
+/// The rate limit per origin, regardless of who relays. Excess broadcasts are dropped permanently.
 const ORIGIN_SHARE: Share = Share {
     messages: 512,
     bytes: 64 << 20,
 };
 
-/// What is remembered of broadcasts.
+/// The broadcast state of this member.
 #[derive(Debug, Default)]
 pub(super) struct Relay {
-    /// The last one used.
+    /// The counter of our latest broadcast.
     counter: u64,
-    /// Only those that have broadcast.
+    /// State per origin, created when it first broadcasts.
     origins: BTreeMap<MemberId, Box<Origin>>,
-    /// The origins that broadcast last, the last one first; [`OFFERS_MAX`] at most.
+    /// Up to [`OFFERS_MAX`] origins that broadcast recently, the most recent first.
     latest: VecDeque<MemberId>,
-    /// The origins whose offers ride.
+    /// The origins whose offers are waiting to be piggybacked.
     queue: Queue,
     store: Store,
-    /// The observers that get every broadcast, and until when.
+    /// The subscribed observers, and when each subscription expires.
     followers: BTreeMap<MemberId, Time>,
 }
 
 #[derive(Debug, Default)]
 struct Origin {
     seen: Seen,
-    /// Those for which a stretch was served.
+    /// The counters that we have relayed down the tree.
     passed_on: Seen,
-    /// The counters that came last, and when; as many as an offer has bits.
+    /// The latest counters and their arrival times, as many as an offer has bits.
     recent: VecDeque<(u64, Time)>,
     share: Budget,
 }
@@ -89,7 +95,8 @@ impl Relay {
 
     fn is_fresh(&self, name: &Name) -> bool {
         let origin = self.origins.get(&name.0);
-        // Who left the list and came back has an empty window, and what it said before is kept.
+        // Check the store as well, because a member that left the list and rejoined has an empty
+        // window while its earlier broadcasts may still be stored.
         let is_unseen = origin.map_or(name.1 > 0, |origin| origin.seen.is_fresh(name.1));
         is_unseen && self.store.get(name).is_none()
     }
@@ -98,7 +105,7 @@ impl Relay {
         self.origins.entry(id).or_default()
     }
 
-    /// What there is of `id` that came at `before` or earlier.
+    /// Returns an offer of the recent broadcasts from `id` that arrived no later than `before`.
     fn offer(&self, id: MemberId, before: Time) -> Option<Offer> {
         let recent = self.origins.get(&id)?.recent.iter();
         let counters = recent
@@ -114,7 +121,7 @@ impl Relay {
     }
 }
 
-/// The names that `offer` stands for with their bits, the oldest first.
+/// Iterates over the broadcasts in `offer`, oldest first, each with its bit.
 fn names(offer: Offer) -> impl Iterator<Item = (Name, u64)> {
     let set = (0..64).rev().filter(move |i| offer.bits >> i & 1 == 1);
     set.filter_map(move |i| Some(((offer.origin, offer.newest.checked_sub(i)?), 1 << i)))
@@ -135,7 +142,8 @@ impl Swim {
         self.pass_on(name, me, out);
     }
 
-    /// A broadcast, of which the members between this one and `until` are to be told.
+    /// Handles a broadcast. If `until` is set, relays it to the members between this one and
+    /// `until`.
     pub(super) fn payload(
         &mut self,
         now: Time,
@@ -153,7 +161,7 @@ impl Swim {
         };
         let (origin, name) = (envelope.origin, (envelope.origin, envelope.counter));
         let Some(place) = self.group.members.place(&origin) else {
-            self.stats.refused += 1; // its sender may know a newer list
+            self.stats.refused += 1; // not a fault: the sender may have a newer list
             return;
         };
         if origin == self.seal.me() || !self.relay.is_fresh(&name) {
@@ -162,7 +170,7 @@ impl Swim {
             return self.fault(now, from.id, OverlayFaultKind::BadSignature, out);
         } else {
             let known = self.relay.origin(origin);
-            // It stays marked when it is dropped: else it would be asked for again.
+            // Mark it even if it is dropped below, or we would request it again.
             known.seen.mark(envelope.counter);
             if !known.share.take(now, bytes.len(), ORIGIN_SHARE) {
                 self.stats.dropped += 1;
@@ -173,13 +181,13 @@ impl Swim {
             let bytes = envelope.content;
             out.push(OverlayOutput::Deliver { origin, bytes });
         }
-        // The stretch is served even if a repair was faster than the tree.
+        // Relay duplicates too, because a repair may have overtaken the copy from the tree.
         if let Some(until) = until.filter(|_| from.is_member && self.group.is_member) {
             self.pass_on(name, until, out);
         }
     }
 
-    /// Keeps a new broadcast for those who will lack it, and sends it to our followers.
+    /// Stores a new broadcast for repairs, and forwards it to the subscribed observers.
     fn keep(&mut self, now: Time, from: MemberId, name: Name, envelope: &[u8], out: &mut Out) {
         let (relay, bytes) = (&mut self.relay, packet::payload(None, envelope));
         let recent = &mut relay.origin(name.0).recent;
@@ -197,7 +205,8 @@ impl Swim {
         self.relay.store.push(Kept { name, from, bytes });
     }
 
-    /// Serves the members between this one and `until`, unless that was done for this broadcast.
+    /// Relays a broadcast to the members between this one and `until`, unless it was relayed
+    /// before.
     fn pass_on(&mut self, name: Name, until: MemberId, out: &mut Out) {
         let Some(bytes) = self.relay.store.get(&name).cloned() else {
             return;
@@ -217,7 +226,7 @@ impl Swim {
             let is_alive = |i: &usize| self.table.liveness(&id(*i)) == Liveness::Alive;
             let alive = (start..end).filter(is_alive).take(FAN_OUT);
             let head = alive.min_by_key(|i| !self.group.linked.contains(&id(*i)));
-            // Those before the head of a part may live all the same.
+            // The members skipped before the delegate may be alive, so send to them directly.
             for to in (start..head.unwrap_or(end)).map(id) {
                 if !self.table.is_gone(&to) {
                     self.send(to, bytes.clone(), out);
@@ -234,7 +243,7 @@ impl Swim {
         }
     }
 
-    /// An observer asks to be sent every broadcast.
+    /// Starts or renews an observer's subscription to all broadcasts.
     pub(super) fn feed(&mut self, now: Time, from: Sender) {
         if !from.is_member {
             let time = Span::from_ms(FED_PERIODS * self.settings.period_ms.max(1_000));
@@ -242,7 +251,8 @@ impl Swim {
         }
     }
 
-    /// The offers for a packet to `to`. Observers hear of the latest origins and use nothing up.
+    /// Returns the offers to piggyback on a packet to `to`. An observer is offered the most recent
+    /// origins, and that does not count as a transmission.
     pub(super) fn riding_offers(&mut self, now: Time, to: Sender) -> Vec<Offer> {
         let (relay, before) = (&mut self.relay, Time(now.0.saturating_sub(RIPE.0)));
         if !to.is_member {
@@ -260,7 +270,7 @@ impl Swim {
         offers
     }
 
-    /// Offers what a link that was down may have lost.
+    /// Offers recent broadcasts, which `to` may have missed while its link was down.
     pub(super) fn offer_latest(&mut self, now: Time, to: MemberId, out: &mut Out) {
         let latest = self.relay.latest.iter();
         let offers: Vec<_> = latest.filter_map(|id| self.relay.offer(*id, now)).collect();
@@ -269,8 +279,8 @@ impl Swim {
         }
     }
 
-    /// Asks for what is offered and was not seen. Nothing is remembered of it: a request that is
-    /// not answered is made again at the next offer.
+    /// Requests the offered broadcasts that we have not seen. Requests are not tracked, because the
+    /// next offer repeats any that went unanswered.
     pub(super) fn offered(&mut self, from: MemberId, offers: &[Offer], out: &mut Out) {
         let is_other = |o: &&Offer| o.origin != self.seal.me() && self.group.lists(&o.origin);
         let lacking = |offer: &Offer| {

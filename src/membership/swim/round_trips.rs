@@ -1,22 +1,22 @@
-//! How long answers took lately, and so how long one is waited for.
+//! Derives the probe timeout from recent round-trip times.
 //!
-//! In: round trips of direct probes. Out: their 99th percentile and a tenth.
-//! Holds: the last [`KEPT`] count, so one slow answer among them changes nothing.
+//! The timeout is the 99th percentile of the last [`KEPT`] direct probes plus 10%, so a single slow
+//! response does not change it.
 
 use std::collections::VecDeque;
 
 use crate::committee::MemberId;
 use crate::machine::Span;
 
-/// Round trips that count; the oldest goes first.
+/// The number of samples in the sliding window.
 const KEPT: usize = 100;
-/// Fewer say nothing yet.
+/// The minimum number of samples needed for an estimate.
 const ENOUGH: usize = 10;
 
-/// See the module's head.
+/// A sliding window of round-trip times.
 #[derive(Debug, Default)]
 pub(super) struct RoundTrips {
-    /// The first bytes of who answered, and microseconds.
+    /// For each sample, the first bytes of the peer's id and the time in microseconds.
     last: VecDeque<([u8; 4], u32)>,
     percentile: u32,
 }
@@ -38,12 +38,12 @@ impl RoundTrips {
         }
     }
 
-    /// How long to wait for an answer; none until there were enough.
+    /// Returns the timeout, or `None` if there are too few samples.
     pub(super) fn timeout(&self) -> Option<Span> {
         (self.last.len() >= ENOUGH).then(|| Span(u64::from(self.percentile) * 11 / 10))
     }
 
-    /// The last round trip to `peer`, if it is among those kept.
+    /// Returns the latest round-trip time to `peer`, if the window contains one.
     pub(super) fn of(&self, peer: &MemberId) -> Option<Span> {
         let last = self.last.iter().rfind(|(of, _)| *of == head(peer));
         last.map(|(_, trip)| Span((*trip).into()))

@@ -1,13 +1,14 @@
-//! The numbers that the settings may give `swim`, and what follows from them and the group's size.
+//! The parameters of the `swim` overlay, and the values derived from them and the group size.
 //!
-//! Source: SWIM, section 5; Lifeguard, 'Local Health Aware Suspicion'.
-//! Holds: every logarithm is the natural one; that to base ten leaves members out.
+//! The formulas come from section 5 of the SWIM paper and from Lifeguard's "Local Health Aware
+//! Suspicion". They use natural logarithms, because base 10 gives too few transmissions to reach
+//! every member.
 
 use super::packet::ACCUSERS_MAX;
 use crate::machine::Span;
 use crate::membership::OverlayParameter;
 
-/// See [`PARAMETERS`].
+/// The parameter values. [`PARAMETERS`] describes each one.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Settings {
     pub(super) period_ms: u64,
@@ -25,10 +26,10 @@ pub(super) struct Settings {
     pub(super) last_call: u64,
 }
 
-/// A suspicion that nobody confirms lasts so many times the least.
+/// The ratio of an unconfirmed suspicion's timeout to the minimum timeout (Lifeguard's beta).
 const UNCONFIRMED: f64 = 6.0;
 
-/// Name, default, least and most, field, and a line for people.
+/// A parameter's name, `[default, minimum, maximum]`, field and description.
 type Row = (&'static str, [u64; 3], Field, &'static str);
 type Field = fn(&mut Settings) -> &mut u64;
 
@@ -63,7 +64,7 @@ const PARAMETERS: [Row; 13] = [
 ];
 
 impl Settings {
-    /// The defaults.
+    /// Returns the default settings.
     pub(super) fn new() -> Self {
         let mut settings = Self::default();
         for (_, [default, ..], field, _) in PARAMETERS {
@@ -82,7 +83,7 @@ impl Settings {
         PARAMETERS.map(parameter).into()
     }
 
-    /// Sets the parameter of that name to the nearest value that it may have.
+    /// Sets the named parameter, clamping the value to its range.
     pub(super) fn set(&mut self, name: &str, value: u64) {
         if let Some((_, [_, least, most], field, _)) = PARAMETERS.iter().find(|row| row.0 == name) {
             *field(self) = value.clamp(*least, *most);
@@ -93,15 +94,15 @@ impl Settings {
         Span::from_ms(self.period_ms * count)
     }
 
-    /// On how many messages of a member a piece of news rides.
+    /// Returns how many of a member's packets carry each update.
     pub(super) fn transmissions(&self, members: usize) -> u32 {
         (self.retransmit as f64 * (members as f64).ln_1p()).ceil() as u32
     }
 
-    /// How long a suspect has to refute so many accusers.
+    /// Returns how long a suspect has to refute a suspicion with the given number of accusers.
     pub(super) fn suspicion_timeout(&self, members: usize, accusers: usize) -> Span {
         let least = self.periods(self.suspicion).0 as f64 * (members as f64).ln_1p();
-        // Neither the suspect nor its first accuser can confirm.
+        // Neither the suspect nor its first accuser can confirm the suspicion.
         let expected = self.confirmations.min(members.saturating_sub(2) as u64);
         if expected == 0 {
             return Span(least as u64);

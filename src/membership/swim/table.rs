@@ -1,8 +1,9 @@
-//! What is known of members beyond the list: who is not here lives, at incarnation 0.
+//! The SWIM state of each listed member.
 //!
-//! In: records whose signatures hold. Out: how each member stands, whose time is over, summaries.
-//! Holds: one entry for a listed member at most; tables with the same words and the same accused
-//! have the same summary, whenever they heard of them. Elsewhere: which record wins (`news`).
+//! The table is sparse: a listed member without an entry is alive at incarnation 0. It also
+//! maintains a summary hash, which peers compare to detect missed updates. Two tables with the same
+//! statements and the same accused members have the same summary, regardless of when or in which
+//! order they learned of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,21 +13,22 @@ use crate::crypto::Digest;
 use crate::machine::Time;
 use crate::membership::Liveness;
 
-/// How a member's accusers stand here.
+/// The local progress of a suspicion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Trial {
-    /// It has none.
+    /// The member is not accused.
     None,
-    /// It is accused since the first time; at the second it gets its last call, or its verdict.
+    /// Suspected since the first time. At the second time it gets a last ping or is declared dead.
     Open(Time, Time),
-    /// It is accused since the first time, had its last call, and has until the second.
+    /// Suspected since the first time, and has been sent a last ping. It has until the second time
+    /// to refute.
     Called(Time, Time),
-    /// It did not refute them in time.
+    /// The member did not refute the suspicion in time and is considered dead.
     Lost,
 }
 
 impl Trial {
-    /// When it has to be looked at next.
+    /// Returns the time of the next state change.
     fn deadline(self) -> Option<Time> {
         match self {
             Self::Open(_, until) | Self::Called(_, until) => Some(until),
@@ -35,7 +37,7 @@ impl Trial {
     }
 }
 
-/// What is known of one member.
+/// One member's gossiped record and the local state of its suspicion.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) record: Record,
@@ -52,7 +54,8 @@ impl Entry {
         }
     }
 
-    /// Its part of a summary. Whoever makes two of them cancel only puts off a pull.
+    /// Returns this entry's contribution to the summary. It need not resist collisions, because a
+    /// collision only delays a pull.
     fn mark(&self) -> u64 {
         let number = |bytes: &[u8]| bytes.last_chunk().map_or(0, |b| u64::from_le_bytes(*b));
         let word = self.record.word.as_ref();
@@ -62,7 +65,7 @@ impl Entry {
     }
 }
 
-/// See the module's head.
+/// The entries by member, with an index of suspicion deadlines.
 #[derive(Debug, Default)]
 pub(super) struct Table {
     entries: BTreeMap<MemberId, Entry>,
@@ -79,7 +82,7 @@ impl Table {
         self.entries.get(id)
     }
 
-    /// The entry of `id`, or what stands for it where there is none.
+    /// Returns a copy of the entry for `id`, or the default entry if there is none.
     pub(super) fn entry(&self, id: MemberId) -> Entry {
         self.get(&id).cloned().unwrap_or(Entry {
             record: Record {
@@ -95,7 +98,7 @@ impl Table {
         self.get(id).map_or(Liveness::Alive, Entry::liveness)
     }
 
-    /// Whether it is dead or has left.
+    /// Returns whether the member is dead or has left.
     pub(super) fn is_gone(&self, id: &MemberId) -> bool {
         matches!(self.liveness(id), Liveness::Dead | Liveness::Left)
     }
@@ -104,7 +107,7 @@ impl Table {
         self.get(id).map_or(0, |entry| entry.record.incarnation())
     }
 
-    /// Puts `entry` in the place of its member's.
+    /// Inserts or replaces an entry, and updates the summary and the deadlines.
     pub(super) fn put(&mut self, entry: Entry) {
         let id = entry.record.member;
         if let Some(before) = self.entries.remove(&id) {
@@ -120,8 +123,8 @@ impl Table {
         self.entries.insert(id, entry);
     }
 
-    /// Forgets the members that are not listed, and their accusations; gives the dead who have no
-    /// accuser left, and so nothing to refute.
+    /// Removes unlisted members and the accusations that they made. Returns the dead members that
+    /// have no accuser left, which count as alive again because they have nothing to refute.
     pub(super) fn retain(&mut self, is_listed: impl Fn(&MemberId) -> bool) -> Vec<MemberId> {
         let mut acquitted = Vec::new();
         let entries = std::mem::take(self).entries.into_iter();
@@ -138,7 +141,7 @@ impl Table {
         acquitted
     }
 
-    /// The suspect whose time is over first, and when.
+    /// Returns the earliest suspicion deadline and its member.
     pub(super) fn next_deadline(&self) -> Option<(Time, MemberId)> {
         self.deadlines.first().copied()
     }
@@ -147,7 +150,7 @@ impl Table {
         self.summary
     }
 
-    /// A summary for each bucket.
+    /// Returns the summary of each bucket.
     pub(super) fn buckets(&self) -> Box<[u64; BUCKETS]> {
         let mut buckets = Box::new([0; BUCKETS]);
         for (id, entry) in &self.entries {
@@ -156,7 +159,8 @@ impl Table {
         buckets
     }
 
-    /// The entries of the buckets that differ from `theirs`, round from bucket `first`.
+    /// Returns the entries in the buckets that differ from `theirs`, starting at bucket `first` and
+    /// wrapping around.
     pub(super) fn beside(&self, theirs: &[u64; BUCKETS], first: usize) -> Vec<&Entry> {
         let ours = self.buckets();
         let from = MemberId(Digest(std::array::from_fn(|i| match i {

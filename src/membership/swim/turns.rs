@@ -1,15 +1,14 @@
-//! Whose turn it is to be probed: everybody's once in a pass, in another order each pass.
+//! The round-robin probe order (section 4.3 of the SWIM paper).
 //!
-//! Source: SWIM, section 4.3. In: the size of the list, chance. Out: places.
-//! Holds: a pass is a walk with a step that shares no factor with the size, so it needs no memory
-//! for each member.
+//! Each pass visits every member once, in a new order. Instead of shuffling the list, a pass uses a
+//! random start and a random step that is coprime to the list's size, which needs constant memory.
 
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
 use crate::membership::directory::Place;
 
-/// See the module's head; the default begins a new pass.
+/// The position within a pass. The default value starts a new pass.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     at: usize,
@@ -18,7 +17,7 @@ pub(super) struct Turns {
 }
 
 impl Turns {
-    /// The next of so many places, of which there is one at least.
+    /// Returns the next index in a list of `places` members, which must not be empty.
     pub(super) fn next(&mut self, places: usize, rng: &mut Xoshiro256PlusPlus) -> Place {
         if self.left == 0 {
             (self.at, self.step, self.left) = (rng.random_range(0..places), 0, places);
