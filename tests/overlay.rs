@@ -283,8 +283,8 @@ fn what_cannot_work_is_refused_with_what_can() {
     place.done(&words("init --names alice --dir l"));
     for (overlay, says) in [
         ("swam", "full-gossip"),
-        ("swim:perod_ms=1", "there are: "),
-        ("swim:period_ms=0", "give a number from"),
+        ("swim:perod_ms=1", "available: "),
+        ("swim:period_ms=0", "period_ms must be from"),
         ("swim:period_ms", "NAME=VALUE"),
         ("full-gossip:a=1", "it has no parameters"),
     ] {
@@ -330,6 +330,6 @@ fn what_cannot_work_is_refused_with_what_can() {
     refused(&place, "start --dir l/alice", "it has no key");
 
     refused(&place, "tags zone --dir l/alice", "NAME=VALUE");
-    refused(&place, "tags a/b=c --dir l/alice", "no name of a tag");
+    refused(&place, "tags a/b=c --dir l/alice", "not a valid tag name");
     refused(&place, "event send a,b --dir l/alice", "1 to 64 letters");
 }

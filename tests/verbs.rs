@@ -77,7 +77,7 @@ fn members_change_their_address_and_the_rules() {
         "--dir",
         "ledger/member-0",
     ];
-    refused(&ledger, &again, 1, "it is so already");
+    refused(&ledger, &again, 1, "would change nothing");
     let bad = ["member", "address", "nowhere", "--dir", "ledger/member-0"];
     refused(&ledger, &bad, 2, "no address of a member");
 
@@ -126,7 +126,7 @@ fn members_weigh_each_other_and_the_trail_says_who_did_what() {
     ledger.vote("approve", list["ballots"][0]["id"].as_str().expect("an id"));
     assert_eq!(listed(&ledger, "member-1")["weight"], 3);
     let heavy = ["member", "weight", &id, "300", "--dir", "ledger/member-0"];
-    refused(&ledger, &heavy, 1, "a weight is 0 to 256");
+    refused(&ledger, &heavy, 1, "between 0 and 256");
 
     let client = ["member", "client", "admit", &id, "--dir", "ledger/member-0"];
     refused(&ledger, &client, 1, "any client may submit");

@@ -50,14 +50,14 @@ impl<'a> OverlayChoice<'a> {
             let Some(parameter) = known.iter().find(|parameter| parameter.name == *name) else {
                 let names: Vec<_> = known.iter().map(|parameter| parameter.name).collect();
                 return Err(self.refusal(match names.is_empty() {
-                    true => format!("it has no parameters: take {name:?} out"),
-                    false => format!("no parameter is {name:?}; there are: {}", names.join(", ")),
+                    true => format!("it has no parameters, so remove {name:?}"),
+                    false => format!("unknown parameter {name:?}; available: {}", names.join(", ")),
                 }));
             };
             let range = &parameter.range;
             let Some(number) = value.parse().ok().filter(|number| range.contains(number)) else {
                 let (least, most) = (range.start(), range.end());
-                let reason = format!("{name} is {value:?}: give a number from {least} to {most}");
+                let reason = format!("{name} must be from {least} to {most}, not {value:?}");
                 return Err(self.refusal(reason));
             };
             overlay.set(name, number);

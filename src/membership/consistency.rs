@@ -38,7 +38,7 @@ impl fmt::Display for Consistency {
             Self::AsProposed => f.write_str("unless two are proposed"),
             Self::Probable { error_bits } => write!(
                 f,
-                "but for a chance of 2^-{error_bits} if its needs are met"
+                "except with probability 2^-{error_bits} under the engine's assumptions"
             ),
             Self::Agreed => f.write_str("even if two are proposed"),
         }

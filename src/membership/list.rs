@@ -73,19 +73,19 @@ pub struct List {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ListError {
     /// A member appears twice.
-    #[error("member {id} stands twice in the list")]
+    #[error("member {id} appears twice in the list")]
     Twice {
         /// The duplicated id.
         id: MemberId,
     },
     /// A member's id is not the digest of its identity key.
-    #[error("member {id} has another identity key")]
+    #[error("member id {id} does not match its identity key")]
     Identity {
         /// The mismatched id.
         id: MemberId,
     },
     /// The new list is not at a greater height than the current one.
-    #[error("a list at height {got} follows one at height {tip}")]
+    #[error("the new list is at height {got}, which is not above the current height {tip}")]
     Height {
         /// The height of the current list.
         tip: Height,
@@ -197,7 +197,7 @@ pub enum ChangeKind {
 /// The requested changes are no longer retained. Read the current list and resume from
 /// [`Roster::next_place`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("changes from {from} are asked for, the oldest kept is {oldest}")]
+#[error("changes from position {from} are no longer retained; the oldest is {oldest}")]
 pub struct MissedError {
     /// The requested position in the change feed.
     pub from: u64,

@@ -72,7 +72,7 @@ impl TryFrom<BTreeMap<String, String>> for Tags {
 #[non_exhaustive]
 pub enum TagsError {
     /// There are too many tags, or they are too long.
-    #[error("{count} tags of {bytes} bytes: keep to {TAGS_MAX} tags and {TAGS_BYTES_MAX} bytes")]
+    #[error("{count} tags of {bytes} bytes: the limit is {TAGS_MAX} tags, {TAGS_BYTES_MAX} bytes")]
     TooLarge {
         /// The number of tags.
         count: usize,
@@ -80,13 +80,13 @@ pub enum TagsError {
         bytes: usize,
     },
     /// A name is empty or contains a character that is not allowed.
-    #[error("{name:?} is no name of a tag: use letters, digits, '-', '_' and '.'")]
+    #[error("{name:?} is not a valid tag name: use letters, digits, '-', '_' and '.'")]
     Name {
         /// The invalid name.
         name: String,
     },
     /// A value contains a control character.
-    #[error("the value of the tag '{name}' has a control character: take it out")]
+    #[error("the value of tag '{name}' must not contain a control character")]
     Value {
         /// The name of the tag.
         name: String,

@@ -87,13 +87,13 @@ pub enum OverlayRegistryError {
         name: &'static str,
     },
     /// A plugin's name is empty or contains a character that is not allowed.
-    #[error("'{name}' is no name: use lower-case letters, digits and hyphens")]
+    #[error("'{name}' is not a valid overlay name: use lower-case letters, digits and hyphens")]
     Name {
         /// The invalid name.
         name: &'static str,
     },
     /// No overlay is registered under the requested name.
-    #[error("no overlay is named '{name}'; there are: {known}")]
+    #[error("no overlay is named '{name}'; available: {known}")]
     Unknown {
         /// The requested name.
         name: String,

@@ -78,10 +78,10 @@ impl UserEvent {
 #[non_exhaustive]
 pub enum UserEventError {
     /// The name is empty, too long, or contains a character that is not allowed.
-    #[error("the name of an event is 1 to {NAME_BYTES_MAX} letters, digits and any of - _ . : /")]
+    #[error("an event name must be 1 to {NAME_BYTES_MAX} letters, digits or any of - _ . : /")]
     Name,
     /// The text is too long or contains a control character.
-    #[error("the text of an event is one line of at most {TEXT_BYTES_MAX} bytes")]
+    #[error("the text of an event must be one line of at most {TEXT_BYTES_MAX} bytes")]
     Text,
 }
 

@@ -17,19 +17,19 @@ use crate::committee::MemberId;
 /// This overlay's entry in the registry.
 pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
     name: "basalt",
-    about: "neighbours from a sample that lying members cannot tilt for long; needs no clocks",
+    about: "Byzantine-resilient peer sampling with tree broadcast; needs no synchronized clocks",
     make: |setup| Box::new(make(&setup)),
 };
 
 const VIEW: OverlayParameter = OverlayParameter {
     name: "view",
-    about: "slots of the view",
+    about: "number of slots in the view",
     default: 32,
     range: 4..=VIEW_MAX as u64,
 };
 const LIFE: OverlayParameter = OverlayParameter {
     name: "slot_life_rounds",
-    about: "rounds after which a slot searches anew; more give a fairer and staler sample",
+    about: "rounds until a slot is reset; a higher value gives a fairer but staler sample",
     default: 300,
     range: 1..=1_000_000,
 };

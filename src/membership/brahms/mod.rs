@@ -30,31 +30,31 @@ use crate::committee::MemberId;
 /// This overlay's entry in the registry.
 pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
     name: "brahms",
-    about: "neighbours from a sample that lying members cannot tilt; needs clocks that agree",
+    about: "Byzantine-resilient peer sampling with tree broadcast; needs synchronized clocks",
     make: |setup| Box::new(make(&setup)),
 };
 
 const VIEW: OverlayParameter = OverlayParameter {
     name: "view",
-    about: "peers in the view and in the sample; 0 follows the size of the group",
+    about: "number of peers in the view and in the sample; 0 derives it from the group size",
     default: 0,
     range: 0..=SKETCH_MAX as u64,
 };
 const HISTORY: OverlayParameter = OverlayParameter {
     name: "history_percent",
-    about: "the share of a new view that comes from the sample",
+    about: "percentage of each new view that is taken from the sample",
     default: 10,
     range: 0..=50,
 };
 const WORK: OverlayParameter = OverlayParameter {
     name: "work_bits",
-    about: "zero bits of the proof of work that a push needs; 0 takes tickets of the list instead",
+    about: "proof-of-work difficulty of a push, in bits; 0 limits pushes with tickets instead",
     default: 0,
     range: 0..=16,
 };
 const REFRESH: OverlayParameter = OverlayParameter {
     name: "refresh",
-    about: "of pushes and pulls, how many kinds must have come for the view to be renewed",
+    about: "inputs needed to renew the view: 2 = pushes and pulls, 1 = either, 0 = none",
     default: 2,
     range: 0..=2,
 };

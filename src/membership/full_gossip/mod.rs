@@ -45,7 +45,7 @@ use crate::machine::{Span, Time};
 /// This overlay's entry in the registry.
 pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
     name: "full-gossip",
-    about: "everybody is sent to directly, what links lose is repaired; for up to 256 members",
+    about: "sends directly to every member and repairs lost messages; for up to 256 members",
     make: |setup| Box::new(FullGossip::new(&setup)),
 };
 

@@ -25,19 +25,19 @@ use crate::machine::{Span, Time};
 /// This overlay's entry in the registry.
 pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
     name: "hyparview",
-    about: "five neighbours each, and one copy of a broadcast for each member; for many observers",
+    about: "tree broadcast over five neighbours per member, one copy each; for many observers",
     make: |setup| Box::new(make(&setup)),
 };
 
 const ACTIVE: OverlayParameter = OverlayParameter {
     name: "active",
-    about: "neighbours of a member",
+    about: "number of neighbours (the active view)",
     default: 5,
     range: 2..=32,
 };
 const PASSIVE: OverlayParameter = OverlayParameter {
     name: "passive",
-    about: "peers that a member holds in reserve",
+    about: "number of standby peers that can replace a neighbour (the passive view)",
     default: 30,
     range: 1..=256,
 };

@@ -34,7 +34,7 @@ const TICK: u64 = 1;
 /// The interval between rounds, a parameter of every mesh.
 const PERIOD: OverlayParameter = OverlayParameter {
     name: "period_ms",
-    about: "the time between two rounds",
+    about: "interval between maintenance rounds",
     default: 1_000,
     range: 20..=60_000,
 };

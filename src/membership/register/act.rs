@@ -140,13 +140,13 @@ impl Act {
 #[non_exhaustive]
 pub enum ClientRefusal {
     /// The member already has a different key under this name.
-    #[error("the member lists another key under this name")]
+    #[error("the member already has a different key under this client name")]
     NameTaken = 281,
     /// The member has no client with this name.
-    #[error("the member lists no client of this name")]
+    #[error("the member has no client with this name")]
     NoClient = 282,
     /// The consent is invalid. It is required so that a member cannot claim someone else's key.
-    #[error("the key did not consent to this name of this member on this chain")]
+    #[error("the key did not consent to this client name for this member and chain")]
     NoConsent = 283,
 }
 

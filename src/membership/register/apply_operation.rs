@@ -55,7 +55,7 @@ impl Register {
 
     pub(super) fn member_mut(&mut self, id: &MemberId) -> &mut Member {
         let member = self.members.get_mut(id);
-        member.expect("whoever acts or is acted upon was looked up before")
+        member.expect("the caller has already looked this member up")
     }
 
     /// Fails if removing the member with this admission number would leave no candidate for a

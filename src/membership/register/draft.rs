@@ -134,12 +134,12 @@ impl<'a> Draft<'a> {
 
     fn roster(&self) -> &Roster {
         let roster = self.drafted.roster.as_ref();
-        roster.expect("acts are taken on ledgers of version 2 alone")
+        roster.expect("only a version 2 ledger executes acts, and it has a roster")
     }
 
     fn roster_mut(&mut self) -> &mut Roster {
         let roster = self.drafted.roster.as_mut();
-        Arc::make_mut(roster.expect("acts are taken on ledgers of version 2 alone"))
+        Arc::make_mut(roster.expect("only a version 2 ledger executes acts"))
     }
 
     /// Returns the member whose identity key is `key`, if it has a vote.
@@ -160,7 +160,7 @@ impl<'a> Draft<'a> {
                 self.roster_mut().names.end(&client, until);
             }
             Act::MoveApplication(operation) => {
-                let id = ballot.expect("what is moved opens a ballot");
+                let id = ballot.expect("an application motion has a ballot id");
                 if self.open(&id).is_none() {
                     self.propose(member.number, id, operation)?;
                     self.note(key, id, Say::Opened);

@@ -115,7 +115,7 @@ pub struct Complaint {
 
 /// The bytes are not a valid ledger operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not an operation of the ledger")]
+#[error("not a valid ledger operation")]
 pub struct MalformedError;
 
 impl Motion {

@@ -27,9 +27,9 @@ macro_rules! refusals {
 
 refusals! {
     /// The operation is malformed or exceeds a size limit.
-    Malformed = 256, "these bytes are no operation of the ledger";
+    Malformed = 256, "the bytes are not a valid ledger operation";
     /// The signer is not a listed member.
-    NotListed = 257, "the signer is no listed member";
+    NotListed = 257, "the signer is not a listed member";
     /// The member has already asked to leave.
     Leaving = 258, "the member is leaving";
     /// The member has been excluded.
@@ -37,43 +37,43 @@ refusals! {
     /// The operation names a member that is not listed.
     NoMember = 260, "no such member is listed";
     /// The identity key already belongs to a member.
-    AlreadyListed = 261, "this identity key is a listed member's already";
+    AlreadyListed = 261, "this identity key already belongs to a member";
     /// The identity key has already been invited.
-    AlreadyInvited = 262, "this identity key is invited already: its holder may join";
+    AlreadyInvited = 262, "this identity key is already invited, so its holder can join";
     /// The key is already in use as an identity key, consensus key or client key.
-    KeyUsed = 263, "this key is in use already";
+    KeyUsed = 263, "this key is already in use";
     /// A signature in the key proof is invalid.
-    BadProof = 264, "the proofs of the consensus key do not hold for this chain and identity";
+    BadProof = 264, "the consensus key's proofs are not valid for this chain and identity";
     /// The ballot does not exist, or has closed or expired.
     NoBallot = 265, "no such ballot is open";
     /// The member has already voted, and a vote cannot be changed.
-    AlreadyVoted = 266, "this member has voted on it already";
+    AlreadyVoted = 266, "this member has already voted on the ballot";
     /// The operation would exceed a size limit of the register.
-    Full = 267, "there is no room: the register keeps its bounds";
+    Full = 267, "the change would exceed a limit on members, ballots or clients";
     /// The member has reached its limit of open ballots.
-    TooManyBallots = 268, "this member has as many open ballots as one may have";
+    TooManyBallots = 268, "this member has reached its limit of open ballots";
     /// No member would remain eligible for a committee.
-    LastMember = 269, "nobody would be left to draw a committee from";
+    LastMember = 269, "no member would remain eligible for the committee";
     /// The operation would have no effect.
-    NoChange = 270, "it is so already";
+    NoChange = 270, "the operation would change nothing";
     /// The weight exceeds 256.
-    BadWeight = 271, "a weight is 0 to 256";
+    BadWeight = 271, "a weight must be between 0 and 256";
     /// The evidence does not prove a fault in the current view.
-    BadEvidence = 272, "the evidence convicts nobody in the present view";
+    BadEvidence = 272, "the evidence does not prove a fault in the current view";
     /// No recent marked block has this height and digest.
-    BadMark = 273, "no recent block of that height has this digest";
+    BadMark = 273, "no recent block at that height has this digest";
     /// The member has no consensus key.
     NoKey = 274, "the member has no consensus key: it must rejoin with one";
     /// The rules are invalid, or no committee can be drawn under them.
     BadRules = 275, "no committee can be drawn under these parameters";
     /// The ledger accepts all clients, so it has no client list.
-    ClientsOpen = 276, "any client may submit on this ledger: there is no list to change";
+    ClientsOpen = 276, "any client may submit on this ledger, so it has no client list to change";
     /// A member cannot change its identity key to escape a ballot that would exclude or replace it.
     UnderBallot = 277, "a ballot to exclude or replace this member is open";
     /// No threshold key generation expects this contribution now, or it was already made.
-    NotAsked = 280, "no key generation waits for this part of this member";
+    NotAsked = 280, "no threshold key generation expects this contribution from this member";
     /// Only a seated member can request a new consensus key.
-    NoSeat = 278, "the member has no seat in the present view";
+    NoSeat = 278, "the member has no seat in the current view";
 }
 
 impl Refusal {

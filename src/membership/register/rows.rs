@@ -64,10 +64,10 @@ struct Core {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RowsError {
     /// A row cannot be decoded.
-    #[error("the register: {0}")]
+    #[error("cannot decode the member register: {0}")]
     Decode(#[from] DecodeError),
     /// The register belongs to a different chain.
-    #[error("the register is of chain {got}, not {want}")]
+    #[error("the member register belongs to chain {got}, not {want}")]
     OtherChain {
         /// The chain id in the rows.
         got: Digest,
@@ -113,7 +113,7 @@ impl Register {
                 1..2,
                 keys.map(|key| (key, pieces.next().unwrap_or_default())),
             );
-            assert!(pieces.next().is_none(), "the roster keeps its bounds");
+            assert!(pieces.next().is_none(), "the roster fits the reserved rows");
         }
         rows
     }
@@ -245,7 +245,7 @@ fn split_roster(row: &[u8]) -> Result<(&[u8], Option<Roster>), DecodeError> {
             behind.split_at_checked(u32::from_le_bytes(*length) as usize)
         });
         (*part, rest) = split.ok_or_else(|| DecodeError::Malformed {
-            reason: "the row of clients ends early".into(),
+            reason: "the clients row is truncated".into(),
         })?;
     }
     if !rest.is_empty() {

@@ -243,7 +243,7 @@ impl Generation {
     /// verdict and stops processing, but dealers that it has already exposed remain disqualified.
     fn judge(&mut self, receivers: &[Receiver], seat: u16, complaints: &[Complaint]) -> Done {
         let place = receivers.iter().position(|receiver| receiver.seat == seat);
-        let place = place.expect("who judges has given a key");
+        let place = place.expect("a seat that judges has published a key");
         let mut all_hold = true;
         for Complaint { dealer, opening } in complaints {
             let terms = self.terms(receivers);

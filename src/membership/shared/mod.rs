@@ -244,7 +244,7 @@ pub enum ListOutput {
 #[non_exhaustive]
 pub enum SharedListError {
     /// A proposal is already in progress. Try again after the height has increased.
-    #[error("another proposal is under way")]
+    #[error("another proposal is in progress")]
     Busy,
     /// The proposer is not listed, or the [`EditRule`] rejects its edits.
     #[error("the proposer is not listed, or the rule forbids its edits")]
@@ -259,7 +259,7 @@ pub enum SharedListError {
     #[error(transparent)]
     Engine(#[from] ChoiceError),
     /// The saved records are corrupt or belong to a different group.
-    #[error("the saved records do not follow from this list")]
+    #[error("the saved records are corrupt or do not belong to this list")]
     Journal,
 }
 

@@ -48,7 +48,7 @@ use crate::machine::{Span, Time};
 /// This overlay's entry in the registry.
 pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
     name: "swim",
-    about: "each member probes one other in a period and news rides along; for thousands",
+    about: "detects failures with periodic probes and gossip; scales to thousands of members",
     make: |setup| Box::new(Swim::new(&setup)),
 };
 

@@ -99,7 +99,7 @@ mod tests {
         for (text, said) in [
             (format!("{{{}}}", many.join(",")), "17 tags"),
             (format!("{{\"a\":\"{}\"}}", "x".repeat(512)), "513 bytes"),
-            (r#"{"a b":"c"}"#.into(), "no name of a tag"),
+            (r#"{"a b":"c"}"#.into(), "not a valid tag name"),
             (r#"{"a":"\u001b[2J"}"#.into(), "control character"),
             ("zone=north".into(), "line 1"),
         ] {
