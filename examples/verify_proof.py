@@ -19,14 +19,14 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "clients" / "python
 from consortium import Genesis, ProofError, Result
 
 
-def main(genesis_file, proof_file):
+def main(genesis_file: str, proof_file: str) -> None:
     try:
-        shown = Genesis.load(genesis_file).check(json.loads(Path(proof_file).read_bytes()))
+        shown = Genesis.load(genesis_file).check(Path(proof_file).read_bytes())
     except (ProofError, ValueError) as error:
         print(f"refused: {error}", file=sys.stderr)
         sys.exit(4)
 
-    def written(value):
+    def written(value: datetime | bytes) -> str:
         if isinstance(value, datetime):
             return value.isoformat(timespec="microseconds").replace("+00:00", "Z")
         return value.hex() if isinstance(shown, Result) else value.decode(errors="replace")

@@ -6,8 +6,10 @@
 b'paid'
 """
 
-from .client import Client, Event, Events, Listing
-from .errors import Error, Forgotten, ProofError, Refused, Rejected, Unreachable
+from .client import Client, Listing
+from .errors import Error, Forgotten, ProofError, Refused, Rejected, StaleWarning, Unreachable
+from .event_proofs import Event
+from .events import Events
 from .keys import Key
 from .proofs import Genesis, Page, Result, Value
 from .records import Difference, Entry, Query, Space
@@ -30,6 +32,7 @@ __all__ = [
     "Rejected",
     "Result",
     "Space",
+    "StaleWarning",
     "Unreachable",
     "Value",
 ]

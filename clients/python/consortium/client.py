@@ -4,36 +4,34 @@ Results and what is read come out of proofs that were checked, and are of what w
 signed bytes are sent again, to any member, so nothing executes twice. Events are a member's word.
 """
 
-import json
 import re
 import secrets
 import ssl
-import time
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime
 from statistics import median_low
-from typing import Any, Generic, Self, TypeVar, cast
+from typing import Any, Generic, TypeVar, cast
 from urllib.parse import urlencode
 
-from .encoding import Text, part, raw, u
-from .errors import Error, Forgotten, ProofError, Refused, Rejected, Unreachable, need
+from .encoding import Text, decode, part, raw, u
+from .errors import Error, Forgotten, Refused, Rejected, Unreachable, need
+from .event_proofs import Event as Event
+from .events import Events
 from .keys import Key
-from .members import FAILURES, PAUSE, Member, Members, read, refusal
-from .proofs import Genesis, Json, Page, Result, Value, faults, read_group
+from .members import Member, Members
+from .operations import STAND_IN, plain_keys
+from .proofs import Genesis, Json, Page, Result, Value, read_group
+from .reads import Read
 from .records import MODES, Difference, Entry, Item, Moment, Query, Space, stand_in
 
 T = TypeVar("T", bound=Item)
 Proved = TypeVar("Proved", Value, Page[Item])
-Pairs = Iterable[tuple[Text, Text | None]]
 
-STAND_IN = re.compile(b"forgettable:([0-9a-f]{64})")
 EXPIRY_BLOCKS = 5000
-EVENT_BYTES_MAX = 8 << 20
-PASSED_MAX = 1 << 20
-"""Events that one message passes over, at most: they are of one block."""
-SILENCE = 12.0
-"""Seconds after which a stream is dead: members show a sign of life every ten."""
+FORGETTABLE_BYTES_MAX = 128 << 10
+PUT_OVERHEAD_BYTES = 9
+"""The bytes that a put needs in addition to its key and value: a tag and two lengths."""
 
 
 class Client:
@@ -58,8 +56,6 @@ class Client:
         self.key = key
         # The highest height that was proved to this client: no read goes back behind it.
         self._seen = 0
-        # Whether each space that was met is forgettable: no space ends, and that never changes.
-        self._spaces: dict[bytes, bool] = {}
 
     def _fetch(self, chain: str) -> Genesis:
         if not re.fullmatch("[0-9a-fA-F]{64}", chain):
@@ -75,7 +71,7 @@ class Client:
     # --- Writes. With an `id` one executes once, whichever process of this home makes the call. ---
 
     def put(self, key: Text, value: Text, *, id: str | None = None) -> Result:
-        return self._write(b"\1" + part(key) + part(value), [(key, value)], id)
+        return self.submit(b"\1" + part(key) + part(value), id=id)
 
     def delete(self, key: Text, *, id: str | None = None) -> Result:
         return self.submit(b"\3" + part(key), id=id)
@@ -83,7 +79,7 @@ class Client:
     def cas(self, key: Text, old: Text | None, new: Text, *, id: str | None = None) -> Result:
         """Sets `key` to `new` where it holds `old`; None stands for absent."""
         operation = b"\4" + part(key) + some(old, part) + part(new)
-        return self._write(operation, [(key, old), (key, new)], id)
+        return self.submit(operation, id=id)
 
     def transact(
         self,
@@ -98,8 +94,7 @@ class Client:
         conditions += [part(key) + b"\2" + u(64, it) for key, it in (if_version or {}).items()]
         writes = [part(key) + some(value, part) for key, value in changes.items()]
         lists = (u(16, len(each)) + b"".join(each) for each in (conditions, writes))
-        pairs = [*changes.items(), *(if_value or {}).items()]
-        return self._write(b"\x10" + b"".join(lists), pairs, id)
+        return self.submit(b"\x10" + b"".join(lists), id=id)
 
     def create_space(
         self,
@@ -135,48 +130,83 @@ class Client:
         change += b"".join(some(it, lambda n: u(32, n)) for it in (keep_versions, keep_seconds))
         return self.submit(b"\x12" + part(prefix) + change, id=id)
 
-    def put_forgettable(self, key: Text, value: Text) -> Result:
-        """Puts a salted digest, then gives the value to the members. After an error, put again."""
-        key, value, salt = raw(key), raw(value), secrets.token_bytes(32)
+    def put_forgettable(self, key: Text, value: Text, *, id: str | None = None) -> Result:
+        """Stores a stand-in (a salted digest) in the ledger, and then sends members the value.
+
+        If the call is interrupted, repeat it. With the same `id`, it executes only once. In a
+        `once` space, a repeat without an id raises `Rejected`, but still delivers the value.
+        """
+        key, value, signer = raw(key), raw(value), self._own_key()
+        if len(value) > FORGETTABLE_BYTES_MAX:
+            most = f"a forgettable value has at most {FORGETTABLE_BYTES_MAX} bytes"
+            raise Refused(413, "too_large", f"{most}, not {len(value)}; nothing was sent")
         self._present()
-        if not self._forgettable([key]):
+        spaces = self._forgettable_spaces([key])
+        if not spaces:
             raise Error(f"{key!r} is in no forgettable space: put it")
-        result = self.put(key, stand_in(key, salt, value))
-        path = f"/v1/forgettable?encoding=hex&key={key.hex()}"
-        members = self._members
+        # A repeated call must arrive at the same stand-in if the ledger will not accept a second.
+        is_once = spaces[0].mode == "once"
+        salt_id, salt = "" if is_once else id, secrets.token_bytes(32)
+        if salt_id is not None:
+            salt = signer.derive_salt(self.genesis.chain, salt_id, key, value)
+        held = stand_in(key, salt, value)
+        try:
+            result = self.put(key, held, id=id)
+        except Rejected as error:
+            # The first attempt may have stored the stand-in and stopped before the delivery.
+            if is_once and error.code == "fixed" and self._is_wanted(key, held):
+                self._deliver(key, salt, value)
+            raise
+        self._deliver(key, salt, value)
+        return result
+
+    def _deliver(self, key: bytes, salt: bytes, value: bytes) -> None:
+        """Sends a forgettable value to all members, and requires that f + 1 of them store it."""
+        path, listed = f"/v1/forgettable?encoding=hex&key={key.hex()}", len(self._members.order)
 
         def give(member: Member, seconds: float) -> Json:
             return member.ask(path, seconds, "PUT", salt + value)
 
-        members.ask(give, len(members.order), members.one_correct)
-        return result
+        try:
+            needed = min(self._members.faults(self.genesis.seats) + 1, listed)
+            self._members.ask(give, listed, needed)
+        except (Refused, Unreachable):
+            if self._is_wanted(key, stand_in(key, salt, value)):
+                raise
 
-    def _write(self, operation: bytes, pairs: Pairs, id: str | None) -> Result:
-        return self.send(self._sign(operation, pairs, id))
+    def _is_wanted(self, key: bytes, held: bytes) -> bool:
+        """Returns False if the version with this stand-in is forgotten or not in the history."""
+        page = self.history(key, limit=1000).first
+        found = next((entry for entry in page.items if entry.value == held), None)
+        return found.state == "present" if found else page.next is not None
 
-    def _keep_out(self, pairs: Pairs) -> None:
-        """A forgettable space rejects a plain value, but by then that stands in a block."""
-        plain = [
-            raw(key) for key, it in pairs if it is not None and not STAND_IN.fullmatch(raw(it))
-        ]
-        for key in self._forgettable(plain):
-            raise Error(f"{key!r} is in a forgettable space: use put_forgettable; nothing was sent")
+    def _keep_out_plain_values(self, operation: bytes) -> None:
+        """Raises if `operation` has a plain value for a forgettable space.
 
-    def _forgettable(self, keys: Sequence[bytes]) -> Sequence[bytes]:
-        """Those of `keys` that are in a forgettable space.
-
-        Call `_present` first: a proof from before a space was made is a true one too.
+        The ledger would reject it too, but only after storing it in a block.
         """
-        known = self._spaces
-        unknown = [key for key in keys if not key.startswith(tuple(known))]
-        if unknown and self.genesis.parameters["application"] == "records":
-            shared, last = min(unknown), max(unknown)
-            while not last.startswith(shared):
-                shared = shared[:-1]
-            found = self.spaces(shared, limit=1000)
-            self._spaces = known = known | {it.prefix: it.forgettable for it in found}
-        forgettable = tuple(prefix for prefix, is_it in known.items() if is_it)
-        return [key for key in keys if key.startswith(forgettable)]
+        for space in self._forgettable_spaces(plain_keys(operation)):
+            advice = "use put_forgettable; nothing was sent"
+            raise Error(f"the space {space.prefix!r} is forgettable: {advice}")
+
+    def _forgettable_spaces(self, keys: Sequence[bytes]) -> Sequence[Space]:
+        """Returns the forgettable spaces that contain any of `keys`.
+
+        Call `_present` first, because a proof from before a space was created is valid too. The
+        result is never cached, because a space can be removed and created again with other rules.
+        """
+        if not keys or self.genesis.parameters["application"] != "records":
+            return []
+        shared, last = min(keys), max(keys)
+        while not last.startswith(shared):
+            shared = shared[:-1]
+        spaces = (it for it in self.spaces(shared, limit=1000) if it.forgettable)
+        return [it for it in spaces if any(key.startswith(it.prefix) for key in keys)]
+
+    def _own_key(self) -> Key:
+        if self.key is None:
+            raise Error("this client has no key: pass Key.named(NAME)")
+        return self.key
 
     def forget(self, key: Text, *, id: str | None = None) -> Result:
         """Has every value erased that `key` has held so far; the space's owner may."""
@@ -184,19 +214,22 @@ class Client:
 
     def submit(self, operation: bytes, *, id: str | None = None) -> Result:
         """Any operation, in the encoding of the ledger's application."""
-        return self.send(self.sign(operation, id=id))
+        return self._send(self.sign(operation, id=id))
 
     def sign(self, operation: bytes, *, id: str | None = None) -> bytes:
         """The bytes for `send`, which hold for some thousand blocks."""
-        return self._sign(operation, (), id)
-
-    def _sign(self, operation: bytes, pairs: Pairs, id: str | None) -> bytes:
-        if self.key is None:
-            raise Error("this client has no key: pass Key.named(NAME)")
+        operation = raw(operation)
+        key, most = self._own_key(), self.genesis.parameters["transaction_bytes_max"]
+        if len(operation) > most:
+            why = (
+                f"the operation has {len(operation)} bytes, but this ledger accepts at most {most}"
+            )
+            room = f"the key and value of a put can have {most - PUT_OVERHEAD_BYTES} together"
+            raise Refused(413, "too_large", f"{why} ({room}); nothing was sent")
         present = self._present()
-        self._keep_out(pairs)
+        self._keep_out_plain_values(operation)
         ahead = min(EXPIRY_BLOCKS, max(self.genesis.parameters["expiry_blocks_max"] * 9 // 10, 1))
-        return self.key.sign(self.genesis.chain, operation, present, ahead, id)
+        return key.sign(self.genesis.chain, operation, present, ahead, id)
 
     def _present(self) -> int:
         """A height that faulty members can neither raise nor lower.
@@ -204,16 +237,14 @@ class Client:
         Where the application proves its state, no later read is of an older one.
         """
         members, named = self._members, len(self._members.order)
-        faulty = faults(max(self.genesis.seats, named))
+        faulty = members.faults(self.genesis.seats)
 
         def prove(member: Member, seconds: float) -> int:
             told = member.ask("/v1/kv/00?certified=true&encoding=hex", seconds)
             return self.genesis.check(told["proof"]).height
 
         def tell(member: Member, seconds: float) -> int:
-            status = member.ask("/v1/status", seconds)
-            need(status["chain"] == self.genesis.chain.hex(), f"it serves chain {status['chain']}")
-            return int(status["height"])
+            return int(member.status(self.genesis.chain, seconds)["height"])
 
         if self.genesis.parameters["application"] in ("kv", "records"):
             # Any proof will do: none is of a block to come, and a correct member gives its newest.
@@ -227,6 +258,18 @@ class Client:
 
     def send(self, signed: bytes) -> Result:
         """Has what `sign` gave executed once, however often it is sent, and proves the result."""
+        [(_, _, operation)] = read_group(signed[40:-64])
+        if plain_keys(operation):
+            try:
+                # A forgettable space may have been created since these bytes were signed.
+                self._present()
+                self._keep_out_plain_values(operation)
+            except Unreachable as error:
+                error.signed = signed
+                raise
+        return self._send(signed)
+
+    def _send(self, signed: bytes) -> Result:
         [(sequence, _, operation)] = read_group(signed[40:-64])
         client = signed[:32].hex()
 
@@ -333,17 +376,14 @@ class Client:
         return self._read(f"/v1/{query.name}?certified=true&{urlencode(parameters)}", check, state)
 
     def _read(self, path: str, check: Callable[[object], Proved], state: int | None) -> Proved:
-        seen = self._seen if state is None else state
-
         def prove(member: Member, seconds: float) -> Proved:
-            shown = check(self.genesis.check(member.ask(path, seconds)["proof"]))
-            if shown.height < seen:
-                raise Unreachable(f"it is at height {shown.height}, behind {seen}")
-            return shown
+            return check(self.genesis.check(member.ask(path, seconds).get("proof", {})))
 
-        # An old state is proved as well as a new one: a correct member is among those asked.
-        answers = self._members.ask(prove, self._members.one_correct if state is None else 1)
-        newest = max(answers, key=lambda shown: shown.height)
+        if state is None:
+            newest = Read(self._members, self.genesis, prove, self._seen).newest()
+        else:
+            # The height is fixed, so one valid proof is enough.
+            [newest] = self._members.ask(prove, is_read=True)
         self._seen = max(self._seen, newest.height)
         return newest
 
@@ -356,8 +396,7 @@ class Client:
         signer: str | None = None,
     ) -> "Events":
         """Executed transactions from the sequence `start` to below `end`, or for ever."""
-        chosen = {"encoding": "hex", "prefix": raw(prefix).hex()} if prefix else {}
-        return Events(self._members, start, end, chosen | ({"signer": signer} if signer else {}))
+        return Events(self._members, self.genesis, start, end, raw(prefix), signer)
 
 
 class Listing(Generic[T]):
@@ -388,112 +427,6 @@ class Listing(Generic[T]):
             yield page
 
 
-@dataclass(frozen=True)
-class Event:
-    """An executed transaction, as one member tells it."""
-
-    sequence: int
-    height: int
-    time: datetime | None
-    """None from a member of an earlier release."""
-    client: str
-    client_sequence: int
-    signer: str | None
-    operation: Any
-    """In the application's JSON, as {"put": {"key": "a", "value": "b"}}."""
-    code: int
-    """0 where it was done; else it changed nothing."""
-    value: bytes
-
-
-class Events:
-    """Events without gap or repeat, from whichever member has them; a `with` block closes it.
-
-    `position` is the sequence to go on from, also where a filter passed over events. After
-    `Unreachable` the next call tries again.
-    """
-
-    def __init__(
-        self, members: Members, start: int, end: int | None, chosen: dict[str, str]
-    ) -> None:
-        self._members, self.position, self._end, self._chosen = members, start, end, chosen
-        self._steps: Generator[Event | None, None, None] | None = None
-
-    def __iter__(self) -> Self:
-        return self
-
-    def __next__(self) -> Event:
-        while self._end is None or self.position < self._end:
-            if self._steps is None:
-                [self._steps] = self._members.ask(self._open)
-            try:
-                if event := next(self._steps):
-                    return event
-            except (StopIteration, *FAILURES):
-                self.close()
-                self._members.pass_over(self._member)
-                time.sleep(PAUSE)
-        self.close()
-        raise StopIteration
-
-    def close(self) -> None:
-        if self._steps is not None:
-            self._steps.close()
-        self._steps = None
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
-    def _open(self, member: Member, _: float) -> Generator[Event | None, None, None]:
-        """A stream that has shown that it goes on, or that it is idle."""
-        steps = self._read(member)
-        next(steps)
-        self._member = member
-        return steps
-
-    def _read(self, member: Member) -> Generator[Event | None, None, None]:
-        path = f"/v1/events?{urlencode({'from': self.position} | self._chosen)}"
-        with member.open(path, SILENCE) as response:
-            if response.status != 200:
-                raise refusal(read(response, SILENCE))
-            fields: dict[bytes, bytes] = {}
-            is_first = True
-            while (line := response.readline(EVENT_BYTES_MAX)).endswith(b"\n"):
-                name, colon, value = line.rstrip(b"\n").partition(b":")
-                if name in (b"id", b"data", b"event"):
-                    fields[name] = value.strip()
-                elif colon and not name:
-                    # Idle: this member may be cut off from the others, so the next has its turn.
-                    yield None
-                    return
-                elif not colon and fields:
-                    event, after = self._step(fields)
-                    if is_first:
-                        yield None
-                    self.position, fields, is_first = after, {}, False
-                    yield event
-        raise Unreachable("the stream ended")
-
-    def _step(self, fields: dict[bytes, bytes]) -> tuple[Event | None, int]:
-        """The event of a message, and the position behind it."""
-        if fields.get(b"event") == b"error":
-            raise refusal(json.loads(fields[b"data"]))
-        if b"data" not in fields:
-            last = int(fields[b"id"])
-            if not self._chosen or not 0 <= last - self.position < PASSED_MAX:
-                raise ProofError(f"event {self.position} was passed over")
-            return None, last + 1
-        told = json.loads(fields[b"data"])
-        need(told["sequence"] == self.position, f"a gap where event {self.position} was due")
-        when = datetime.fromisoformat(told["time"]) if told.get("time") else None
-        who, result = (told["client"], told["client_sequence"], told.get("signer")), told["result"]
-        what = told["operation"], result["code"], decode(result["value"], result["encoding"])
-        return Event(self.position, told["height"], when, *who, *what), self.position + 1
-
-
 def some(value: Any, write: Callable[[Any], bytes]) -> bytes:
     return b"\0" if value is None else b"\1" + write(value)
 
@@ -507,7 +440,3 @@ def mode_of(mode: str) -> bytes:
     if mode not in MODES:
         raise ValueError(f"a mode is one of {', '.join(MODES)}")
     return u(8, MODES.index(mode))
-
-
-def decode(text: str, encoding: str) -> bytes:
-    return bytes.fromhex(text) if encoding == "hex" else text.encode()

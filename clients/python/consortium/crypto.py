@@ -7,6 +7,7 @@ nothing else. No secret passes through the arithmetic here.
 
 import hashlib
 import struct
+from functools import lru_cache
 from importlib.util import find_spec
 from typing import cast
 
@@ -25,6 +26,8 @@ def digest(domain: str, data: bytes) -> bytes:
     return derive(context, data)
 
 
+# Responses from the same block carry the same certificate.
+@lru_cache(maxsize=1024)
 def is_signed(key: bytes, signature: bytes, statement: bytes) -> bool:
     """Whether members take this signature."""
     if HAS_LIBRARIES:

@@ -3,7 +3,9 @@
 Source: docs/reference/formats.md.
 """
 
+import json
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
 from .errors import need
 
@@ -27,6 +29,25 @@ def u(bits: int, *numbers: int) -> bytes:
 def part(data: Text, bits: int = 32) -> bytes:
     data = raw(data)
     return u(bits, len(data)) + data
+
+
+def parse_json(text: Text | bytearray) -> Any:
+    """Parses JSON and rejects a repeated field, because parsers disagree about which one counts."""
+
+    def without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+        fields: dict[str, Any] = {}
+        for name, value in pairs:
+            if name in fields:
+                raise ValueError(f"the JSON repeats the field {name!r}")
+            fields[name] = value
+        return fields
+
+    return json.loads(text, object_pairs_hook=without_repeats)
+
+
+def decode(text: str, encoding: str) -> bytes:
+    """Returns the bytes of a JSON string whose `encoding` is `hex` or `utf8`."""
+    return bytes.fromhex(text) if encoding == "hex" else text.encode()
 
 
 def fixed(digits: str, size: int = 32) -> bytes:

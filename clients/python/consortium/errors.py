@@ -9,6 +9,19 @@ if TYPE_CHECKING:
 class Error(Exception):
     """Anything that this package raises, but for wrong arguments and files that cannot be read."""
 
+    def __str__(self) -> str:
+        # Messages quote members and other users, whose text must not control a terminal.
+        return "".join(it if it.isprintable() else ascii(it)[1:-1] for it in super().__str__())
+
+    def __reduce__(self) -> tuple[object, ...]:
+        # By default, unpickling calls `__init__(*self.args)`, which does not fit the subclasses.
+        return restore, (type(self), self.args), self.__dict__
+
+
+def restore(kind: type[Error], args: tuple[object, ...]) -> Error:
+    """Recreates a pickled error without calling its constructor."""
+    return kind.__new__(kind, *args)
+
 
 class ProofError(Error):
     """A proof shows nothing, or something else than was asked. Whoever gave it is at fault."""
@@ -42,6 +55,10 @@ class Unreachable(Error):
 
 class Forgotten(Error):
     """The owner of the space had this value erased."""
+
+
+class StaleWarning(UserWarning):
+    """A read is verified, but may be out of date. The message says how old its block is."""
 
 
 def need(holds: object, what: str) -> None:

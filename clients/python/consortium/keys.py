@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Self
 
 from .crypto import digest
-from .encoding import part, statement, u
+from .encoding import parse_json, part, statement, u
 from .errors import Error, Refused
 
 HEADS = ("consortium client key 1", "consortium identity key 1")
@@ -74,7 +74,7 @@ class Key:
             group["signature"] = sent[-64:].hex()
             fresh = {"id": id, "sequence": sequence, "expiry": expiry, "operation": what}
             place(path, json.dumps(fresh | {"group": group}, indent=2) + "\n")
-        kept = json.loads(path.read_bytes())
+        kept = parse_json(path.read_bytes())
         if kept["operation"] != what:
             raise Refused(409, "conflict", f"the id {id!r} stands for another operation")
         data, signature = (bytes.fromhex(kept["group"][it]) for it in ("bytes", "signature"))
@@ -84,6 +84,11 @@ class Key:
         """What `member` types as KEY in `consortium client add NAME KEY` to list this key."""
         said = statement("client", chain, part(member), part(name))
         return f"{self.public}:{self._secret.sign(said).hex()}"
+
+    def derive_salt(self, chain: bytes, id: str, key: bytes, value: bytes) -> bytes:
+        """Returns a salt that only this key can compute, and that is the same in every client."""
+        parts = b"".join(part(it, 64) for it in (id, key, value))
+        return digest("operation", b"salt\0" + self._secret.private_bytes_raw() + chain + parts)
 
     def _group(self, chain: bytes, sequence: int, expiry: int, operation: bytes) -> bytes:
         group = u(64, 1, sequence, expiry) + part(operation, 64)
@@ -125,7 +130,7 @@ def make_room(folder: Path, height: int) -> None:
     for path in folder.glob("*.json"):
         # Another process may make room at the same time.
         with suppress(FileNotFoundError):
-            if json.loads(path.read_bytes())["expiry"] < height:
+            if parse_json(path.read_bytes())["expiry"] < height:
                 path.unlink()
     if len(os.listdir(folder)) >= IDS_MAX:
         raise Error(f"{folder} holds {IDS_MAX} ids that have not expired; use another home")

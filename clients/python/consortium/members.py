@@ -5,7 +5,6 @@ redirection is followed.
 """
 
 import base64
-import json
 import random
 import ssl
 import time
@@ -16,7 +15,8 @@ from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnec
 from typing import TypeVar
 from urllib.parse import unquote, urlsplit
 
-from .errors import Error, ProofError, Refused, Unreachable
+from .encoding import parse_json
+from .errors import Error, ProofError, Refused, Unreachable, need
 from .proofs import MALFORMED, Json, faults
 
 T = TypeVar("T")
@@ -70,6 +70,13 @@ class Member:
             raise refusal(answer)
         return answer
 
+    def status(self, chain: bytes, seconds: float) -> Json:
+        """Returns the member's status, after checking that it serves the ledger `chain`."""
+        status = self.ask("/v1/status", seconds)
+        theirs = status["chain"]
+        need(theirs == chain.hex(), f"the member serves another ledger, with chain id {theirs}")
+        return status
+
 
 def read(response: HTTPResponse, seconds: float) -> Json:
     until, data = time.monotonic() + seconds, bytearray()
@@ -78,7 +85,7 @@ def read(response: HTTPResponse, seconds: float) -> Json:
         if len(data) > ANSWER_BYTES_MAX or time.monotonic() > until:
             raise Unreachable("an answer without end")
     try:
-        return dict(json.loads(data))
+        return dict(parse_json(data))
     except ValueError:
         raise Unreachable(f"status {response.status} without the usual JSON") from None
 
@@ -107,16 +114,30 @@ class Members:
     """The members of one ledger; who failed last is asked last."""
 
     def __init__(self, urls: Iterable[str], timeout: float, tls: ssl.SSLContext | None) -> None:
-        self.order, self.timeout = [Member(url, tls) for url in urls], timeout
+        # An address that is listed twice must not count as two members.
+        distinct = dict.fromkeys(url.rstrip("/") for url in urls)
+        self.order, self.timeout = [Member(url, tls) for url in distinct], timeout
         if not self.order:
             raise ValueError("no member's address is given")
         self.one_correct = faults(len(self.order)) + 1
+
+    def faults(self, seats: int) -> int:
+        """Returns f. The known `seats` may be those of an earlier, smaller committee."""
+        return faults(max(seats, len(self.order)))
+
+    def prefer(self, member: Member) -> None:
+        self.order = sorted(self.order, key=lambda other: other is not member)
 
     def pass_over(self, member: Member) -> None:
         self.order = sorted(self.order, key=lambda other: other is member)
 
     def ask(
-        self, question: Callable[[Member, float], T], wanted: int = 1, least: int = 1
+        self,
+        question: Callable[[Member, float], T],
+        wanted: int = 1,
+        least: int = 1,
+        *,
+        is_read: bool = False,
     ) -> list[T]:
         """Goes round the members until `wanted` have answered, or a round ends with `least`."""
         until, patience = time.monotonic() + self.timeout, PATIENCE
@@ -136,21 +157,28 @@ class Members:
                     return list(found.values())
             if len(found) >= least:
                 return list(found.values())
-            self.judge(errors, time.monotonic() >= until)
-            asked = (error.retry_after for error in errors.values() if isinstance(error, Refused))
-            # By chance, so that clients that were refused together do not come back together.
-            pause = max(min(asked, default=0), PAUSE) * random.uniform(1, 1.5)
-            time.sleep(max(min(pause, until - time.monotonic()), 0))
+            self.judge(errors, time.monotonic() >= until, is_read=is_read)
+            self.pause(errors, until)
             patience = min(2 * patience, self.timeout)
 
-    def judge(self, errors: dict[Member, Exception], is_late: bool) -> None:
+    def pause(self, errors: dict[Member, Exception], deadline: float) -> None:
+        """Sleeps between two rounds, for as long as the members' rejections suggest."""
+        asked = (error.retry_after for error in errors.values() if isinstance(error, Refused))
+        # Add jitter, so that clients that were rejected together do not retry together.
+        pause = max(min(asked, default=0), PAUSE) * random.uniform(1, 1.5)
+        time.sleep(max(min(pause, deadline - time.monotonic()), 0))
+
+    def judge(
+        self, errors: dict[Member, Exception], is_late: bool, *, is_read: bool = False
+    ) -> None:
         """Raises what stands after a round: a no that a correct member is among, or the end."""
         refusals = [it for it in errors.values() if isinstance(it, Refused) and stays(it)]
         for code, count in Counter(it.code for it in refusals).items():
             if count >= self.one_correct:
                 raise next(it for it in refusals if it.code == code)
         lies = [it for it in errors.values() if isinstance(it, ProofError)]
-        if len(lies) == len(self.order):
+        # A write that timed out may still execute, and only `Unreachable` tells the caller so.
+        if len(lies) == len(self.order) or (lies and is_late and is_read):
             raise lies[0]
         if is_late:
             each = "; ".join(f"{member.host}: {error}" for member, error in errors.items())

@@ -5,7 +5,6 @@ bind. Elsewhere: the reads that answer a query (records).
 """
 
 import hashlib
-import json
 import os
 import threading
 from dataclasses import dataclass, field
@@ -13,8 +12,9 @@ from datetime import datetime
 from typing import Any, Generic, NamedTuple, Self, TypeVar
 
 from .crypto import digest, is_signed
-from .encoding import Reader, fixed, part, statement, time_of, u
+from .encoding import Reader, Text, fixed, parse_json, part, statement, time_of, u
 from .errors import ProofError, need
+from .proof_file import read_proof
 from .records import Item, Next, Query, Reads, Tree
 
 Json = dict[str, Any]
@@ -83,6 +83,7 @@ class Header(NamedTuple):
     chain: bytes
     height: int
     view: int
+    previous: bytes
     body: bytes
     receipts: Link
     state: bytes | None
@@ -112,6 +113,7 @@ class Genesis:
                 fixed(it["consensus"]["key"]) if it.get("consensus") else None for it in founders
             ]
             members = [digest("member", fixed(it["identity"])) for it in founders]
+            self.founders = {fixed(it["identity"]).hex(): it["name"] for it in founders}
             body, receipts = digest("body", b"\1\0" + self.chain), hashlib.sha256().digest()
             header = b"\1" + self.chain + bytes(48) + body + bytes(8) + receipts + bytes(33)
             header += u(64, document["founded_us"]) + bytes(80)
@@ -123,20 +125,20 @@ class Genesis:
     @classmethod
     def load(cls, path: str | os.PathLike[str]) -> Self:
         with open(path, "rb") as file:
-            return cls(json.load(file))
+            return cls(parse_json(file.read()))
 
     @property
     def seats(self) -> int:
         """How many the newest view has that was proved."""
         return len(self._views[-1].keys)
 
-    def check(self, proof: Json) -> Result | Value | Page[Item]:
+    def check(self, proof: Json | Text) -> Result | Value | Page[Item]:
         """What the content of a proof file shows. Raises `ProofError` where it shows nothing."""
         try:
-            header = self._certified(proof)
+            proof = read_proof(proof)
+            header = self.certified(proof)
             if proof["proof"] == "consortium transaction 1":
                 return check_transaction(proof, header)
-            need(proof["proof"] == "consortium state 1", "a proof of an unknown kind")
             key, path = bytes.fromhex(proof["key"]), bytes.fromhex(proof["map"])
             if not key:
                 return check_page(proof, header, path)
@@ -145,10 +147,8 @@ class Genesis:
         except MALFORMED as error:
             raise ProofError(f"no proof: {error!r}") from error
 
-    def _certified(self, proof: Json) -> Header:
-        header, steps = header_of(proof["header"]), proof.get("views", [])
-        need(header.chain == self.chain, "a proof of another ledger")
-        need(len(steps) == header.view, "steps of other views")
+    def walk(self, steps: list[str]) -> None:
+        """Verifies a view chain that starts at the founders, and remembers its views."""
         with self._lock:
             views = self._views
             for number, step in enumerate(steps, 1):
@@ -158,7 +158,14 @@ class Genesis:
                     # Members may hold certificates of different seats over one block.
                     other = follow(self.chain, number, views[number - 1], step)
                     need(other.opened == views[number].opened, "a view that ended twice")
-            view, *later = views[header.view : header.view + 2]
+
+    def certified(self, proof: Json) -> Header:
+        """Returns the `header` of a proof after verifying its `certificate` and `views`."""
+        header, steps = header_of(proof["header"]), proof.get("views", [])
+        need(header.chain == self.chain, "a proof of another ledger")
+        need(len(steps) == header.view, "steps of other views")
+        self.walk(steps)
+        view, *later = self._views[header.view : header.view + 2]
         need(header.height > view.opened[0], "a block below its view")
         need(not later or header.height <= later[0].opened[0], "a block above its view")
         certificate = proof["certificate"]
@@ -243,7 +250,7 @@ def read_header(r: Reader) -> Header:
     out = b"\1" + chain + u(64, height, view) + previous + body + u(64, size) + root
     out += (b"\1" + state if state else bytes(33)) + u(64, time_us) + checkpoint
     name = digest("header", out + u(64, opened[0]) + opened[1])
-    return Header(chain, height, view, body, (size, root), state, time_us, opened, name)
+    return Header(chain, height, view, previous, body, (size, root), state, time_us, opened, name)
 
 
 def faults(count: int) -> int:
@@ -253,6 +260,7 @@ def faults(count: int) -> int:
 
 def check_votes(header: Header, view: View, bits: bytes, signatures: list[bytes]) -> None:
     """A quorum of `view` signed PERSIST over `header`."""
+    need(not bits.endswith(b"\0"), "the signer bitmap has trailing zero bytes")
     count = len(view.keys)
     signers = int.from_bytes(bits, "little")
     seats = [seat for seat in range(count) if signers >> seat & 1]

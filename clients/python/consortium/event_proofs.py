@@ -1,0 +1,383 @@
+"""Verifies the events that a member streams before the client delivers them.
+
+A streamed event is only a claim. Its receipt in the certified receipt log binds its position, its
+client key, its operation and its result, and the chain of headers binds its time. A few details are
+in no proof: the signer's name, and the JSON form of an operation that this client cannot decode.
+Those are compared with the blocks of other members, called witnesses here.
+
+A member of an earlier release has no `/v1/receipts`. Its events are accepted if enough witnesses
+agree, or else if the transaction's offline proof is valid. There is no unverified mode, so a member
+gains nothing by pretending to be old.
+"""
+
+import hashlib
+import json
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from datetime import datetime
+from itertools import pairwise
+from typing import Any, TypeVar
+
+from .crypto import digest
+from .encoding import Reader, decode, fixed, time_of, u
+from .errors import ProofError, Refused, Unreachable, need
+from .members import FAILURES, PATIENCE, PAUSE, Member, Members
+from .operations import keys_of, read_operation, to_json
+from .proofs import CODES, Genesis, Header, Json, Result, header_of, read_group
+
+T = TypeVar("T")
+
+CLAIMS_MAX = 256
+"""The most events that one request to `/v1/receipts` may name."""
+PROOF_PATIENCE = 12.0
+"""Seconds to wait for a proof. The member itself waits up to 5 for the block's certificate."""
+CERTIFICATE_PATIENCE = 5.0
+"""Seconds to wait until a member of an earlier release has certified what it streamed."""
+WITNESS_REST = 10.0
+"""Seconds for which a witness that failed is left out, so that it does not delay every event."""
+NAME_SECONDS = 60
+"""Seconds of block time for which a confirmed signer name is not compared again."""
+CACHE_MAX = 4096
+"""The most names, and the most headers, that are cached. A full cache is emptied."""
+
+
+@dataclass(frozen=True)
+class Event:
+    """An executed transaction that has been verified against the ledger."""
+
+    sequence: int
+    height: int
+    time: datetime | None
+    """The time of its block."""
+    client: str
+    client_sequence: int
+    signer: str | None
+    """The name of the key `client`. No proof covers it, so it is compared with other members."""
+    operation: Any
+    """The operation in the application's JSON, for example {"put": {"key": "a", "value": "b"}}."""
+    code: int
+    """0 if the transaction succeeded. Otherwise it changed nothing."""
+    value: bytes
+
+
+@dataclass(frozen=True)
+class Receipt:
+    """What a proof shows about one executed transaction."""
+
+    sequence: int
+    height: int
+    client: str
+    client_sequence: int
+    outcome: bytes
+    """The digest of the result."""
+    operation: bytes
+    time: datetime
+
+
+def read_claim(told: Json) -> Event:
+    """Parses the data of a stream message."""
+    when = datetime.fromisoformat(told["time"]) if told.get("time") else None
+    result, signer = told["result"], told.get("signer")
+    numbers = told["sequence"], told["height"], told["client_sequence"], result["code"]
+    is_typed = all(type(it) is int for it in numbers) and isinstance(signer, str | None)
+    need(is_typed, "an event has a field of the wrong type")
+    who = told["client"], told["client_sequence"], signer
+    what = told["operation"], result["code"], decode(result["value"], result["encoding"])
+    return Event(told["sequence"], told["height"], when, *who, *what)
+
+
+class EventVerifier:
+    """Verifies the events of one stream, which may be filtered by `prefix` and `signer`."""
+
+    def __init__(
+        self, members: Members, genesis: Genesis, prefix: bytes, signer: str | None
+    ) -> None:
+        self._members, self._genesis, self._prefix, self._signer = members, genesis, prefix, signer
+        self._application = genesis.parameters["application"]
+        self._witnesses = Witnesses(members, genesis)
+        self._steps: list[str] = []
+        self._headers: dict[int, Header] = {}
+        self._names: dict[str, Event] = {}
+        # The number of events that a certified header has shown to exist.
+        self._size = 0
+
+    def verify(self, member: Member, claims: list[Event]) -> Iterator[Event]:
+        """Yields `claims` one by one, and raises at the first that cannot be verified."""
+        while claims:
+            try:
+                receipts = self._receipts(member, [it.sequence for it in claims[:CLAIMS_MAX]])
+            except Refused as refusal:
+                if refusal.code == "pruned":
+                    raise
+                for claim in claims:
+                    yield self._without_receipts(member, claim, refusal)
+                return
+            for claim, receipt in zip(claims, receipts, strict=False):
+                yield self._compare(member, claim, receipt)
+            claims = claims[len(receipts) :]
+
+    def verify_exists(self, member: Member, sequence: int) -> None:
+        """Checks that an event exists, so that a member cannot skip a reader into the future."""
+
+        def read_size() -> bool:
+            told = member.ask("/v1/kv/00?certified=true&encoding=hex", PROOF_PATIENCE)
+            proof = self._genesis.check(told["proof"]).proof
+            self._size = max(self._size, proof["header"]["receipts"]["size"])
+            return sequence < self._size
+
+        try:
+            if sequence >= self._size:
+                self._receipts(member, [sequence])
+        except Refused as refusal:
+            if refusal.code != "unknown_path":
+                raise
+            # A member of an earlier release proves its newest header only along with a value.
+            if self._application in ("kv", "records") and not eventually(read_size):
+                why = f"the member skipped to event {sequence}, which it cannot prove"
+                raise Unreachable(why) from None
+
+    def _receipts(self, member: Member, sequences: list[int]) -> list[Receipt]:
+        """Fetches and verifies the receipts of a non-empty prefix of `sequences`."""
+        proof = member.ask(f"/v1/receipts?sequences={ranges(sequences)}", PROOF_PATIENCE)
+        headers = [header_of(it) for it in proof["headers"]]
+        for before, header in pairwise(headers):
+            need(header.previous == before.digest, "the headers of the events are not a chain")
+        last = headers[-1]
+        self._genesis.certified(
+            {
+                "header": proof["headers"][-1],
+                "certificate": proof["certificate"],
+                "views": self._steps_to(member, last.view),
+            }
+        )
+        written = [fixed(it, 125) for it in proof["receipts"]]
+        need(0 < len(written) <= len(sequences), "the proof has the wrong number of receipts")
+        leaves = [hashlib.sha256(b"\0" + it).digest() for it in written]
+        size, root = last.receipts
+        path, pairs = map(fixed, proof["path"]), list(zip(sequences, leaves, strict=False))
+        is_in_log = pairs[-1][0] < size and fold(0, size, pairs, path) == root
+        need(is_in_log and not list(path), "the receipts are not in the certified log")
+        self._size = max(self._size, size)
+
+        sent = {digest("group", it): it for it in map(bytes.fromhex, proof["groups"])}
+        times = {header.height: time_of(header.time_us) for header in headers}
+        groups: dict[bytes, list[tuple[int, int, bytes]]] = {}
+        receipts = []
+        for r in map(Reader, written):
+            need(r.u(8) == 1, "a receipt has an unknown format")
+            sequence, height, client, client_sequence = r.u(64), r.u(64), r.take(32), r.u(64)
+            group, index, outcome = r.take(32), r.u(32), r.take(32)
+            if group not in groups:
+                groups[group] = read_group(sent[group])
+            _, _, operation = groups[group][index]
+            who = client.hex(), client_sequence
+            receipts.append(Receipt(sequence, height, *who, outcome, operation, times[height]))
+        return receipts
+
+    def _steps_to(self, member: Member, view: int) -> list[str]:
+        """Returns the view chain up to `view`, fetching and verifying what is not known yet."""
+        while len(self._steps) < view:
+            page = member.ask(f"/v1/views?from={len(self._steps) + 1}", PROOF_PATIENCE)["views"]
+            need(page, f"the member does not show the steps to view {view}")
+            steps = self._steps + [entry["step"] for entry in page]
+            self._genesis.walk(steps)
+            self._steps = steps
+        return self._steps[:view]
+
+    def _without_receipts(self, member: Member, claim: Event, refusal: Refused) -> Event:
+        if self._witnesses.compare(member, claim).is_confirmed:
+            return self._matching(claim, [])
+
+        def prove() -> Json | None:
+            path = f"/v1/transactions/{fixed(claim.client).hex()}/{claim.client_sequence}"
+            try:
+                return member.ask(f"{path}?proof=true", PROOF_PATIENCE).get("proof")
+            except Refused as error:
+                if error.code != "not_found":
+                    raise
+                return None
+
+        proof = eventually(prove)
+        if not proof and refusal.code != "unknown_path":
+            raise Unreachable(f"the member cannot prove event {claim.sequence}: {refusal}")
+        advice = "list more members, or upgrade this one"
+        result = self._genesis.check(proof) if proof else None
+        if not isinstance(result, Result):
+            raise ProofError(f"the member cannot prove event {claim.sequence}: {advice}")
+        header = header_of(result.proof["header"])
+        when = time_of(self._header_below(member, header, result.height).time_us)
+        where = result.event, result.height, result.client, result.sequence
+        outcome = digest("outcome", u(16, result.code) + result.value)
+        return self._compare(member, claim, Receipt(*where, outcome, result.operation, when))
+
+    def _header_below(self, member: Member, header: Header, height: int) -> Header:
+        """Follows the hash chain from a certified header down to `height`."""
+        while height not in self._headers and header.height > height:
+            told = member.ask(f"/v1/blocks/{header.height - 1}?limit=0", PROOF_PATIENCE)
+            before = header_of(told)
+            need(before.digest == header.previous, "the headers of the events are not a chain")
+            if len(self._headers) >= CACHE_MAX:
+                self._headers.clear()
+            header = self._headers[before.height] = before
+        return self._headers.get(height, header)
+
+    def _compare(self, member: Member, claim: Event, receipt: Receipt) -> Event:
+        """Returns the event if `claim` says the same as `receipt` and no witness disproves it."""
+        differs = f"event {claim.sequence} differs from its proof"
+        for name in ("sequence", "height", "client", "client_sequence"):
+            need(getattr(claim, name) == getattr(receipt, name), differs)
+        need(digest("outcome", u(16, claim.code) + claim.value) == receipt.outcome, differs)
+        need(claim.time in (None, receipt.time), differs)
+        event, digits = replace(claim, time=receipt.time), receipt.operation.hex()
+        operation = read_operation(receipt.operation, self._application)
+        is_proved = True
+        if receipt.operation.startswith(b"\0"):
+            # An operation of the ledger itself, which may change the name of any key.
+            need(claim.operation["bytes"] == digits, differs)
+            self._names.clear()
+            is_proved = False
+        elif self._application not in ("kv", "records"):
+            is_proved = False
+        elif operation is None or claim.code == CODES.index("malformed"):
+            need(claim.operation == digits, differs)
+        else:
+            need(normalized(claim.operation) == normalized(to_json(operation)), differs)
+        if not (is_proved and self._is_known_name(event)):
+            verdict = self._witnesses.compare(member, event)
+            is_accepted = verdict.is_confirmed or not verdict.is_contradicted
+            need(is_accepted, f"other members contradict event {claim.sequence}")
+            if len(self._names) >= CACHE_MAX:
+                self._names.clear()
+            if not receipt.operation.startswith(b"\0"):
+                self._names[event.client] = event
+        return self._matching(event, keys_of(operation) if operation else [])
+
+    def _is_known_name(self, event: Event) -> bool:
+        if event.signer is not None and self._genesis.founders.get(event.client) == event.signer:
+            return True
+        known = self._names.get(event.client)
+        if not (known and known.time and event.time) or known.signer != event.signer:
+            return False
+        return (event.time - known.time).total_seconds() <= NAME_SECONDS
+
+    def _matching(self, event: Event, keys: list[bytes]) -> Event:
+        """Returns `event` if it passes the filter. `keys` is empty if they are unknown."""
+        names = None, event.client, event.signer, (event.signer or "").partition("/")[0]
+        is_signer = self._signer in names or (self._signer or "").lower() == event.client
+        has_prefix = not keys or any(key.startswith(self._prefix) for key in keys)
+        need(is_signer and has_prefix, f"event {event.sequence} does not match the filter")
+        return event
+
+
+@dataclass(frozen=True)
+class Verdict:
+    is_confirmed: bool
+    """Whether enough witnesses agree that one of them, or the streaming member, is correct."""
+    is_contradicted: bool
+
+
+class Witnesses:
+    """Compares events with the blocks of the members that did not stream them."""
+
+    def __init__(self, members: Members, genesis: Genesis) -> None:
+        self._members, self._genesis = members, genesis
+        self._resting_until: dict[Member, float] = {}
+        # The events, by sequence, of the block that each witness was last asked for.
+        self._blocks: dict[Member, tuple[int, dict[int, Event]]] = {}
+
+    def compare(self, streaming: Member, event: Event) -> Verdict:
+        needed = max(self._members.faults(self._genesis.seats), 1)
+        start, agreeing, is_contradicted = time.monotonic(), 0, False
+        others = [it for it in self._members.order if it is not streaming]
+        pending = [it for it in others if self._resting_until.get(it, start) <= start]
+        while pending and agreeing < needed:
+            witness = pending.pop(0)
+            try:
+                theirs = self._events(witness, event.height).get(event.sequence)
+            except FAILURES as error:
+                is_lagging = isinstance(error, Refused) and error.code == "not_found"
+                if is_lagging and time.monotonic() < start + PATIENCE:
+                    pending.append(witness)
+                    time.sleep(PAUSE / len(pending))
+                else:
+                    self._resting_until[witness] = time.monotonic() + WITNESS_REST
+                continue
+            if theirs == event and normalized(theirs.operation) == normalized(event.operation):
+                agreeing += 1
+            else:
+                is_contradicted = True
+        return Verdict(agreeing >= needed, is_contradicted)
+
+    def _events(self, witness: Member, height: int) -> dict[int, Event]:
+        if witness in self._blocks and self._blocks[witness][0] == height:
+            return self._blocks[witness][1]
+        deadline = time.monotonic() + PROOF_PATIENCE
+        block = witness.ask(f"/v1/blocks/{height}?limit=1000", PATIENCE)
+        need(block["chain"] == self._genesis.chain.hex(), "the member serves another ledger")
+        listed = block["transactions"]
+        while len(listed) < block["transactions_count"]:
+            more = witness.ask(f"/v1/blocks/{height}?limit=1000&first={len(listed)}", PATIENCE)
+            need(more["transactions"] and time.monotonic() < deadline, "the block is incomplete")
+            listed += more["transactions"]
+        # A transaction that a block lists twice executes only once.
+        executed: dict[tuple[str, int], Json] = {}
+        for it in listed:
+            if it["result"] is not None:
+                executed.setdefault((it["client"], it["sequence"]), it)
+        need(executed or not listed, "the member did not execute this block")
+        shared = {"height": height, "time": time_of(block["timestamp_us"]).isoformat()}
+        events = {
+            at: read_claim(it | shared | {"sequence": at, "client_sequence": it["sequence"]})
+            for at, it in enumerate(executed.values(), block["receipts"]["size"] - len(executed))
+        }
+        self._blocks[witness] = height, events
+        return events
+
+
+def eventually(attempt: Callable[[], T]) -> T:
+    """Repeats `attempt` until its result is truthy or `CERTIFICATE_PATIENCE` has passed."""
+    deadline = time.monotonic() + CERTIFICATE_PATIENCE
+    while not (result := attempt()) and time.monotonic() < deadline:
+        time.sleep(PAUSE)
+    return result
+
+
+def normalized(operation: Any) -> str:
+    """Returns JSON that is equal for equal operations. Writers are a set, so they are sorted."""
+
+    def sort(fields: Json) -> Json:
+        return {name: sorted(it) if is_writers(name, it) else it for name, it in fields.items()}
+
+    def is_writers(name: str, value: Any) -> bool:
+        is_names = isinstance(value, list) and all(isinstance(it, str) for it in value)
+        return is_names and name in ("writers", "add_writers", "remove_writers")
+
+    return json.dumps(json.loads(json.dumps(operation), object_hook=sort), sort_keys=True)
+
+
+def ranges(sequences: list[int]) -> str:
+    """Writes ascending numbers as inclusive ranges, for example `5-9,12`."""
+    runs: list[list[int]] = []
+    for sequence in sequences:
+        if runs and runs[-1][1] + 1 == sequence:
+            runs[-1][1] = sequence
+        else:
+            runs.append([sequence, sequence])
+    return ",".join(f"{low}-{high}" if low < high else str(low) for low, high in runs)
+
+
+def fold(low: int, high: int, leaves: list[tuple[int, bytes]], path: Iterator[bytes]) -> bytes:
+    """Returns the Merkle root (RFC 9162) of the receipts from `low` up to `high`.
+
+    `path` supplies the hash of each subtree that contains none of `leaves`, from left to right.
+    """
+    if not leaves:
+        return next(path, b"")
+    if high - low == 1:
+        return leaves[0][1]
+    middle = low + (1 << (high - low - 1).bit_length() - 1)
+    left = fold(low, middle, [it for it in leaves if it[0] < middle], path)
+    right = fold(middle, high, [it for it in leaves if it[0] >= middle], path)
+    need(left and right, "the Merkle path is too short")
+    return hashlib.sha256(b"\1" + left + right).digest()

@@ -1,0 +1,85 @@
+"""Checks that a proof has exactly the form in which the ledger writes it.
+
+Python's parsers are lenient: `bytes.fromhex` accepts spaces and capitals, and `True` equals 1.
+Without this check, several different files would pass as the same proof, and this client would
+accept files that `consortium verify` rejects.
+"""
+
+import json
+import re
+from typing import Any, cast
+
+from .encoding import Text, parse_json, raw
+from .errors import need
+
+PROOF_BYTES_MAX = 64 << 20
+
+# A form is a type, a pattern for a string, a list with the form of its items, or a dictionary with
+# the forms of its fields in the order of the file.
+HEX = re.compile("[0-9a-f]*")
+LINK = {"height": int, "digest": HEX}
+HEADER = {
+    "version": int,
+    "chain": HEX,
+    "height": int,
+    "view": int,
+    "previous": HEX,
+    "body": HEX,
+    "receipts": {"size": int, "root": HEX},
+    "state": HEX,
+    "timestamp_us": int,
+    "checkpoint": LINK,
+    "reconfiguration": LINK,
+}
+CERTIFICATE = {
+    "ballot": {"kind": str, "view": int, "regency": int, "height": int, "digest": HEX},
+    "signers": HEX,
+    "signatures": [HEX],
+}
+KINDS: dict[str, dict[str, object]] = {
+    "consortium transaction 1": {
+        "receipt": HEX,
+        "path": [HEX],
+        "group": {"client": HEX, "bytes": HEX, "signature": HEX},
+        "outcome": {"code": int, "bytes": HEX},
+    },
+    "consortium state 1": {"key": HEX, "map": HEX},
+}
+CHANCE = {"finality": re.compile("probabilistic"), "chance": {"error_bits": int, "members": int}}
+
+
+def read_proof(given: dict[str, Any] | Text) -> dict[str, Any]:
+    """Returns the fields of a proof, given either the content of its file or its parsed JSON."""
+    file = raw(given) if isinstance(given, str | bytes) else None
+    need(len(file or b"") <= PROOF_BYTES_MAX, f"the file has more than {PROOF_BYTES_MAX} bytes")
+    proof = given if file is None else parse_json(file)
+    need(isinstance(proof, dict) and proof, "the proof is missing")
+    fields = cast(dict[str, Any], proof)
+    need(fields["proof"] in KINDS, "the proof is of an unknown kind")
+    form: dict[str, object] = {"proof": str, "header": HEADER, "certificate": CERTIFICATE}
+    if fields.get("views", []) != []:
+        form["views"] = [HEX]
+    form |= KINDS[fields["proof"]]
+    if "chance" in fields:
+        form |= CHANCE
+    known = pick("proof", fields, form)
+    if file is not None:
+        is_canonical = file == f"{json.dumps(known, indent=2)}\n".encode()
+        need(is_canonical, "the file is not formatted as the ledger writes it")
+    return fields
+
+
+def pick(name: str, value: Any, form: Any) -> Any:
+    """Returns the parts of `value` that `form` describes, after checking their types."""
+    if isinstance(form, dict):
+        return {field: pick(field, value[field], inner) for field, inner in form.items()}
+    if isinstance(form, list):
+        need(isinstance(value, list), f"the field {name!r} is not a list")
+        return [pick(name, item, form[0]) for item in value]
+    if isinstance(form, re.Pattern):
+        # Only a header's state root may be null, for an application that has none.
+        fits = form.fullmatch(value) if isinstance(value, str) else (name, value) == ("state", None)
+    else:
+        fits = type(value) is form
+    need(fits, f"the field {name!r} is malformed")
+    return value

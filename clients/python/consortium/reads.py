@@ -1,0 +1,155 @@
+"""Chooses the newest of several members' verified responses.
+
+A proof shows that a value was in the ledger at some height, but not that it is still there. A
+member that is faulty or cut off can therefore serve an old value with a valid proof. Among f + 1
+members at least one is correct, so a read asks that many and takes the greatest height. If fewer
+respond, the read still succeeds, but warns how old its result is.
+"""
+
+import threading
+import time
+import warnings
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC, datetime
+from queue import Empty, SimpleQueue
+from typing import Generic, Protocol, TypeVar
+
+from .errors import StaleWarning, Unreachable
+from .members import FAILURES, PATIENCE, Member, Members
+from .proofs import Genesis
+
+READ_PATIENCE = 5.0
+"""Seconds that slow members get in the first round, so that a fast liar cannot outrun them."""
+GRACE = 0.35
+"""Seconds of silence after which a member is presumed down, if the read can do without it."""
+
+
+class Certified(Protocol):
+    @property
+    def height(self) -> int: ...
+
+    @property
+    def time(self) -> datetime: ...
+
+
+T = TypeVar("T", bound=Certified)
+
+
+class Read(Generic[T]):
+    """One read. `prove` fetches a member's response and verifies it."""
+
+    def __init__(
+        self, members: Members, genesis: Genesis, prove: Callable[[Member, float], T], floor: int
+    ) -> None:
+        self._members, self._genesis, self._prove, self._floor = members, genesis, prove, floor
+        self._answers: dict[Member, T] = {}
+        self._errors: dict[Member, Exception] = {}
+
+    def newest(self) -> T:
+        """Returns the newest response, which is never from below the height `floor`."""
+        members = self._members
+        deadline, patience = time.monotonic() + members.timeout, READ_PATIENCE
+        while True:
+            self._ask(min(patience, max(deadline - time.monotonic(), GRACE)))
+            if self._has_fresh_answer():
+                self._warn_if_stale()
+                return max(self._answers.values(), key=lambda answer: answer.height)
+            for member, answer in self._answers.items():
+                why = f"the member is at height {answer.height}, behind {self._floor}"
+                self._errors[member] = Unreachable(why)
+            self._answers.clear()
+            members.judge(self._errors, time.monotonic() >= deadline, is_read=True)
+            members.pause(self._errors, deadline)
+            patience *= 2
+
+    def _faults(self) -> int:
+        # Each verified response may reveal a newer and larger committee.
+        return self._members.faults(self._genesis.seats)
+
+    def _has_fresh_answer(self) -> bool:
+        return any(answer.height >= self._floor for answer in self._answers.values())
+
+    def _ask(self, seconds: float) -> None:
+        """Asks f + 1 members at once, and further ones if those fail, lag or are silent."""
+        results: SimpleQueue[tuple[Member, T | Exception]] = SimpleQueue()
+
+        def ask_one(member: Member) -> None:
+            try:
+                results.put((member, self._prove(member, seconds)))
+            except Exception as error:
+                results.put((member, error))
+
+        unasked, listed = list(self._members.order), len(self._members.order)
+        waiting: list[Member] = []
+        start, first_took = time.monotonic(), 0.0
+        while True:
+            now, count, faults = time.monotonic(), len(self._answers), self._faults()
+            wanted, is_fresh = min(faults + 1, listed), self._has_fresh_answer()
+            end = start + seconds
+            if is_fresh and count >= wanted:
+                return
+            if is_fresh and count >= listed - faults:
+                end = min(end, start + first_took + max(GRACE, 4 * first_took))
+            if now >= end or not (waiting or unasked):
+                break
+            while unasked and (len(waiting) < max(wanted - count, 1) or now >= start + GRACE):
+                waiting.append(unasked.pop(0))
+                threading.Thread(target=ask_one, args=waiting[-1:], daemon=True).start()
+            try:
+                until = min(end, start + GRACE) if unasked else end
+                member, result = results.get(timeout=max(until - now, 0))
+            except Empty:
+                continue
+            waiting.remove(member)
+            if isinstance(result, FAILURES):
+                self._errors[member] = result
+                self._members.pass_over(member)
+                if not self._answers:
+                    self._members.judge(self._errors, is_late=False)
+            elif isinstance(result, Exception):
+                raise result
+            else:
+                self._answers[member] = result
+                self._errors.pop(member, None)
+                self._members.prefer(member)
+                first_took = first_took or time.monotonic() - start
+        for member in waiting:
+            self._errors.setdefault(member, Unreachable("timed out"))
+
+    def _warn_if_stale(self) -> None:
+        count, faults = len(self._answers), self._faults()
+        if count > faults:
+            return
+        member, newest = max(self._answers.items(), key=lambda pair: pair[1].height)
+        if len(self._members.order) > faults:
+            why = f"only {count} of the {faults + 1} members needed to confirm it responded"
+        elif has_quorum(member):
+            return
+        else:
+            why = "the member has lost contact with a quorum"
+        age = duration((datetime.now(UTC) - newest.time).total_seconds())
+        made = f"it is from block {newest.height}, made {age} ago"
+        # The level points at the caller of `Client.get`.
+        warnings.warn(f"this answer may be out of date: {made}, and {why}", StaleWarning, 5)
+
+
+def has_quorum(member: Member) -> bool:
+    """Returns whether a member reports that it is in contact with a quorum."""
+    with suppress(*FAILURES):
+        status = member.ask("/v1/status", PATIENCE)
+        views = status["views"]
+        return bool(views["condition"] == "live" and views["reachable"] >= status["quorum"])
+    return False
+
+
+def duration(seconds: float) -> str:
+    """Writes a duration in its two largest units, for example `3m 20s`."""
+    minutes, seconds = divmod(max(int(seconds), 0), 60)
+    hours, minutes = divmod(minutes, 60)
+    days, hours = divmod(hours, 24)
+    if days:
+        return f"{days}d {hours}h"
+    if hours:
+        return f"{hours}h {minutes}m"
+    return f"{minutes}m {seconds}s" if minutes else f"{seconds}s"
