@@ -3,7 +3,7 @@
 // Source: docs/reference/formats.md, "Conventions". Holds: no number is rounded and no text is
 // repaired on its way; what does not fit is refused.
 
-import { need } from "./errors.js";
+import { need, printable } from "./errors.js";
 
 /** @typedef {string | Uint8Array} Data Bytes, or text that stands for its UTF-8. */
 
@@ -156,13 +156,31 @@ export class Reader {
 
 /**
  * As `JSON.parse`, but a whole number beyond 2^53 comes as the string of its digits.
+ * Throws if an object repeats a field, because parsers disagree about which value counts.
  * @param {string} json
  * @returns {any}
  */
 export function parseExactly(json) {
-  const exact = (/** @type {string} */ token) =>
-    /^[1-9]\d+$/.test(token) && !Number.isSafeInteger(Number(token)) ? `"${token}"` : token;
-  return JSON.parse(json.replace(/"[^"\\]*(?:\\.[^"\\]*)*"?|[-\d][-+.\deE]*/gs, exact));
+  /** The field names of each object that is open. @type {Set<string>[]} */
+  const objects = [];
+  /** @type {(token: string, string?: string, colon?: string) => string} */
+  const exact = (token, string, colon) => {
+    if (token === "{") objects.push(new Set());
+    else if (token === "}") objects.pop();
+    else if (string && colon) {
+      const name = JSON.parse(string);
+      if (objects.at(-1)?.has(name)) throw new SyntaxError(`the JSON repeats the field ${string}`);
+      objects.at(-1)?.add(name);
+    }
+    return /^[1-9]\d+$/.test(token) && !Number.isSafeInteger(Number(token)) ? `"${token}"` : token;
+  };
+  try {
+    const tokens = /("[^"\\]*(?:\\.[^"\\]*)*"?)(\s*:)?|[-\d][-+.\deE]*|[{}]/gs;
+    return JSON.parse(json.replace(tokens, exact));
+  } catch (error) {
+    // The message quotes the input, which may come from a faulty member.
+    throw new SyntaxError(printable(/** @type {Error} */ (error).message));
+  }
 }
 
 /** `2026-12-25T18:14:27.000000Z`, as members write times. @param {number} microseconds */

@@ -1,8 +1,9 @@
-// Writes to a ledger and reads it; what it gives out came out of a proof, events excepted.
+// Writes to a ledger and reads it; what it gives out came out of a proof.
 //
 // Source: docs/use/write-a-client.md. Holds: one write is one signed group, whoever is asked and
 // however often; no read is of an older state than one that this client has seen.
 
+import { checkCall, checkNoSurplus } from "./arguments.js";
 import {
   bytes,
   hex,
@@ -19,7 +20,8 @@ import {
 } from "./bytes.js";
 import { LedgerError, need } from "./errors.js";
 import { follow } from "./events.js";
-import { fetchValue, handOver } from "./forgettable.js";
+import { deriveSalt, fetchValue, handOver } from "./forgettable.js";
+import { readNewest } from "./freshness.js";
 import { statement } from "./genesis.js";
 import { hash } from "./hashes.js";
 import { randomBytes } from "./key.js";
@@ -27,6 +29,7 @@ import { Members } from "./members.js";
 import * as operations from "./operations.js";
 import { Verifier } from "./proofs.js";
 import { momentOf, pathOf, rangeOf, writeQuery } from "./queries.js";
+import { EventVerifier } from "./receipts.js";
 import { faultsOf } from "./views.js";
 
 /** @import { Data } from "./bytes.js" */
@@ -47,12 +50,8 @@ export class Client {
   #key;
   /** The newest certified block that was seen. */
   #seen;
-  /**
-   * The spaces that were met, by prefix in hex: none ends, and none becomes forgettable or stops
-   * being so. A ledger has 16,384 at most.
-   * @type {Map<string, import("./records.js").Space>}
-   */
-  #spaces = new Map();
+  /** The height of the last read that was reported as stale. */
+  #warnedAt = -1;
 
   /** Take `connect`. @param {Members} members @param {Verifier} verifier @param {Key} [key] */
   constructor(members, verifier, key) {
@@ -72,7 +71,15 @@ export class Client {
    * @param {Key} [options.key] Signs; reading needs none.
    * @param {number} [options.timeoutMs] How long members are asked for one thing.
    */
-  static async connect({ members: addresses, genesis, chain, key, timeoutMs = 30000 }) {
+  static async connect(options, ...surplus) {
+    checkCall("connect(", ["members", "genesis", "chain", "key", "timeoutMs"], options, surplus);
+    const { members: addresses, genesis, chain, key, timeoutMs = 30000 } = options ?? {};
+    if (key && typeof key.sign !== "function") {
+      throw new TypeError(
+        "key must be a Key: use await Key.generate() or await Key.fromText(text)",
+      );
+    }
+    if (!(timeoutMs > 0)) throw new RangeError("timeoutMs must be a positive number");
     const members = new Members(addresses, timeoutMs);
     if (genesis !== undefined) return new Client(members, new Verifier(genesis, chain), key);
     if (!/^[0-9a-f]{64}$/.test(chain ?? "")) {
@@ -89,19 +96,22 @@ export class Client {
    * `consortium client add NAME CONSENT`.
    * @param {string} member @param {string} name
    */
-  async consent(member, name) {
+  async consent(member, name, ...surplus) {
+    checkNoSurplus("consent(member, name)", surplus);
     const key = this.#ownKey();
     const said = statement("client", this.verifier.genesis.chain, [part(member), part(name)]);
     return `${key.public}:${hex(await key.sign(said))}`;
   }
 
   /** @param {Data} key @param {Data} value @param {Once} [once] */
-  async put(key, value, once) {
+  async put(key, value, once, ...surplus) {
+    checkCall("put(key, value", ["id"], once, surplus);
     return this.submit(operations.put(key, value), once);
   }
 
   /** Throws `absent` where nothing is there. @param {Data} key @param {Once} [once] */
-  async delete(key, once) {
+  async delete(key, once, ...surplus) {
+    checkCall("delete(key", ["id"], once, surplus);
     return this.submit(operations.del(key), once);
   }
 
@@ -112,7 +122,8 @@ export class Client {
    * @param {Data} value
    * @param {Once} [once]
    */
-  async compareAndSet(key, old, value, once) {
+  async compareAndSet(key, old, value, once, ...surplus) {
+    checkCall("compareAndSet(key, old, value", ["id"], once, surplus);
     return this.submit(operations.cas(key, old, value), once);
   }
 
@@ -121,7 +132,8 @@ export class Client {
    * @param {operations.Transaction} transaction
    * @param {Once} [once]
    */
-  async transact(transaction, once) {
+  async transact(transaction, once, ...surplus) {
+    checkCall("transact(transaction", ["id"], once, surplus);
     return this.submit(operations.transact(transaction), once);
   }
 
@@ -131,38 +143,59 @@ export class Client {
    * @param {operations.Rules} rules
    * @param {Once} [once]
    */
-  async createSpace(prefix, rules, once) {
+  async createSpace(prefix, rules, once, ...surplus) {
+    checkCall("createSpace(prefix, rules", ["id"], once, surplus);
     return this.submit(operations.createSpace(prefix, rules), once);
   }
 
   /** @param {Data} prefix @param {operations.SpaceChange} change @param {Once} [once] */
-  async changeSpace(prefix, change, once) {
+  async changeSpace(prefix, change, once, ...surplus) {
+    checkCall("changeSpace(prefix, change", ["id"], once, surplus);
     return this.submit(operations.changeSpace(prefix, change), once);
   }
 
   /**
    * Puts a salted digest into a forgettable space, and gives the value to the members.
    * @param {Data} key @param {Data} value
-   * @param {Once & {salt?: Uint8Array}} [options] An id needs the same 32 random bytes each time.
+   * @param {Once & {salt?: Uint8Array}} [options] Without a salt, the client chooses one.
    */
-  async putForgettable(key, value, { id, salt } = {}) {
-    if (id !== undefined && !salt) {
-      throw new TypeError("with an id give a salt of 32 random bytes, and the same one each time");
-    }
-    salt ??= await randomBytes(32);
+  async putForgettable(key, value, options = {}, ...surplus) {
+    checkCall("putForgettable(key, value", ["id", "salt"], options, surplus);
+    const { id } = options;
     // Before the digest is in the ledger, where it would stand for nothing.
-    operations.put(key, value);
+    operations.checkForgettable(key, value);
+    const signer = this.#ownKey();
     await this.#present();
-    if ((await this.#forgettable([bytes(key)])).length === 0) {
+    const [space] = await this.#forgettable([bytes(key)]);
+    if (!space) {
       throw new LedgerError("no_space", "this key is in no forgettable space", "Take put.");
     }
-    const proved = await this.put(key, operations.standIn(key, salt, value), { id });
+    // A repeated call must arrive at the same digest if the ledger will not accept a second one.
+    const isOnce = space.mode === "once";
+    const { chain } = this.verifier.genesis;
+    const salt =
+      options.salt ??
+      (isOnce || id !== undefined
+        ? await deriveSalt(signer, chain, isOnce ? "" : id, key, value)
+        : await randomBytes(32));
+    const digest = operations.standIn(key, salt, value);
     const given = { key: bytes(key), salt, value: bytes(value) };
-    return { ...proved, holders: await handOver(this.#members, this.#convincing(), given) };
+    const deliver = () =>
+      handOver(this.#members, this.#convincing(), given).catch(async (error) => {
+        if (await this.#isWanted(key, digest)) throw error;
+        return 0;
+      });
+    const proved = await this.put(key, digest, { id }).catch(async (error) => {
+      // The first attempt may have stored the digest and stopped before it delivered the value.
+      if (isOnce && error.code === "fixed" && (await this.#isWanted(key, digest))) await deliver();
+      throw error;
+    });
+    return { ...proved, holders: await deliver() };
   }
 
   /** Has every value erased that `key` has held so far. @param {Data} key @param {Once} [once] */
-  async forget(key, once) {
+  async forget(key, once, ...surplus) {
+    checkCall("forget(key", ["id"], once, surplus);
     return this.submit(operations.forget(key), once);
   }
 
@@ -171,8 +204,9 @@ export class Client {
    * @param {Uint8Array} operation
    * @param {Once} [once]
    */
-  async submit(operation, once) {
-    return this.send(await this.sign(operation, once));
+  async submit(operation, once, ...surplus) {
+    checkCall("submit(operation", ["id"], once, surplus);
+    return this.#send(await this.sign(operation, once));
   }
 
   /**
@@ -180,17 +214,23 @@ export class Client {
    * alone holds until the transaction expires, after 5,000 blocks.
    * @param {Uint8Array} operation @param {Once} [once]
    */
-  async sign(operation, { id } = {}) {
+  async sign(operation, once = {}, ...surplus) {
+    checkCall("sign(operation", ["id"], once, surplus);
+    if (!(operation instanceof Uint8Array)) throw new TypeError("an operation is a Uint8Array");
     const key = this.#ownKey();
-    const { chain, expiryBlocksMax } = this.verifier.genesis;
-    const client = unhex(key.public);
-    const sequence = await sequenceOf(client, id);
-    const height = await this.#present();
-    // The ledger would refuse such a value too, but by then it stands in a block.
-    if ((await this.#forgettable(operations.plainKeys(operation))).length > 0) {
-      const message = "a plain value for a forgettable space; nothing was sent";
-      throw new LedgerError("forgettable", message, "Take putForgettable.");
+    const { chain, expiryBlocksMax, transactionBytesMax } = this.verifier.genesis;
+    if (operation.length > transactionBytesMax) {
+      const message =
+        `the operation has ${operation.length} bytes, but this ledger accepts at most ` +
+        `${transactionBytesMax}; nothing was sent`;
+      const room = transactionBytesMax - operations.PUT_OVERHEAD_BYTES;
+      const help = `The key and the value of a put can have ${room} bytes together.`;
+      throw Object.assign(new LedgerError("too_large", message, help), { status: 413 });
     }
+    const client = unhex(key.public);
+    const sequence = await sequenceOf(client, once.id);
+    const height = await this.#present();
+    await this.#keepOutPlainValues(operation);
     const ahead = Math.min(EXPIRY_BLOCKS, Math.ceil(0.9 * expiryBlocksMax));
     const group = join([
       uint(64, 1),
@@ -207,12 +247,20 @@ export class Client {
    * `LedgerError` has the outcome's word as `code`, and the proof as `proved`.
    * @param {Uint8Array<ArrayBuffer>} signed
    */
-  async send(signed) {
-    const reader = new Reader(signed);
-    const [client, group] = [reader.digest(), new Reader(reader.part(64))];
-    const [count, sequence] = [group.uint(64), group.big(), group.big()];
-    if (count !== 1) throw new RangeError("send takes what sign gave: one transaction");
-    const operation = group.part(64);
+  async send(signed, ...surplus) {
+    checkNoSurplus("send(signed)", surplus);
+    const { operation } = readSigned(signed);
+    if (operations.plainKeys(operation).length > 0) {
+      // A forgettable space may have been created since these bytes were signed.
+      await this.#present();
+      await this.#keepOutPlainValues(operation);
+    }
+    return this.#send(signed);
+  }
+
+  /** @param {Uint8Array<ArrayBuffer>} signed */
+  async #send(signed) {
+    const { client, sequence, operation } = readSigned(signed);
     const headers = { "content-type": "application/octet-stream" };
     const proved = await this.#members.any(async (ask) => {
       await ask("v1/transactions?wait=durable", { method: "POST", headers, body: signed });
@@ -234,7 +282,8 @@ export class Client {
    * What became of a transaction, such as that of an event.
    * @param {{client: string, clientSequence: bigint}} name
    */
-  async transaction({ client, clientSequence }) {
+  async transaction({ client, clientSequence }, ...surplus) {
+    checkNoSurplus("transaction({client, clientSequence})", surplus);
     return this.#members.any((ask) =>
       this.#transaction(ask, hex(unhex(client, 32)), BigInt(clientSequence)),
     );
@@ -244,13 +293,11 @@ export class Client {
    * The value of `key`, null where it is absent; also where the ledger runs `kv`.
    * @param {Data} key
    */
-  async get(key) {
+  async get(key, ...surplus) {
+    checkNoSurplus("get(key); to read the past, use record(key, {at})", surplus);
     operations.keyPart(key);
     const path = `v1/kv?certified=true&encoding=hex&key=${hex(bytes(key))}`;
-    const floor = this.#seen.height;
-    return this.#members.any(async (ask) => {
-      return this.#fresh(this.verifier.value((await ask(path)).json.proof, key), floor);
-    });
+    return this.#newest(async (ask) => this.verifier.value((await ask(path)).json.proof, key));
   }
 
   /**
@@ -258,16 +305,20 @@ export class Client {
    * @param {Data} key
    * @param {{at?: When}} [options]
    */
-  async record(key, { at } = {}) {
+  async record(key, options = {}, ...surplus) {
+    checkCall("record(key", ["at"], options, surplus);
+    const { at } = options;
     const page = await this.#page({ name: "record", key: bytes(key), at: momentOf(at) });
-    return { entry: page.entries.at(0) ?? null, certified: page.certified, proof: page.proof };
+    const { entries, certified, proof, stale } = page;
+    return { entry: entries.at(0) ?? null, certified, proof, ...(stale && { stale }) };
   }
 
   /**
    * The bytes behind an entry of a forgettable space; throws `forgotten` where they are erased.
    * @param {{key: Uint8Array, value: Uint8Array | null, state?: string}} entry
    */
-  async reveal({ key, value, state }) {
+  async reveal({ key, value, state }, ...surplus) {
+    checkNoSurplus("reveal(entry)", surplus);
     if (!value || !operations.digestIn(value)) throw new TypeError("this is no forgettable value");
     if (state === "forgotten") {
       throw new LedgerError("forgotten", "its owner had this value erased", "Its digest stays.");
@@ -280,7 +331,8 @@ export class Client {
    * @param {Data} prefix
    * @param {Paging & {at?: When}} [options]
    */
-  list(prefix, options = {}) {
+  list(prefix, options = {}, ...surplus) {
+    checkCall("list(prefix", ["from", "limit", "at"], options, surplus);
     return this.#pages({ name: "list", ...rangeOf(prefix, options), at: momentOf(options.at) });
   }
 
@@ -289,7 +341,9 @@ export class Client {
    * @param {Data} key
    * @param {{from?: number, limit?: number}} [options]
    */
-  history(key, { from, limit = 100 } = {}) {
+  history(key, options = {}, ...surplus) {
+    checkCall("history(key", ["from", "limit"], options, surplus);
+    const { from, limit = 100 } = options;
     return this.#pages({ name: "history", key: bytes(key), from: from ?? null, limit });
   }
 
@@ -298,29 +352,40 @@ export class Client {
    * @param {Data} prefix
    * @param {Paging & {since: When, until?: When}} options
    */
-  diff(prefix, options) {
-    const [since, until] = [momentOf(options.since), momentOf(options.until)];
+  diff(prefix, options, ...surplus) {
+    checkCall("diff(prefix", ["since", "until", "from", "limit"], options, surplus);
+    const [since, until] = [momentOf(options?.since), momentOf(options?.until)];
     if (!since) throw new TypeError("a difference needs since: a height or a time");
     return this.#pages({ name: "diff", ...rangeOf(prefix, options), since, until });
   }
 
   /** The spaces that have keys of `prefix`. @param {Data} [prefix] @param {Paging} [options] */
-  spaces(prefix = "", options = {}) {
+  spaces(prefix = "", options = {}, ...surplus) {
+    checkCall("spaces(prefix", ["from", "limit"], options, surplus);
     return this.#pages({ name: "spaces", ...rangeOf(prefix, options) });
   }
 
   /**
-   * Executed transactions in order, through restarts of members; each is one member's word.
+   * Executed transactions in order, through restarts of members. Each one is verified.
    * @param {import("./events.js").Following} [following]
    */
-  events(following = {}) {
-    return follow(this.#members.urls, following);
+  events(following = {}, ...surplus) {
+    checkCall("events(", ["from", "prefix", "signer", "signal"], following, surplus);
+    const { from = 0, prefix, signer = "" } = following;
+    if (!Number.isSafeInteger(from) || from < 0) {
+      throw new RangeError("from must be the sequence of an event, as a number");
+    }
+    bytes(prefix ?? "");
+    bytes(signer);
+    const { urls } = this.#members;
+    const verifier = new EventVerifier(urls, this.verifier, this.#seen.seats, { ...following });
+    return follow(urls, verifier, following);
   }
 
   /** @param {Ask} ask @param {string} client @param {bigint} sequence */
   async #transaction(ask, client, sequence) {
     const { json } = await ask(`v1/transactions/${client}/${sequence}?proof=true`);
-    return this.#fresh(this.verifier.transaction(json.proof, client, sequence), 0);
+    return this.#saw(this.verifier.transaction(json.proof, client, sequence));
   }
 
   /** @param {Query} query @returns {AsyncGenerator<ProvedPage>} */
@@ -347,17 +412,30 @@ export class Client {
   async #page(query, state) {
     // Refuses what is out of bounds before anybody is asked.
     writeQuery(query);
-    const floor = state ?? this.#seen.height;
-    return this.#members.any(async (ask) => {
+    const prove = async (/** @type {Ask} */ ask) => {
       const page = this.verifier.page((await ask(pathOf(query, state))).json.proof, query);
       need(state === undefined || page.certified.height === state, "a page of another state");
-      return this.#fresh(page, floor);
-    });
+      return page;
+    };
+    // If the height is fixed, one valid proof is enough.
+    return state === undefined ? this.#newest(prove) : this.#members.any(prove);
   }
 
-  /** @template {Proved} T @param {T} proved @param {number} floor */
-  #fresh(proved, floor) {
-    if (proved.certified.height < floor) throw behind();
+  /**
+   * Returns the newest of f + 1 verified responses, and warns if it may be out of date.
+   * @template {Proved} T @param {(ask: Ask) => Promise<T>} prove
+   */
+  async #newest(prove) {
+    const proved = this.#saw(await readNewest(this.#members, this.#seen, prove));
+    if (proved.stale && proved.certified.height !== this.#warnedAt) {
+      this.#warnedAt = proved.certified.height;
+      globalThis.process?.emitWarning?.(proved.stale, "StaleWarning");
+    }
+    return proved;
+  }
+
+  /** Records that the ledger has reached this block. @template {Proved} T @param {T} proved */
+  #saw(proved) {
     if (proved.certified.height > this.#seen.height) this.#seen = proved.certified;
     return proved;
   }
@@ -373,7 +451,7 @@ export class Client {
       // Any proof will do: none is of a block to come, and a correct member gives its newest.
       const prove = async (/** @type {Ask} */ ask) => {
         const { json } = await ask("v1/kv?certified=true&encoding=hex&key=00");
-        this.#fresh(this.verifier.check(json.proof), 0);
+        this.#saw(this.verifier.check(json.proof));
       };
       await this.#members.several(convincing, prove, convincing);
       return this.#seen.height;
@@ -391,25 +469,46 @@ export class Client {
   }
 
   /**
-   * Those of `keys` that are in a forgettable space. Call `#present` first: a proof from before a
-   * space was made is a true one too.
+   * Returns the forgettable spaces that contain any of `keys`. Call `#present` first, because a
+   * proof from before a space was created is valid too. The result is never cached, because a space
+   * can be removed and created again with other rules.
    * @param {Uint8Array[]} keys
    */
   async #forgettable(keys) {
-    if (this.verifier.genesis.application !== "records") return [];
-    const spaceOf = (/** @type {Uint8Array} */ key) =>
-      [...this.#spaces.values()].find(({ prefix }) => startsWith(key, prefix));
-    const unknown = keys.filter((key) => !spaceOf(key));
-    if (unknown.length > 0) {
-      let shared = unknown[0];
-      for (const key of unknown) while (!startsWith(key, shared)) shared = shared.subarray(0, -1);
-      for await (const { spaces } of this.spaces(shared, { limit: 1000 })) {
-        // A copy, so that the proof is not kept with it.
-        for (const it of spaces)
-          this.#spaces.set(hex(it.prefix), { ...it, prefix: it.prefix.slice() });
-      }
+    if (this.verifier.genesis.application !== "records" || keys.length === 0) return [];
+    let shared = keys[0];
+    for (const key of keys) while (!startsWith(key, shared)) shared = shared.subarray(0, -1);
+    const found = [];
+    for await (const { spaces } of this.spaces(shared, { limit: 1000 })) {
+      const forgettable = spaces.filter((space) => space.forgettable);
+      found.push(
+        ...forgettable.filter(({ prefix }) => keys.some((key) => startsWith(key, prefix))),
+      );
     }
-    return keys.filter((key) => spaceOf(key)?.forgettable);
+    return found;
+  }
+
+  /**
+   * Throws if `operation` has a plain value for a forgettable space. The ledger would reject it
+   * too, but only after storing it in a block.
+   * @param {Uint8Array} operation
+   */
+  async #keepOutPlainValues(operation) {
+    if ((await this.#forgettable(operations.plainKeys(operation))).length > 0) {
+      const message = "a plain value for a forgettable space; nothing was sent";
+      throw new LedgerError("forgettable", message, "Take putForgettable.");
+    }
+  }
+
+  /**
+   * Returns whether members still need the value behind `digest`, which they do not after it has
+   * been forgotten or has dropped out of the history.
+   * @param {Data} key @param {Uint8Array} digest
+   */
+  async #isWanted(key, digest) {
+    const page = await this.#page({ name: "history", key: bytes(key), from: null, limit: 1000 });
+    const found = page.entries.find(({ value }) => value && same(value, digest));
+    return found ? found.state === "present" : page.next !== null;
   }
 
   #ownKey() {
@@ -439,6 +538,17 @@ function lookingBack(query, { height, time }) {
     return { ...query, since: then(query.since), until: then(query.until) };
   // Versions do not move.
   return query;
+}
+
+/** Decodes the result of `sign`. @param {Uint8Array} signed */
+function readSigned(signed) {
+  if (!(signed instanceof Uint8Array))
+    throw new TypeError("send takes the bytes that sign returns");
+  const reader = new Reader(signed);
+  const [client, group] = [reader.digest(), new Reader(reader.part(64))];
+  const [count, sequence] = [group.uint(64), group.big(), group.big()];
+  if (count !== 1) throw new RangeError("send takes what sign gave: one transaction");
+  return { client, sequence, operation: group.part(64) };
 }
 
 function behind() {

@@ -1,8 +1,23 @@
 // What is thrown, beside the `TypeError` and `RangeError` of a wrong argument.
 
+/**
+ * Returns `text` with line breaks, terminal escapes and bidirectional controls written as `\u{…}`,
+ * so that text from other people cannot forge or reorder what a terminal shows.
+ * @param {unknown} text
+ */
+export function printable(text) {
+  const escape = (/** @type {string} */ it) => `\\u{${it.codePointAt(0)?.toString(16)}}`;
+  return String(text).replace(/[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}]/gu, escape);
+}
+
 /** A proof, or a genesis document, is not what it says it is. Whoever gave it is at fault. */
 export class ProofError extends Error {
   name = "ProofError";
+
+  /** @param {string} [message] @param {ErrorOptions} [options] */
+  constructor(message = "", options) {
+    super(printable(message), options);
+  }
 }
 
 /** The ledger said no, or no member answered. */
@@ -25,9 +40,9 @@ export class LedgerError extends Error {
    * @param {ErrorOptions} [options]
    */
   constructor(code, message, help, options) {
-    super(message, options);
-    this.code = code;
-    this.help = help;
+    super(printable(message), options);
+    this.code = printable(code);
+    this.help = help && printable(help);
   }
 }
 

@@ -1,10 +1,11 @@
 // Follows the executed transactions of a ledger, at whichever member has them.
 //
 // Source: docs/use/http.md, "Events"; the EventSource section of the HTML standard.
-// Holds: sequences ascend, and without a filter none is left out. Events carry no proof.
+// Holds: sequences ascend, and without a filter none is left out. Every event is verified
+// before it is delivered (receipts.js).
 
 import { bytes, hex, parseExactly } from "./bytes.js";
-import { LedgerError } from "./errors.js";
+import { LedgerError, need, ProofError } from "./errors.js";
 import { backoffMs, isRefusal, pause, refusalOf, textOf, unreachable } from "./members.js";
 
 /**
@@ -35,10 +36,12 @@ const EVENT_LENGTH_MAX = 16 << 20;
 const PASSED_MAX = 1 << 20;
 
 /**
- * Goes on until `signal`, or until every member refuses, as when the events are pruned.
- * @param {URL[]} urls @param {Following} following @returns {AsyncGenerator<Event>}
+ * Goes on until `signal`, or until every member refuses, as when the events are pruned. Throws a
+ * `ProofError` if every member has failed since the last progress, and one of them lied.
+ * @param {URL[]} urls @param {import("./receipts.js").EventVerifier} verifier
+ * @param {Following} following @returns {AsyncGenerator<Event>}
  */
-export async function* follow(urls, { from = 0, prefix, signer, signal }) {
+export async function* follow(urls, verifier, { from = 0, prefix, signer, signal }) {
   const filter = new URLSearchParams(signer === undefined ? {} : { signer });
   if (prefix?.length) {
     filter.set("prefix", hex(bytes(prefix)));
@@ -46,57 +49,96 @@ export async function* follow(urls, { from = 0, prefix, signer, signal }) {
   }
   const isWhole = String(filter) === "";
   let [next, failures, refusals] = [from, 0, 0];
+  /** The last lie since the stream made progress. @type {ProofError | undefined} */
+  let lie;
+  const advance = (/** @type {number} */ to) => {
+    [next, failures, refusals, lie] = [to, 0, 0, undefined];
+  };
   for (let turn = 0; !signal?.aborted; turn++) {
-    const url = new URL(`v1/events?from=${next}`, urls[turn % urls.length]);
+    const member = urls[turn % urls.length];
+    const url = new URL(`v1/events?from=${next}`, member);
     for (const [name, value] of filter) url.searchParams.set(name, value);
-    let wishedMs = 0;
+    let [wishedMs, isIdle] = [0, false];
     try {
-      for await (const fields of messages(url, signal)) {
-        if (fields.event === "error") throw refusalOf(503, fields.data);
-        if (fields.data) {
-          const event = eventOf(url, fields.data);
-          if (event.sequence !== next) break;
-          [next, failures, refusals] = [event.sequence + 1, 0, 0];
+      await verifier.checkChain(member, OPENING_MS);
+      for await (const batch of messages(url, signal)) {
+        const { claims, due } = claimsIn(batch, next, isWhole);
+        for await (const event of verifier.verify(member, claims)) {
+          advance(event.sequence + 1);
           yield event;
           if (signal?.aborted) return;
-        } else if (!fields.retry) {
-          if ("id" in fields) {
-            // An id alone is the last of the events that the filter passed over.
-            const passed = /^\d+$/.test(fields.id) ? Number(fields.id) + 1 - next : 0;
-            if (isWhole || passed < 1 || passed > PASSED_MAX) break;
-            next += passed;
-          }
-          [failures, refusals] = [0, 0];
+        }
+        if (next < due) {
+          await verifier.verifyExists(member, due - 1);
+          advance(due);
+        }
+        const ending = batch.find((fields) => fields.event === "error");
+        if (ending) throw refusalOf(503, ending.data);
+        if (batch.some((fields) => "" in fields)) {
+          advance(next);
           // An idle member may be one that is cut off from the others.
-          if (urls.length > 1 && "" in fields) break;
+          isIdle = urls.length > 1;
+          if (isIdle) break;
         }
       }
     } catch (error) {
-      if (!(error instanceof LedgerError)) throw error;
+      if (signal?.aborted) return;
+      if (error instanceof ProofError) lie = error;
+      else if (!(error instanceof LedgerError)) throw error;
       refusals = isRefusal(error) ? refusals + 1 : 0;
       if (refusals >= urls.length) throw error;
-      wishedMs = urls.length === 1 ? error.retryAfterMs : 0;
+      wishedMs = urls.length === 1 && error instanceof LedgerError ? error.retryAfterMs : 0;
     }
-    await pause(backoffMs(Math.floor(failures++ / urls.length), wishedMs), signal);
-  }
-}
-
-/** @param {URL} url @param {string} data @returns {Event} */
-function eventOf(url, data) {
-  try {
-    const { sequence, height, time, client, signer, operation, result, ...rest } =
-      parseExactly(data);
-    if (!Number.isSafeInteger(sequence)) throw new TypeError("an event without a sequence");
-    const clientSequence = BigInt(rest.client_sequence);
-    return { sequence, height, time, client, clientSequence, signer, operation, result };
-  } catch (cause) {
-    throw unreachable(url, cause);
+    const round = Math.floor(failures / urls.length);
+    if (!isIdle) failures++;
+    if (lie && failures >= urls.length) throw lie;
+    await pause(backoffMs(round, wishedMs), signal);
   }
 }
 
 /**
- * The messages of one stream, as their fields; a comment is the field without a name.
- * @param {URL} url @param {AbortSignal} [signal] @returns {AsyncGenerator<Record<string, string>>}
+ * Returns the events that `batch` claims, and the sequence that is due after it.
+ * @param {Record<string, string>[]} batch @param {number} next @param {boolean} isWhole
+ */
+function claimsIn(batch, next, isWhole) {
+  const claims = [];
+  let due = next;
+  for (const fields of batch) {
+    if (fields.event === "error") break;
+    if (fields.data) {
+      const claim = eventOf(fields.data);
+      need(claim.sequence === due, `the member left out event ${due}`);
+      claims.push(claim);
+      due++;
+    } else if ("id" in fields) {
+      // An id alone is the last of the events that the filter passed over.
+      const passed = /^\d+$/.test(fields.id) ? Number(fields.id) + 1 - due : 0;
+      need(!isWhole && passed >= 1 && passed <= PASSED_MAX, `the member left out event ${due}`);
+      due += passed;
+    }
+  }
+  return { claims, due };
+}
+
+/** @param {string} data @returns {Event} */
+function eventOf(data) {
+  try {
+    const { sequence, height, time, client, signer, operation, result, ...rest } =
+      parseExactly(data);
+    if (!Number.isSafeInteger(height)) throw new TypeError("its height is not a number");
+    if (typeof (signer ?? "") !== "string") throw new TypeError("its signer is not a string");
+    const clientSequence = BigInt(rest.client_sequence);
+    return { sequence, height, time, client, clientSequence, signer, operation, result };
+  } catch (cause) {
+    throw new ProofError(`an event is malformed: ${/** @type {Error} */ (cause).message}`);
+  }
+}
+
+/**
+ * The messages of one stream, as their fields; a comment is the field without a name. Messages that
+ * arrive together are yielded together, so that one proof can cover all of them.
+ * @param {URL} url @param {AbortSignal} [signal]
+ * @returns {AsyncGenerator<Record<string, string>[]>}
  */
 async function* messages(url, signal) {
   const stream = new AbortController();
@@ -120,15 +162,22 @@ async function* messages(url, signal) {
       throw refusalOf(response.status, await within(OPENING_MS, textOf(response)));
     }
     const [reader, decoder] = [response.body.getReader(), new TextDecoder()];
-    for (let held = ""; held.length <= EVENT_LENGTH_MAX; ) {
-      const { done, value } = await within(SILENCE_MS, reader.read());
+    // Only a whole message is a sign of life, or a member could stall a reader with single bytes.
+    let deadline = performance.now() + SILENCE_MS;
+    for (let held = ""; held.length <= EVENT_LENGTH_MAX && performance.now() < deadline; ) {
+      const { done, value } = await within(deadline - performance.now(), reader.read());
       if (done) return;
       const whole = (held + decoder.decode(value, { stream: true })).split("\n\n");
       held = whole.pop() ?? "";
-      for (const message of whole) {
-        const lines = message.split("\n").map((line) => /^([^:]*):? ?(.*)$/s.exec(line) ?? []);
-        yield Object.fromEntries(lines.map(([, name, text]) => [name, text]));
-      }
+      const all = whole.map((message) => {
+        const lines = message.split("\n").filter(Boolean);
+        const fields = lines.map((line) => /^([^:]*):? ?(.*)$/s.exec(line) ?? []);
+        return Object.fromEntries(fields.map(([, name, text]) => [name, text]));
+      });
+      const batch = all.filter((fields) => fields.data || "id" in fields || "" in fields);
+      if (batch.length === 0) continue;
+      yield batch;
+      deadline = performance.now() + SILENCE_MS;
     }
   } finally {
     signal?.removeEventListener("abort", end);

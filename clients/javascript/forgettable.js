@@ -3,8 +3,9 @@
 // Source: docs/use/forgetting.md. Holds: bytes are given out only where they lead to the salted
 // digest that the ledger holds.
 
-import { bytes, hex, join, same, unhex } from "./bytes.js";
+import { bytes, hex, join, part, same, unhex } from "./bytes.js";
 import { LedgerError, need } from "./errors.js";
+import { hash } from "./hashes.js";
 import { backoffMs, isRefusal, pause, request } from "./members.js";
 import { digestIn, standIn } from "./operations.js";
 
@@ -13,6 +14,18 @@ const GRACE_MS = 2000;
 
 /** @param {Uint8Array} key */
 const pathOf = (key) => `v1/forgettable?encoding=hex&key=${hex(key)}`;
+
+/**
+ * Derives a salt from the writer's secret key, so that repeating a write yields the same digest.
+ * The Rust and Python clients derive the same salt.
+ * @param {import("./key.js").Key} signer @param {string} chain @param {string} id
+ * @param {import("./bytes.js").Data} key @param {import("./bytes.js").Data} value
+ */
+export async function deriveSalt(signer, chain, id, key, value) {
+  const seed = unhex((await signer.toText()).trim().slice(-64));
+  const parts = [id, key, value].map((field) => part(field, 64));
+  return hash("operation", bytes("salt\0"), seed, unhex(chain), ...parts);
+}
 
 /**
  * Gives a value to every member, and says how many have it: `needed` at least.

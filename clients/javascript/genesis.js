@@ -19,6 +19,7 @@ import { hash, sha256 } from "./hashes.js";
  * @property {string} name
  * @property {string} application
  * @property {number} expiryBlocksMax
+ * @property {number} transactionBytesMax
  * @property {{name: string, identity: string, key: string | null}[]} founders
  * @property {Link} block The block at height 0.
  */
@@ -76,6 +77,7 @@ export function readGenesis(json) {
     name: document.name,
     application: parameters.application,
     expiryBlocksMax: parameters.expiry_blocks_max,
+    transactionBytesMax: parameters.transaction_bytes_max,
     founders: document.founders.map((/** @type {any} */ { name, identity, consensus }) => {
       return { name, identity, key: consensus ? consensus.key : null };
     }),

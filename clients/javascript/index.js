@@ -2,6 +2,6 @@
 
 export { hex, text, unhex } from "./bytes.js";
 export { Client } from "./client.js";
-export { LedgerError, ProofError } from "./errors.js";
+export { LedgerError, printable, ProofError } from "./errors.js";
 export { Key } from "./key.js";
 export { Verifier } from "./proofs.js";

@@ -2,6 +2,7 @@
 //
 // Source: Web Cryptography, Ed25519; RFC 8410 for the form in which it takes a seed.
 
+import { checkNoSurplus } from "./arguments.js";
 import { hex, join, unhex } from "./bytes.js";
 
 /** What stands before a seed in PKCS #8. */
@@ -30,13 +31,15 @@ export class Key {
   }
 
   /** A new key; `toText` keeps it. */
-  static async generate() {
+  static async generate(...surplus) {
+    checkNoSurplus("Key.generate()", surplus);
     const seed = await randomBytes(32);
     return Key.fromText(`${HEAD}\nsecret ${hex(seed)}\n`);
   }
 
   /** The key of a file `NAME.key`, as the command line keeps them. @param {string} file */
-  static async fromText(file) {
+  static async fromText(file, ...surplus) {
+    checkNoSurplus("Key.fromText(text)", surplus);
     const [, digits] = new RegExp(`^${HEAD}\\s+secret ([0-9a-f]{64})\\s*$`).exec(file) ?? [];
     if (!digits) throw new TypeError(`the text of a key file begins with "${HEAD}"`);
     const { subtle } = await platform();

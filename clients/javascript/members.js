@@ -74,7 +74,7 @@ export async function textOf(response) {
 export function refusalOf(status, body) {
   let said;
   try {
-    said = JSON.parse(body);
+    said = parseExactly(body);
   } catch {
     // A proxy's own page.
   }
@@ -128,6 +128,16 @@ export class Members {
       throw new TypeError("name at least one member, each as http://HOST:PORT or https://…");
     }
     this.timeoutMs = timeoutMs;
+  }
+
+  /** Returns the addresses in the order in which they should be asked. */
+  inOrder() {
+    return [...this.urls.slice(this.#first), ...this.urls.slice(0, this.#first)];
+  }
+
+  /** Asks this member first from now on. @param {URL} url */
+  prefer(url) {
+    this.#first = this.urls.indexOf(url);
   }
 
   /**

@@ -3,6 +3,7 @@
 // Source: docs/reference/formats.md, "Key-value machine"; docs/reference/records.md.
 // Holds: what is written is within the bounds of keys and values, and reads back the same.
 
+import { checkOptions } from "./arguments.js";
 import { bytes, compare, hex, join, part, Reader, text, uint } from "./bytes.js";
 import { need, ProofError } from "./errors.js";
 import { hash } from "./hashes.js";
@@ -29,9 +30,13 @@ import { hash } from "./hashes.js";
 /** @typedef {{if?: Condition[], do: Change[]}} Transaction */
 
 const [PUT, GET, DELETE, CAS, RAW] = [1, 2, 3, 4, 5];
-const [TRANSACT, CREATE_SPACE, CHANGE_SPACE, FORGET] = [0x10, 0x11, 0x12, 0x13];
+const [TRANSACT, CREATE_SPACE, CHANGE_SPACE, FORGET, REMOVE_SPACE] = [0x10, 0x11, 0x12, 0x13, 0x14];
 const KEY_BYTES_MAX = 1024;
 const VALUE_BYTES_MAX = 131072;
+/** The bytes that a put needs in addition to its key and value: a tag and two lengths. */
+export const PUT_OVERHEAD_BYTES = 9;
+/** The other properties of an entry that was read, which may be passed as a condition or change. */
+const ENTRY_PROPERTIES = ["state", "version", "height", "time", "client", "signer"];
 /** @type {Mode[]} */
 const MODES = ["change", "grow", "once"];
 const CODES = `done absent mismatch full malformed raw denied fixed unmet occupied needs_vote
@@ -59,9 +64,22 @@ export function keyPart(key) {
 function valuePart(value) {
   const { length } = bytes(value);
   if (length > VALUE_BYTES_MAX) {
-    throw new RangeError(`a value has at most ${VALUE_BYTES_MAX} bytes, not ${length}`);
+    const room = VALUE_BYTES_MAX - PUT_OVERHEAD_BYTES;
+    throw new RangeError(
+      `a value of ${length} bytes is too long: with the default transaction_bytes_max, ` +
+        `the key and the value of a put can have ${room} bytes together`,
+    );
   }
   return part(value);
+}
+
+/** Throws if members would not accept a forgettable value. @param {Data} key @param {Data} value */
+export function checkForgettable(key, value) {
+  keyPart(key);
+  const { length } = bytes(value);
+  if (length > VALUE_BYTES_MAX) {
+    throw new RangeError(`a forgettable value has at most ${VALUE_BYTES_MAX} bytes, not ${length}`);
+  }
 }
 
 /** @type {(value: Data | null) => ArrayLike<number>} */
@@ -85,10 +103,26 @@ function writersPart(names) {
   return join([uint(8, sorted.length), ...sorted.map((name) => part(name))]);
 }
 
-/** A misspelt rule would leave a space open. @param {object} others */
-function refuseOthers(others) {
-  const [name] = Object.keys(others);
-  if (name) throw new TypeError(`${name} is not known here`);
+/**
+ * Checks a condition or a change of a transaction.
+ * @param {string} what @param {any} step @param {string[]} known
+ */
+function checkStep(what, step, known) {
+  const isEntry = step?.state !== undefined && step.height !== undefined;
+  checkOptions(what, step, isEntry ? [...known, ...ENTRY_PROPERTIES] : known);
+}
+
+/**
+ * Encodes a condition. If it names both a value and a version, it becomes two conditions.
+ * @param {any} condition
+ */
+function conditionParts(condition) {
+  checkStep("a condition", condition, ["key", "value", "version"]);
+  const { key, value, version } = condition;
+  const tests = [];
+  if ("version" in condition) tests.push(join([[2], uint(64, version)]));
+  if (value !== undefined || tests.length === 0) tests.push(valueOrNone(value));
+  return tests.map((test) => join([keyPart(key), test]));
 }
 
 /** @param {Data} key @param {Data} value */
@@ -105,14 +139,18 @@ export const cas = (key, old, value) =>
 export const forget = (key) => join([[FORGET], keyPart(key)]);
 
 /** @param {Transaction} transaction */
-export function transact({ if: conditions = [], do: changes, ...others }) {
-  refuseOthers(others);
-  const test = (/** @type {Condition} */ it) =>
-    "version" in it ? join([[2], uint(64, it.version)]) : valueOrNone(it.value);
+export function transact(transaction) {
+  checkOptions("a transaction", transaction, ["if", "do"]);
+  const { if: conditions = [], do: changes } = transaction;
+  if (!Array.isArray(conditions) || !Array.isArray(changes)) {
+    throw new TypeError("the if and the do of a transaction must be arrays");
+  }
+  for (const change of changes) checkStep("a change", change, ["key", "value"]);
+  const tests = conditions.flatMap(conditionParts);
   return join([
     [TRANSACT],
-    uint(16, conditions.length),
-    ...conditions.flatMap((condition) => [keyPart(condition.key), test(condition)]),
+    uint(16, tests.length),
+    ...tests,
     uint(16, changes.length),
     ...changes.flatMap(({ key, value }) => [keyPart(key), valueOrNone(value)]),
   ]);
@@ -120,15 +158,9 @@ export function transact({ if: conditions = [], do: changes, ...others }) {
 
 /** @param {Data} prefix @param {Rules} rules */
 export function createSpace(prefix, rules) {
-  const {
-    writers,
-    mode = "change",
-    keepVersions = 0,
-    keepSeconds = 0,
-    forgettable,
-    ...others
-  } = rules;
-  refuseOthers(others);
+  const known = ["writers", "mode", "keepVersions", "keepSeconds", "forgettable"];
+  checkOptions("the rules of a space", rules, known);
+  const { writers, mode = "change", keepVersions = 0, keepSeconds = 0, forgettable } = rules;
   const rest = [
     modePart(mode),
     uint(32, keepVersions),
@@ -140,8 +172,9 @@ export function createSpace(prefix, rules) {
 
 /** @param {Data} prefix @param {SpaceChange} change */
 export function changeSpace(prefix, change) {
-  const { owner, addWriters, removeWriters, mode, keepVersions, keepSeconds, ...others } = change;
-  refuseOthers(others);
+  const known = ["owner", "addWriters", "removeWriters", "mode", "keepVersions", "keepSeconds"];
+  checkOptions("the change of a space", change, known);
+  const { owner, addWriters, removeWriters, mode, keepVersions, keepSeconds } = change;
   return join([
     [CHANGE_SPACE],
     keyPart(prefix),
@@ -161,6 +194,7 @@ export function changeSpace(prefix, change) {
  * @param {Data} value
  */
 export function standIn(key, salt, value) {
+  if (!(salt instanceof Uint8Array)) throw new TypeError("a salt is a Uint8Array");
   if (salt.length !== 32) throw new RangeError("a salt has 32 bytes");
   return bytes(MARK + hex(hash("map", [8], keyPart(key), salt, bytes(value))));
 }
@@ -241,6 +275,7 @@ export function readOperation(data) {
       keepSeconds: some(() => reader.uint(32)),
     }),
     [FORGET]: () => ({ name: "forget", key: field() }),
+    [REMOVE_SPACE]: () => ({ name: "remove_space", prefix: field() }),
   };
   try {
     const operation = forms[reader.uint(8)]?.() ?? null;

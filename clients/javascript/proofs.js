@@ -3,10 +3,11 @@
 // Source: docs/reference/formats.md, "Proof files". Holds: what is given out was read from bytes
 // that the certificate binds; whatever is wrong with a file is a `ProofError`.
 
-import { bytes, hex, Reader, same, timeOf, uint, unhex } from "./bytes.js";
+import { checkNoSurplus } from "./arguments.js";
+import { bytes, hex, parseExactly, Reader, same, timeOf, uint, unhex } from "./bytes.js";
 import { isSigned } from "./ed25519.js";
 import { need, ProofError } from "./errors.js";
-import { readGenesis, statement } from "./genesis.js";
+import { headerDigest, readGenesis, statement } from "./genesis.js";
 import { hash } from "./hashes.js";
 import { codeName, hasKeys } from "./operations.js";
 import { writeQuery } from "./queries.js";
@@ -26,7 +27,10 @@ import { certifiers, foundingView, nextView } from "./views.js";
  * @property {string[]} signers The names of the members who certified it.
  * @property {number} seats How many could have.
  */
-/** @typedef {{certified: Certified, proof: string}} Proved `proof` is the text of its file. */
+/**
+ * @typedef {{certified: Certified, proof: string, stale?: string}} Proved `proof` is the text of
+ *   its file. A read that may be out of date has `stale`, which says how old it is.
+ */
 /**
  * @typedef {Proved & {kind: "transaction", client: string, clientSequence: bigint, sequence:
  *   number, height: number, operation: Uint8Array, code: number, codeName: string, result:
@@ -39,6 +43,8 @@ const [TRANSACTION, STATE] = ["consortium transaction 1", "consortium state 1"];
 const PROOF_BYTES_MAX = 64 << 20;
 /** Steps that are remembered as checked, at most; when full, they are checked anew. */
 const STEPS_MAX = 65536;
+/** The most certificates that are remembered as valid. A full cache is emptied. */
+const CERTIFICATES_MAX = 32;
 
 /** Checks the proofs of one ledger. */
 export class Verifier {
@@ -53,12 +59,15 @@ export class Verifier {
    * @type {import("./genesis.js").Link[]}
    */
   #ends = [];
+  /** The signers of certificates that were found valid. @type {Map<string, string[]>} */
+  #signers = new Map();
 
   /**
    * @param {string | Uint8Array} genesis The content of `genesis.json`.
    * @param {string} [chain] The digest that it must have, where it came from somebody else.
    */
-  constructor(genesis, chain) {
+  constructor(genesis, chain, ...surplus) {
+    checkNoSurplus("new Verifier(genesis, chain)", surplus);
     const json = new TextDecoder().decode(bytes(genesis));
     /** What the document says. */
     this.genesis = refusing("no genesis document", () => readGenesis(json));
@@ -72,24 +81,12 @@ export class Verifier {
    * about what you asked, or take the three methods below.
    * @param {Proof} proof @returns {ProvedTransaction | ProvedValue | ProvedPage}
    */
-  check(proof) {
+  check(proof, ...surplus) {
+    checkNoSurplus("check(proof)", surplus);
     return refusing("no proof", () => {
       const file = fileOf(proof);
       const { header, certificate, views = [], ...rest } = JSON.parse(file);
-      need(header.chain === this.genesis.chain, "a proof of another ledger");
-      need(views.length === header.view, "steps to another view");
-      const view = this.walk(views);
-      const end = this.#ends.at(view.number);
-      need(!end || header.height <= end.height, "a block above the end of its view");
-      const certified = {
-        height: header.height,
-        time: timeOf(header.timestamp_us),
-        digest: certificate.ballot.digest,
-        view: view.number,
-        sequence: header.receipts.size,
-        signers: certifiers(view, header, certificate),
-        seats: view.seats.length,
-      };
+      const certified = this.certified(header, certificate, views);
       const { application } = this.genesis;
       const shown = rest.proof === STATE ? stateIn : transactionIn;
       return { ...shown(rest, header, application), certified, proof: file };
@@ -97,7 +94,8 @@ export class Verifier {
   }
 
   /** @param {Proof} proof @param {string} client @param {bigint} clientSequence */
-  transaction(proof, client, clientSequence) {
+  transaction(proof, client, clientSequence, ...surplus) {
+    checkNoSurplus("transaction(proof, client, clientSequence)", surplus);
     const proved = this.check(proof);
     need(proved.kind === "transaction", "a proof of something else than a transaction");
     const isThat = proved.client === client && proved.clientSequence === clientSequence;
@@ -106,18 +104,49 @@ export class Verifier {
   }
 
   /** @param {Proof} proof @param {import("./bytes.js").Data} key */
-  value(proof, key) {
+  value(proof, key, ...surplus) {
+    checkNoSurplus("value(proof, key)", surplus);
     const proved = this.check(proof);
     need(proved.kind === "value" && same(proved.key, bytes(key)), "a proof of another key");
     return proved;
   }
 
   /** @param {Proof} proof @param {import("./queries.js").Query} query */
-  page(proof, query) {
+  page(proof, query, ...surplus) {
+    checkNoSurplus("page(proof, query)", surplus);
     const proved = this.check(proof);
     need(proved.kind === "page", "a proof of something else than a page");
     need(same(writeQuery(proved.query), writeQuery(query)), "the answer to another question");
     return proved;
+  }
+
+  /**
+   * Verifies that a quorum of the view that `views` lead to has certified `header`.
+   * @param {import("./genesis.js").Header} header
+   * @param {import("./views.js").Certificate} certificate
+   * @param {string[]} views
+   * @returns {Certified}
+   */
+  certified(header, certificate, views) {
+    need(header.chain === this.genesis.chain, "a proof of another ledger");
+    need(views.length === header.view, "steps to another view");
+    const view = this.walk(views);
+    const end = this.#ends.at(view.number);
+    need(!end || header.height <= end.height, "a block above the end of its view");
+    // Responses from the same block carry the same certificate, and signatures are slow to check.
+    const name = JSON.stringify([headerDigest(header), view.opened, certificate]);
+    const signers = this.#signers.get(name) ?? certifiers(view, header, certificate);
+    if (this.#signers.size >= CERTIFICATES_MAX) this.#signers.clear();
+    this.#signers.set(name, signers);
+    return {
+      height: header.height,
+      time: timeOf(header.timestamp_us),
+      digest: certificate.ballot.digest,
+      view: view.number,
+      sequence: header.receipts.size,
+      signers: [...signers],
+      seats: view.seats.length,
+    };
   }
 
   /**
@@ -149,7 +178,7 @@ function refusing(what, read) {
     return read();
   } catch (cause) {
     if (cause instanceof ProofError) throw cause;
-    throw new ProofError(`${what}: ${/** @type {Error} */ (cause).message}`, { cause });
+    throw new ProofError(`${what}: ${/** @type {Error} */ (cause).message}`);
   }
 }
 
@@ -157,7 +186,7 @@ function refusing(what, read) {
 function fileOf(given) {
   const isFile = typeof given === "string";
   need(!isFile || given.length <= PROOF_BYTES_MAX, "a file that is too long");
-  const proof = isFile ? JSON.parse(given) : given;
+  const proof = isFile ? parseExactly(given) : given;
   need([TRANSACTION, STATE].includes(proof.proof), "a proof of a kind that is not known here");
   /** @type {(from: any, names: string) => any} */
   const pick = (from, names) => Object.fromEntries(names.split(" ").map((it) => [it, from[it]]));

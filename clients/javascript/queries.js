@@ -22,22 +22,26 @@ import { keyPart } from "./operations.js";
 const NAMES = /** @type {const} */ (["record", "list", "history", "diff", "spaces"]);
 const FIRST = 0x20;
 const LIMIT_MAX = 1000;
-const TIME =
-  /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(?:(:\d\d)(?:\.(\d{1,6}))?)?(Z|[+-]\d\d:\d\d)?)?$/;
+/** ISO 8601, also with the spaces and short offsets that `psql` and `date --rfc-3339` print. */
+const TIME = new RegExp(
+  String.raw`^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(?:(:\d\d)(?:[.,](\d{1,9}))?)?` +
+    String.raw` ?(?:Z|UTC|GMT|([+-]\d\d)(?::?(\d\d))?)?)?$`,
+);
 
 /** A time without an offset is UTC. @param {When | undefined} when @returns {Moment} */
 export function momentOf(when) {
   if (when === undefined) return null;
   if (typeof when === "number") return { height: when };
   const written = when instanceof Date ? when.toISOString() : when;
-  const [, day, minute = "00:00", second = ":00", fraction = "", zone = "Z"] =
+  const [, day, minute = "00:00", second = ":00", fraction = "", hours = "+00", minutes = "00"] =
     TIME.exec(written) ?? [];
+  const zone = `${hours}:${minutes}`;
   const milliseconds = Date.parse(`${day}T${minute}${second}${zone}`);
   // `Date` takes the 30th of February for a day in March.
   if (!(milliseconds >= 0) || !new Date(day).toISOString().startsWith(day)) {
     throw new RangeError("give a height as a number, or a time such as 2026-12-25T18:30:00Z");
   }
-  return { microseconds: 1000 * milliseconds + Number(fraction.padEnd(6, "0")) };
+  return { microseconds: 1000 * milliseconds + Number(fraction.padEnd(6, "0").slice(0, 6)) };
 }
 
 /** @param {Query} query */

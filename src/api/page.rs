@@ -36,8 +36,9 @@ const FILES: &[(&str, &str)] = files! {
         "page.css" "app.js" "blocks.js" "dom.js" "entries.js" "member.js" "overview.js"
         "places.js" "search.js" "shown.js" "transaction.js" "trust.js";
     "../../clients/javascript/":
-        "bytes.js" "ed25519.js" "errors.js" "forgettable.js" "genesis.js" "hashes.js"
-        "members.js" "operations.js" "proofs.js" "queries.js" "records.js" "trees.js" "views.js";
+        "arguments.js" "bytes.js" "ed25519.js" "errors.js" "forgettable.js" "freshness.js"
+        "genesis.js" "hashes.js" "members.js" "operations.js" "proofs.js" "queries.js" "records.js"
+        "trees.js" "views.js";
 };
 
 /// The one script inside [`INDEX`], which finds the others, is allowed by its digest.

@@ -5,7 +5,7 @@
 
 import { block, blocks } from "./blocks.js";
 import { text } from "./bytes.js";
-import { asking, button, el, facts, heading, link, nodes, note } from "./dom.js";
+import { asking, button, el, facts, heading, inert, link, nodes, note } from "./dom.js";
 import { key, keys, spaces } from "./entries.js";
 import { LedgerError, ProofError } from "./errors.js";
 import { Member } from "./member.js";
@@ -89,7 +89,7 @@ async function show(takesFocus) {
     item.ariaCurrent = item.getAttribute("href") === to(place.view) ? "page" : null;
   }
   const field = /** @type {HTMLInputElement} */ (document.getElementById("search"));
-  field.value = (place.view === "search" && text(place.subject)) || "";
+  field.value = inert((place.view === "search" && text(place.subject)) || "");
   main.ariaBusy = "true";
   for (let isFirst = true; !signal.aborted; isFirst = false) {
     const { content, goesOn } = await look(place, signal).catch(trouble);

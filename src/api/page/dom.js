@@ -6,9 +6,19 @@
 /** @typedef {Child | Child[] | Child[][]} Content */
 /** @typedef {"good" | "open" | "bad" | "plain"} Tone */
 
+/**
+ * Replaces control characters, other than line feeds and tabs, and bidirectional controls. This is
+ * the last line of defence for any string from a member that did not go through `words`.
+ * @param {unknown} written
+ */
+export function inert(written) {
+  return String(written).replace(/(?![\n\t])[\p{Cc}\p{Bidi_Control}]/gu, "\uFFFD");
+}
+
 /** @param {Content[]} content */
 export function nodes(content) {
-  return /** @type {(Node | string)[]} */ (content.flat(9).filter(Boolean));
+  const present = content.flat(9).filter(Boolean);
+  return present.map((child) => (child instanceof Node ? child : inert(child)));
 }
 
 /**
@@ -17,7 +27,7 @@ export function nodes(content) {
  */
 export function el(tag, attributes, ...content) {
   const element = document.createElement(tag);
-  for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, value);
+  for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, inert(value));
   for (const node of nodes(content)) element.append(node);
   return element;
 }

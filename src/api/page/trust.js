@@ -4,6 +4,7 @@
 // member or an address; "Checked" is said here and nowhere else.
 
 import { asking, button, el, link, note, remark } from "./dom.js";
+import { hasQuorum, NO_QUORUM, staleness } from "./freshness.js";
 import { BASE } from "./member.js";
 import { to } from "./places.js";
 import { blockLink, listed, short, time } from "./shown.js";
@@ -73,7 +74,7 @@ export function trustBar(changed) {
  * @param {import("./member.js").Member} member @param {import("./proofs.js").Proved} proved
  * @param {string} file
  */
-export function verdict({ genesis }, { certified, proof }, file) {
+export function verdict({ genesis, status }, { certified, proof }, file) {
   const { signers, seats, height } = certified;
   const who = signers.length <= 7 && [" (", listed(signers), ")"].flat(2);
   const how = [`${signers.length} of ${seats} members`, who, " certified this in block "];
@@ -88,7 +89,12 @@ export function verdict({ genesis }, { certified, proof }, file) {
     el("a", { href, download: `${file}-${height}.proof.json` }).click();
     setTimeout(() => URL.revokeObjectURL(href), 60000);
   });
-  return el("div", { class: `verdict note row ${isChecked ? "good" : "plain"}` }, said, save);
+  const isStale = !hasQuorum(status);
+  if (isStale) {
+    said.append(el("br", {}), el("strong", {}, "Warning:"), ` ${staleness(certified, NO_QUORUM)}.`);
+  }
+  const tone = isStale ? "open" : isChecked ? "good" : "plain";
+  return el("div", { class: `verdict note row ${tone}` }, said, save);
 }
 
 /** Stands below what has no proof. @param {string} what */

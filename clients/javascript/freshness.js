@@ -1,0 +1,169 @@
+// Chooses the newest of several members' verified responses.
+//
+// A proof shows that a value was in the ledger at some height, but not that it is still there. A
+// member that is faulty or cut off can therefore serve an old value with a valid proof. Among f + 1
+// members at least one is correct, so a read asks that many and takes the greatest height. If fewer
+// respond, the read still succeeds, but says how old its result is.
+
+import { LedgerError, ProofError } from "./errors.js";
+import { backoffMs, isRefusal, pause, request, unreachable } from "./members.js";
+import { faultsOf } from "./views.js";
+
+/** @import { Ask, Members } from "./members.js" */
+/** @import { Certified, Proved } from "./proofs.js" */
+
+/** The time that slow members get in the first round, so that a fast liar cannot outrun them. */
+const PATIENCE_MS = 5000;
+/** The silence after which a member is presumed down, if the read can do without it. */
+const GRACE_MS = 350;
+const STATUS_MS = 2000;
+
+/**
+ * Returns the newest response, which is never from below the height `seen.height`. It has the field
+ * `stale`, a sentence for the user, if it may be out of date.
+ * @template {Proved} T
+ * @param {Members} members
+ * @param {{height: number, seats: number}} seen The newest block that the client has verified.
+ * @param {(ask: Ask) => Promise<T>} prove Fetches a member's response and verifies it.
+ * @returns {Promise<T & {stale?: string}>}
+ */
+export async function readNewest(members, seen, prove) {
+  const deadline = performance.now() + members.timeoutMs;
+  const leftMs = () => deadline - performance.now();
+  /** @type {Map<URL, LedgerError | ProofError>} */
+  const failures = new Map();
+  for (let round = 0; ; round++) {
+    const limitMs = Math.min(PATIENCE_MS * 2 ** round, Math.max(leftMs(), GRACE_MS));
+    const { answers, faults } = await askRound(members, seen, prove, limitMs, failures);
+    const [newest] = answers.sort((a, b) => b.proved.certified.height - a.proved.certified.height);
+    if (newest && newest.proved.certified.height >= seen.height) {
+      const why = await doubt(members.urls.length, answers.length, faults, newest.url);
+      return why
+        ? { ...newest.proved, stale: staleness(newest.proved.certified, why) }
+        : newest.proved;
+    }
+    for (const { url, proved } of answers) {
+      const message = `the member is at height ${proved.certified.height}, behind ${seen.height}`;
+      failures.set(url, new LedgerError("behind", message, "Ask another member."));
+    }
+    const errors = [...failures.values()];
+    const lies = errors.filter((error) => error instanceof ProofError);
+    if (lies.length === members.urls.length || (lies.length > 0 && leftMs() <= 0)) throw lies[0];
+    const refusal = answers.length === 0 && errors.find(isRefusal);
+    if (refusal) throw refusal;
+    if (leftMs() <= 0) {
+      const each = [...failures].map(([url, error]) => `${url.host}: ${error.message}`);
+      const message = `no response within ${members.timeoutMs} ms (${each.join("; ")})`;
+      const help = "Check that the members are running, or list more of them.";
+      throw new LedgerError("timed_out", message, help, { cause: new AggregateError(errors) });
+    }
+    const wishes = errors.map((error) => (error instanceof LedgerError ? error.retryAfterMs : 0));
+    await pause(Math.min(backoffMs(round, Math.max(...wishes)), leftMs()));
+  }
+}
+
+/**
+ * Asks f + 1 members at once, and further ones if those fail, lag or are silent.
+ * @template {Proved} T
+ * @param {Members} members @param {{height: number, seats: number}} seen
+ * @param {(ask: Ask) => Promise<T>} prove @param {number} limitMs
+ * @param {Map<URL, LedgerError | ProofError>} failures Receives each member's last failure.
+ */
+async function askRound(members, seen, prove, limitMs, failures) {
+  const [over, unasked, listed] = [new AbortController(), members.inOrder(), members.urls.length];
+  const { signal } = over;
+  /** @type {{url: URL, proved: T}[]} */
+  const answers = [];
+  /** @type {Map<URL, Promise<{url: URL, proved?: T, error?: unknown}>>} */
+  const waiting = new Map();
+  const hedge = pause(GRACE_MS, signal).then(() => "hedge");
+  const ends = [pause(limitMs, signal).then(() => "end")];
+  const start = performance.now();
+  let [faults, isHedging, firstMs] = [faultsOf(Math.max(seen.seats, listed)), false, 0];
+  try {
+    while (waiting.size > 0 || unasked.length > 0) {
+      const missing = Math.min(faults + 1, listed) - answers.length;
+      const isFresh = answers.some(({ proved }) => proved.certified.height >= seen.height);
+      if (isFresh && missing <= 0) break;
+      if (isFresh && answers.length >= listed - faults) {
+        ends.push(pause(Math.max(GRACE_MS, 4 * firstMs), signal).then(() => "end"));
+      }
+      const count = isHedging ? listed : Math.max(missing, 1) - waiting.size;
+      for (const url of unasked.splice(0, count)) {
+        const proving = prove((path) => request(new URL(path, url), { signal }));
+        waiting.set(
+          url,
+          proving.then(
+            (proved) => ({ url, proved }),
+            (error) => ({ url, error }),
+          ),
+        );
+      }
+      const next = await Promise.race([
+        ...waiting.values(),
+        ...ends,
+        ...(isHedging ? [] : [hedge]),
+      ]);
+      if (next === "end") break;
+      if (typeof next === "string") {
+        isHedging = true;
+        continue;
+      }
+      const { url, proved, error } = next;
+      waiting.delete(url);
+      if (proved) {
+        if (answers.length === 0) members.prefer(url);
+        answers.push({ url, proved });
+        failures.delete(url);
+        firstMs ||= performance.now() - start;
+        // The proof may reveal a newer and larger committee.
+        faults = Math.max(faults, faultsOf(proved.certified.seats));
+      } else if (error instanceof LedgerError || error instanceof ProofError) {
+        failures.set(url, error);
+      } else throw error;
+    }
+  } finally {
+    over.abort();
+  }
+  for (const url of waiting.keys()) {
+    if (!failures.has(url)) failures.set(url, unreachable(url, undefined));
+  }
+  return { answers, faults };
+}
+
+/**
+ * Returns the reason why a read may be out of date, or null if there is none.
+ * @param {number} listed @param {number} answered @param {number} faults
+ * @param {URL} url The member that gave the newest response.
+ */
+async function doubt(listed, answered, faults, url) {
+  if (answered > faults) return null;
+  if (listed > faults) {
+    return `only ${answered} of the ${faults + 1} members needed to confirm it responded`;
+  }
+  const asked = request(new URL("v1/status", url), { signal: AbortSignal.timeout(STATUS_MS) });
+  return hasQuorum((await asked.catch(() => null))?.json) ? null : NO_QUORUM;
+}
+
+export const NO_QUORUM = "the member has lost contact with a quorum";
+
+/** Returns whether a member reports that it is in contact with a quorum. @param {any} status */
+export function hasQuorum(status) {
+  const { condition, reachable } = status?.views ?? {};
+  const isCounted = typeof reachable === "number" && typeof status.quorum === "number";
+  return condition === "live" && isCounted && reachable >= status.quorum;
+}
+
+/** Says how old a response is. @param {Certified} certified @param {string} why */
+export function staleness({ height, time }, why) {
+  const age = duration((Date.now() - Date.parse(time)) / 1000);
+  return `this answer may be out of date: it is from block ${height}, made ${age} ago, and ${why}`;
+}
+
+/** Writes a duration in its two largest units, for example `3m 20s`. @param {number} seconds */
+function duration(seconds) {
+  const count = (/** @type {number} */ unit) => Math.floor(Math.max(seconds, 0) / unit);
+  if (count(86400) > 0) return `${count(86400)}d ${count(3600) % 24}h`;
+  if (count(3600) > 0) return `${count(3600)}h ${count(60) % 60}m`;
+  return count(60) > 0 ? `${count(60)}m ${count(1) % 60}s` : `${count(1)}s`;
+}

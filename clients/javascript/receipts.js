@@ -1,0 +1,389 @@
+// Verifies the events that a member streams before the client delivers them.
+//
+// A streamed event is only a claim. Its receipt in the certified receipt log binds its position,
+// its client key, its operation and its result, and the chain of headers binds its time. A few
+// details are in no proof: the signer's name, and the JSON form of an operation that this client
+// cannot decode. Those are compared with other members (witnesses.js).
+//
+// A member of an earlier release has no `/v1/receipts`. Its events are accepted if enough witnesses
+// agree, or else if the transaction's offline proof is valid. There is no unverified mode, so a
+// member gains nothing by pretending to be old.
+
+import { bytes, hex, join, Reader, startsWith, timeOf, uint, unhex } from "./bytes.js";
+import { LedgerError, need, ProofError } from "./errors.js";
+import { headerDigest } from "./genesis.js";
+import { hash, sha256 } from "./hashes.js";
+import { pause, request } from "./members.js";
+import { codeName, hasKeys } from "./operations.js";
+import { renderOperation, renderResult, sameJson } from "./rendering.js";
+import { faultsOf } from "./views.js";
+import { Witnesses } from "./witnesses.js";
+
+/** @import { Event, Following } from "./events.js" */
+/** @import { Header } from "./genesis.js" */
+/**
+ * @typedef {object} Receipt What a proof shows about one executed transaction.
+ * @property {number} sequence
+ * @property {number} height
+ * @property {string} client
+ * @property {bigint} clientSequence
+ * @property {string} outcome The digest of the result.
+ * @property {Uint8Array} operation
+ * @property {string} time
+ */
+
+/** The most events that one request to `/v1/receipts` may name. */
+const CLAIMS_MAX = 256;
+/** How long to wait for a proof. The member itself waits up to 5 s for the block's certificate. */
+const PROOF_MS = 12000;
+/** How long to wait until a member of an earlier release has certified what it streamed. */
+const CERTIFICATE_MS = 5000;
+const RETRY_MS = 100;
+/** The block time for which a confirmed signer name is not compared again. */
+const NAME_MS = 60000;
+/** The most names, and the most headers, that are cached. A full cache is emptied. */
+const CACHE_MAX = 4096;
+/** The result code of an operation that `kv` and `records` cannot decode. */
+const MALFORMED = 4;
+
+/** Verifies the events of one stream. */
+export class EventVerifier {
+  #urls;
+  #verifier;
+  #following;
+  #witnesses;
+  /** The size of the newest committee that has been proved. */
+  #seats;
+  /** The number of events that a certified header has shown to exist. */
+  #size = 0;
+  /** The view chain, as far as it has been verified. @type {string[]} */
+  #steps = [];
+  /** Verified headers by height. @type {Map<number, Header>} */
+  #headers = new Map();
+  /** The last confirmed name of each key. @type {Map<string, {signer: unknown, time: string}>} */
+  #names = new Map();
+
+  /**
+   * @param {URL[]} urls @param {import("./proofs.js").Verifier} verifier @param {number} seats
+   * @param {Following} following
+   */
+  constructor(urls, verifier, seats, following) {
+    this.#urls = urls;
+    this.#verifier = verifier;
+    this.#seats = seats;
+    this.#following = following;
+    this.#witnesses = new Witnesses(urls, verifier.genesis.chain);
+  }
+
+  /** Throws unless the member serves our ledger. @param {URL} url @param {number} limitMs */
+  async checkChain(url, limitMs) {
+    const { chain } = await this.#ask(url, "v1/status", limitMs);
+    if (typeof chain !== "string") throw unproved("the member does not report its chain id");
+    const isOurs = chain === this.#verifier.genesis.chain;
+    need(isOurs, `the member serves another ledger, with chain id ${chain}`);
+  }
+
+  /**
+   * Yields `claims` one by one, and throws at the first that cannot be verified.
+   * @param {URL} url @param {Event[]} claims @returns {AsyncGenerator<Event>}
+   */
+  async *verify(url, claims) {
+    try {
+      for (let rest = claims; rest.length > 0; ) {
+        const sequences = rest.slice(0, CLAIMS_MAX).map(({ sequence }) => sequence);
+        const receipts = await this.#receipts(url, sequences).catch(refusalOnly);
+        if (receipts instanceof LedgerError) {
+          for (const claim of rest) yield await this.#withoutReceipts(url, claim, receipts);
+          return;
+        }
+        for (const [i, receipt] of receipts.entries()) {
+          yield await this.#compare(url, rest[i], receipt);
+        }
+        rest = rest.slice(receipts.length);
+      }
+    } catch (error) {
+      throw asFault(error);
+    }
+  }
+
+  /**
+   * Checks that an event exists, so that a member cannot skip a reader into the future.
+   * @param {URL} url @param {number} sequence
+   */
+  async verifyExists(url, sequence) {
+    const readSize = async () => {
+      const { proof } = await this.#ask(url, "v1/kv?certified=true&encoding=hex&key=00");
+      this.#note(this.#verifier.check(proof).certified);
+      return sequence < this.#size;
+    };
+    try {
+      if (sequence < this.#size) return;
+      const refusal = await this.#receipts(url, [sequence]).catch(refusalOnly);
+      if (!(refusal instanceof LedgerError)) return;
+      if (refusal.code === "unknown_path") {
+        // A member of an earlier release proves its newest header only along with a value.
+        if (!hasKeys(this.#verifier.genesis.application)) return;
+        if (await this.#eventually(readSize)) return;
+      }
+      throw unproved(`the member skipped to event ${sequence}, which it cannot prove`);
+    } catch (error) {
+      throw asFault(error);
+    }
+  }
+
+  /**
+   * Fetches and verifies the receipts of a non-empty prefix of `sequences`.
+   * @param {URL} url @param {number[]} sequences @returns {Promise<Receipt[]>}
+   */
+  async #receipts(url, sequences) {
+    const proof = await this.#ask(url, `v1/receipts?sequences=${ranges(sequences)}`);
+    /** @type {Header[]} */
+    const headers = [...proof.headers];
+    for (const [i, header] of headers.slice(1).entries()) {
+      const isLinked = header.previous === headerDigest(headers[i]);
+      need(isLinked, "the headers of the events are not a chain");
+    }
+    const last = headers[headers.length - 1];
+    const steps = await this.#stepsTo(url, last.view);
+    this.#note(this.#verifier.certified(last, proof.certificate, steps));
+
+    /** @type {Uint8Array[]} */
+    const written = proof.receipts.map((/** @type {string} */ digits) => unhex(digits, 125));
+    const isCounted = written.length > 0 && written.length <= sequences.length;
+    need(isCounted, "the proof has the wrong number of receipts");
+    const leaves = written.map((receipt, i) => {
+      return { place: sequences[i], hash: sha256(join([[0], receipt])) };
+    });
+    const path = proof.path.map((/** @type {string} */ digits) => unhex(digits, 32)).reverse();
+    const { size, root } = last.receipts;
+    const isInLog =
+      sequences[written.length - 1] < size && hex(fold(0, size, leaves, path)) === root;
+    need(isInLog && path.length === 0, "the receipts are not in the certified log");
+
+    const groups = new Map(proof.groups.map(readGroup));
+    const times = new Map(headers.map((header) => [header.height, timeOf(header.timestamp_us)]));
+    return written.map((receipt) => {
+      const reader = new Reader(receipt);
+      need(reader.uint(8) === 1, "a receipt has an unknown format");
+      const [sequence, height] = [reader.uint(64), reader.uint(64)];
+      const [client, clientSequence] = [reader.digest(), reader.big()];
+      const [group, index, outcome] = [reader.digest(), reader.uint(32), reader.digest()];
+      const [operation, time] = [groups.get(group)?.[index], times.get(height)];
+      need(operation && time, `the proof lacks the operation or the block of event ${sequence}`);
+      return { sequence, height, client, clientSequence, outcome, operation, time };
+    });
+  }
+
+  /** Returns the view chain up to `view`. @param {URL} url @param {number} view */
+  async #stepsTo(url, view) {
+    while (this.#steps.length < view) {
+      const { views } = await this.#ask(url, `v1/views?from=${this.#steps.length + 1}`);
+      const steps = this.#steps.concat(views.map((/** @type {any} */ { step }) => step));
+      need(steps.length > this.#steps.length, `the member does not show the steps to view ${view}`);
+      this.#verifier.walk(steps);
+      this.#steps = steps;
+    }
+    return this.#steps.slice(0, view);
+  }
+
+  /** @param {URL} url @param {Event} claim @param {LedgerError} refusal */
+  async #withoutReceipts(url, claim, refusal) {
+    if ((await this.#askWitnesses(url, claim)).isConfirmed) return this.#matching(claim, []);
+    const client = hex(unhex(claim.client, 32));
+    const answer = await this.#eventually(() =>
+      this.#ask(url, `v1/transactions/${client}/${claim.clientSequence}?proof=true`).catch(
+        (error) => {
+          if (error.code !== "not_found") throw error;
+        },
+      ),
+    );
+    const why = `the member cannot prove event ${claim.sequence}`;
+    if (!answer && refusal.code !== "unknown_path") throw unproved(`${why}: ${refusal.message}`);
+    need(answer, `${why}: list more members, or upgrade this one`);
+    const proved = this.#verifier.transaction(answer.proof, client, claim.clientSequence);
+    this.#note(proved.certified);
+    const header = await this.#headerBelow(url, JSON.parse(proved.proof).header, proved.height);
+    const outcome = outcomeDigest(proved.code, proved.result);
+    return this.#compare(url, claim, { ...proved, outcome, time: timeOf(header.timestamp_us) });
+  }
+
+  /**
+   * Follows the hash chain from a certified header down to `height`.
+   * @param {URL} url @param {Header} certified @param {number} height
+   */
+  async #headerBelow(url, certified, height) {
+    let header = certified;
+    while (!this.#headers.has(height) && header.height > height) {
+      const before = await this.#ask(url, `v1/blocks/${header.height - 1}?limit=0`);
+      need(headerDigest(before) === header.previous, "the headers of the events are not a chain");
+      if (this.#headers.size >= CACHE_MAX) this.#headers.clear();
+      this.#headers.set(before.height, before);
+      header = before;
+    }
+    return this.#headers.get(height) ?? header;
+  }
+
+  /**
+   * Returns the event if `claim` says the same as `receipt` and no witness disproves it.
+   * @param {URL} url @param {Event} claim @param {Receipt} receipt
+   */
+  async #compare(url, claim, receipt) {
+    const { application } = this.#verifier.genesis;
+    const differs = `event ${claim.sequence} differs from its proof`;
+    for (const name of /** @type {const} */ (["sequence", "height", "client", "clientSequence"])) {
+      need(claim[name] === receipt[name], differs);
+    }
+    need((claim.time ?? receipt.time) === receipt.time, differs);
+    const { code, code_name: word, value, encoding } = claim.result;
+    const data = encoding === "hex" ? unhex(value) : bytes(value);
+    need(outcomeDigest(code, data) === receipt.outcome, differs);
+    // The names of the ledger's own codes, and of other applications' codes, are not known here.
+    const ourWord = codeName(application, code);
+    const isWordKnown = !ourWord.startsWith("code_");
+    const named = isWordKnown ? { code_name: ourWord } : word && { code_name: word };
+    const result = { code, ...named, ...renderResult(data) };
+
+    const rendered = renderOperation(receipt.operation, application);
+    const isOfLedger = receipt.operation[0] === 0;
+    if (isOfLedger) {
+      need(claim.operation.bytes === hex(receipt.operation), differs);
+      // It may change the name of any key.
+      this.#names.clear();
+    } else if (hasKeys(application)) {
+      const json = rendered && code !== MALFORMED ? rendered.json : hex(receipt.operation);
+      need(sameJson(claim.operation, json), differs);
+    }
+    const isProved = !isOfLedger && hasKeys(application) && (isWordKnown || !word);
+    if (!isProved || !this.#isKnownName(claim, receipt.time)) {
+      const { isConfirmed, isContradicted } = await this.#askWitnesses(url, claim);
+      need(isConfirmed || !isContradicted, `other members contradict event ${claim.sequence}`);
+      if (this.#names.size >= CACHE_MAX) this.#names.clear();
+      if (!isOfLedger) this.#names.set(claim.client, { signer: claim.signer, time: receipt.time });
+    }
+    return this.#matching({ ...claim, time: receipt.time, result }, rendered?.keys ?? []);
+  }
+
+  /** @param {Event} claim @param {string} time */
+  #isKnownName({ client, signer }, time) {
+    const { founders } = this.#verifier.genesis;
+    if (founders.some(({ identity, name }) => identity === client && name === signer)) return true;
+    const known = this.#names.get(client);
+    return known && known.signer === signer && Date.parse(time) - Date.parse(known.time) <= NAME_MS;
+  }
+
+  /**
+   * Returns `event` if it passes the filter. `keys` is empty if they are unknown.
+   * @param {Event} event @param {Uint8Array[]} keys
+   */
+  #matching(event, keys) {
+    const { prefix, signer } = this.#following;
+    const names = [undefined, event.signer, event.signer?.split("/")[0]];
+    const isSigner = names.includes(signer) || signer?.toLowerCase() === event.client;
+    const hasPrefix = keys.length === 0 || keys.some((key) => startsWith(key, bytes(prefix ?? "")));
+    need(isSigner && hasPrefix, `event ${event.sequence} does not match the filter`);
+    return event;
+  }
+
+  /** @param {URL} url @param {Event} claim */
+  #askWitnesses(url, claim) {
+    const needed = Math.max(faultsOf(Math.max(this.#seats, this.#urls.length)), 1);
+    return this.#witnesses.compare(url, claim, needed);
+  }
+
+  /** @param {import("./proofs.js").Certified} certified */
+  #note({ sequence, seats }) {
+    if (sequence < this.#size) return;
+    this.#size = sequence;
+    this.#seats = seats;
+  }
+
+  /**
+   * Repeats `attempt` until its result is truthy or `CERTIFICATE_MS` has passed.
+   * @template T @param {() => Promise<T>} attempt
+   */
+  async #eventually(attempt) {
+    for (const deadline = performance.now() + CERTIFICATE_MS; ; await pause(RETRY_MS)) {
+      const result = await attempt();
+      if (result || performance.now() >= deadline) return result;
+    }
+  }
+
+  /** @param {URL} url @param {string} path */
+  async #ask(url, path, limitMs = PROOF_MS) {
+    const [{ signal }, over] = [this.#following, new AbortController()];
+    const end = () => over.abort();
+    const timer = setTimeout(end, signal?.aborted ? 0 : limitMs);
+    signal?.addEventListener("abort", end);
+    try {
+      return (await request(new URL(path, url), { signal: over.signal })).json;
+    } finally {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", end);
+    }
+  }
+}
+
+/** A failure that does not show the member to be lying, so it is retried. @param {string} why */
+function unproved(why) {
+  return new LedgerError("unreachable", why, "Ask another member, or try again later.");
+}
+
+/** Returns a member's rejection, except `pruned`, and throws anything else. @param {any} error */
+function refusalOnly(error) {
+  if (error instanceof LedgerError && error.status && error.code !== "pruned") return error;
+  throw error;
+}
+
+/** Turns the `TypeError` of a missing or mistyped field into a failed proof. @param {any} error */
+function asFault(error) {
+  if (error instanceof LedgerError || error instanceof ProofError) return error;
+  return new ProofError(`an event or its proof is malformed: ${error.message}`);
+}
+
+/** @param {number} code @param {Uint8Array} result */
+const outcomeDigest = (code, result) => hex(hash("outcome", uint(16, code), result));
+
+/** Returns the digest of a group and its operations. @param {string} digits */
+function readGroup(digits) {
+  const data = unhex(digits);
+  const reader = new Reader(data);
+  const operations = reader.list(64, () => {
+    // Skip the transaction's sequence and expiry.
+    reader.take(16);
+    return reader.part(64);
+  });
+  return [hex(hash("group", data)), operations];
+}
+
+/** Writes ascending numbers as inclusive ranges, such as `5-9,12`. @param {number[]} sequences */
+function ranges(sequences) {
+  /** @type {number[][]} */
+  const runs = [];
+  for (const sequence of sequences) {
+    const run = runs.at(-1);
+    if (run && run[1] + 1 === sequence) run[1] = sequence;
+    else runs.push([sequence, sequence]);
+  }
+  return runs.map(([low, high]) => (low < high ? `${low}-${high}` : low)).join(",");
+}
+
+/**
+ * Returns the Merkle root (RFC 9162) of the receipts from `low` up to `high`. The hash of each
+ * subtree that contains none of `leaves` is popped from `path`, from left to right.
+ * @param {number} low @param {number} high @param {{place: number, hash: Uint8Array}[]} leaves
+ * @param {Uint8Array[]} path @returns {Uint8Array}
+ */
+function fold(low, high, leaves, path) {
+  if (leaves.length === 0) {
+    const subtree = path.pop();
+    need(subtree, "the Merkle path is too short");
+    return subtree;
+  }
+  if (high - low === 1) return leaves[0].hash;
+  let half = 1;
+  while (2 * half < high - low) half *= 2;
+  const middle = low + half;
+  const lower = leaves.filter(({ place }) => place < middle);
+  const left = fold(low, middle, lower, path);
+  return sha256(join([[1], left, fold(middle, high, leaves.slice(lower.length), path)]));
+}
