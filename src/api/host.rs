@@ -194,6 +194,17 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
+    /// Proves a non-empty prefix of the events with the given sequences, which ascend.
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal::NotFound`] if the first event is not certified, and [`Refusal::Pruned`] if its
+    /// block was pruned.
+    fn event_proof(&self, _sequences: Vec<u64>) -> Answer<'_, super::EventProof> {
+        let what = "a proof of events".into();
+        Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
+    }
+
     /// The membership list of the chain, with the audit trail if that is asked for.
     fn membership(&self, history: bool) -> Answer<'_, Membership>;
 

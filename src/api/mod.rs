@@ -21,6 +21,7 @@ mod proofs;
 mod proved;
 mod read_timeout;
 mod reads;
+mod receipts;
 mod records;
 mod routes;
 mod server;
@@ -57,6 +58,7 @@ pub use overlay::{
 pub use problem::{Problem, Refusal};
 pub use proofs::{PROOFS_KEYS_MAX, StateProofs};
 pub use proved::ProvedAnswers;
+pub use receipts::EventProof;
 pub use records::{Records, RecordsQuery};
 pub use routes::Limits;
 pub use server::{serve, serve_from_start, serve_from_start_with, serve_with};

@@ -34,8 +34,9 @@ pub struct StateProofs {
     maps: Vec<Hex>,
 }
 
+/// Bytes that JSON shows as hex digits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Hex(#[serde(with = "crate::blocks::text")] Bytes);
+pub(crate) struct Hex(#[serde(with = "crate::blocks::text")] pub(crate) Bytes);
 
 impl StateProofs {
     /// The proof of the first key, and the paths of later ones in the same state.

@@ -143,6 +143,7 @@ pub(super) const ROUTES: &[Route] = &[
         get(forgettable::get).put(forgettable::put)
     }),
     route("/v1/events", || get(events::events)),
+    route("/v1/receipts", || get(super::receipts::receipts)),
     route("/v1/membership", || get(reads::membership)),
     route("/v1/signers", || get(super::signers::signers)),
     route("/v1/overlay", || get(overlay::status)),

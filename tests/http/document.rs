@@ -213,6 +213,10 @@ fn a_member_answers_as_its_document_says() {
         "1"
     );
     assert_eq!(door.get("/v1/kv", &[], "?key=a/b")["value"], "1");
+    let proof = door.get("/v1/receipts", &[], "?sequences=0-1");
+    assert_eq!(proof["receipts"].as_array().map(Vec::len), Some(2));
+    door.get("/v1/receipts", &[], "?sequences=2-1");
+    door.get("/v1/receipts", &[], "?sequences=1000000");
     for path in [
         "/v1/status",
         "/v1/membership",

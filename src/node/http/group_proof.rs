@@ -167,7 +167,8 @@ fn prove(
     Ok(Some((places, headers, path)))
 }
 
-fn header(parts: &Parts, height: Height) -> Result<Header, LookError> {
+/// Returns the header at `height`, from memory if it is recent.
+pub(super) fn header(parts: &Parts, height: Height) -> Result<Header, LookError> {
     if height == Height(0) {
         return Ok(parts.who.genesis.header());
     }

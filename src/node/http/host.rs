@@ -162,6 +162,10 @@ impl api::Host for Handle {
         })
     }
 
+    fn event_proof(&self, sequences: Vec<u64>) -> Answer<'_, api::EventProof> {
+        Box::pin(super::event_proof::prove(self, sequences))
+    }
+
     fn forgettable(&self) -> Option<&dyn api::ForgettableHost> {
         Some(self)
     }

@@ -4,6 +4,7 @@
 
 pub(super) mod answers;
 mod ballots;
+mod event_proof;
 mod forgettable;
 pub(super) mod group_proof;
 pub(super) mod host;

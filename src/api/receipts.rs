@@ -1,0 +1,117 @@
+//! `GET /v1/receipts`: proves a batch of events against the receipt log.
+//!
+//! An event stream carries no proofs, because it sends an event before the event's block is
+//! certified. A follower collects events and asks here for one proof of all of them, so that they
+//! share a certificate and most of a Merkle path.
+
+use axum::Json;
+use axum::extract::State;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::extract::Ask;
+use super::problem::Problem;
+use super::proofs::Hex;
+use super::reads::within;
+use super::routes::Door;
+use crate::blocks::{Header, WithChance};
+use crate::committee::Certificate;
+use crate::crypto::Digest;
+
+/// The most sequences that one request may name.
+pub(crate) const RECEIPTS_MAX: usize = 1024;
+
+/// Binds events to a certified header. It covers a non-empty prefix of the requested sequences.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct EventProof {
+    /// Consecutive headers up to the certified one. They begin one block before the first event,
+    /// unless that block was pruned.
+    pub headers: Vec<Header>,
+    /// The certificate of the last header.
+    pub certificate: Certificate,
+    /// The encoded receipts, by ascending sequence.
+    pub(crate) receipts: Vec<Hex>,
+    /// One path for all receipts, see [`verify_several`](crate::blocks::receipts::verify_several).
+    pub path: Vec<Digest>,
+    /// The signed bytes of each group that a receipt names. They contain the operations.
+    pub(crate) groups: Vec<Hex>,
+}
+
+impl EventProof {
+    /// Assembles a proof from encoded receipts and the signed bytes of their groups.
+    pub fn new(
+        headers: Vec<Header>,
+        certificate: Certificate,
+        receipts: impl IntoIterator<Item = Bytes>,
+        path: Vec<Digest>,
+        groups: impl IntoIterator<Item = Bytes>,
+    ) -> Self {
+        Self {
+            headers,
+            certificate,
+            receipts: receipts.into_iter().map(Hex).collect(),
+            path,
+            groups: groups.into_iter().map(Hex).collect(),
+        }
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SequencesQuery {
+    sequences: String,
+}
+
+pub(super) async fn receipts(
+    State(door): State<Door>,
+    Ask(query): Ask<SequencesQuery>,
+) -> Result<Json<WithChance<EventProof>>, Problem> {
+    let sequences = parse_sequences(&query.sequences).ok_or_else(|| {
+        Problem::malformed(format!(
+            "sequences must be 1 to {RECEIPTS_MAX} ascending numbers, for example 5-9,12"
+        ))
+    })?;
+    let proof = within(door.limits.read, door.host.event_proof(sequences)).await?;
+    Ok(Json(door.with_chance(proof)))
+}
+
+/// Expands ascending, inclusive ranges such as `5-9,12`.
+fn parse_sequences(text: &str) -> Option<Vec<u64>> {
+    let mut sequences: Vec<u64> = Vec::new();
+    for range in text.split(',') {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        let (first, last): (u64, u64) = (first.parse().ok()?, last.parse().ok()?);
+        let room = (RECEIPTS_MAX - sequences.len()) as u64;
+        if last.checked_sub(first)? >= room || sequences.last() >= Some(&first) {
+            return None;
+        }
+        sequences.extend(first..=last);
+    }
+    Some(sequences)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sequences_must_ascend_and_are_bounded() {
+        assert_eq!(parse_sequences("0"), Some(vec![0]));
+        assert_eq!(parse_sequences("5-7,12"), Some(vec![5, 6, 7, 12]));
+        assert_eq!(parse_sequences("1-1024").map(|all| all.len()), Some(1024));
+        let huge = "0-18446744073709551615";
+        for wrong in [
+            "",
+            "a",
+            "7-5",
+            "5,5",
+            "5-9,8",
+            "0-1024",
+            "1-1024,2000",
+            huge,
+        ] {
+            assert_eq!(parse_sequences(wrong), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Builds the response to `GET /v1/receipts` from stored blocks, results and the receipt log.
+//!
+//! A short request can name events all over the ledger, so a proof covers only as many of them as
+//! the bounds below allow. The client asks again for the rest.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep};
+
+use super::group_proof::header;
+use super::retention;
+use crate::api::{EventProof, Refusal};
+use crate::blocks::receipts::Receipt;
+use crate::committee::Height;
+use crate::crypto::Digest;
+use crate::node::handle::{Handle, Parts};
+use crate::node::store::index::Kept;
+use crate::node::store::proofs::{self, LookError};
+
+/// How long to wait for the certificate of an executed event. It is below the timeout of a read.
+const CERTIFICATE_WAIT: Duration = Duration::from_secs(5);
+/// The first and the longest pause between two checks for that certificate.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+/// The most blocks between the first and the last event of a proof. Each costs a header.
+const SPAN_BLOCKS_MAX: u64 = 128;
+/// The most headers in a proof, including those that lead on to the next certificate.
+const HEADERS_MAX: u64 = 4096;
+/// The most gaps between the sequences of a proof. Each gap lengthens the path, which is computed
+/// while the receipt log is locked.
+const GAPS_MAX: usize = 32;
+/// No further block is read after this many bytes of groups.
+const READ_BYTES_MAX: usize = 2 << 20;
+
+/// Proves a prefix of `sequences`, which ascend, as soon as the first of them is certified.
+pub(super) async fn prove(handle: &Handle, mut sequences: Vec<u64>) -> Result<EventProof, Refusal> {
+    let status = &handle.parts.shared_status;
+    let first = *sequences.first().ok_or_else(|| Refusal::Malformed {
+        reason: "no sequence was given".into(),
+    })?;
+    let (deadline, mut pause) = (Instant::now() + CERTIFICATE_WAIT, PAUSE_MIN);
+    let certified = loop {
+        let newest = status.newest_certified();
+        let certified = newest.map_or(0, |newest| newest.header.receipts.size);
+        if certified > first {
+            break certified;
+        }
+        if status.tip().header.receipts.size <= first || Instant::now() >= deadline {
+            let what = format!("a certificate for event {first}");
+            return Err(Refusal::NotFound { what });
+        }
+        sleep(pause).await;
+        pause = (pause * 2).min(PAUSE_MAX);
+    };
+    sequences.retain(|sequence| *sequence < certified);
+    let mut gaps = (1..sequences.len()).filter(|at| sequences[*at] != sequences[*at - 1] + 1);
+    let count = gaps.nth(GAPS_MAX).unwrap_or(sequences.len());
+    sequences.truncate(count);
+    let look = move |parts: &Parts| {
+        build(parts, &sequences).map_err(|error| retention::missing_event(parts, first, error))
+    };
+    handle.look(look).await
+}
+
+fn build(parts: &Parts, sequences: &[u64]) -> Result<EventProof, LookError> {
+    let index = &parts.index;
+    let Collected { receipts, groups } = collect(parts, sequences)?;
+    let (Some(first), Some(last)) = (receipts.first(), receipts.last()) else {
+        return Err(LookError::absent("the receipt of that event"));
+    };
+    let certificate = index.certificate_from(Height(last.height))?;
+    let certificate = certificate
+        .filter(|it| it.ballot.height.0.saturating_sub(first.height) < HEADERS_MAX)
+        .ok_or_else(|| LookError::absent("a certificate near that event"))?;
+    let top = certificate.ballot.height;
+
+    let mut headers = match header(parts, Height(first.height).minus(1)) {
+        Ok(parent) => vec![parent],
+        Err(LookError::Absent { .. }) => Vec::new(),
+        Err(error @ LookError::Index(_)) => return Err(error),
+    };
+    for height in first.height..=top.0 {
+        headers.push(header(parts, Height(height))?);
+    }
+    let size = headers.last().map_or(0, |header| header.receipts.size);
+    let proved = &sequences[..receipts.len()];
+    let path = index
+        .receipt_log()
+        .read(index, top, |tree| tree.inclusion_of(proved, size))?
+        .map_err(|error| LookError::absent(format!("the path of that event ({error})")))?;
+    let receipts = receipts.iter().map(|it| it.to_bytes().to_vec().into());
+    let groups = groups.into_values();
+    Ok(EventProof::new(
+        headers,
+        certificate,
+        receipts,
+        path,
+        groups,
+    ))
+}
+
+/// The receipts of a prefix of the requested sequences, and the groups that they name.
+#[derive(Default)]
+struct Collected {
+    receipts: Vec<Receipt>,
+    groups: BTreeMap<Digest, Bytes>,
+}
+
+fn collect(parts: &Parts, sequences: &[u64]) -> Result<Collected, LookError> {
+    let (index, mut found, mut read_bytes) = (&parts.index, Collected::default(), 0);
+    while let Some(next) = sequences.get(found.receipts.len()) {
+        let missing = || LookError::absent(format!("event {next}"));
+        let height = index.height_of(*next)?.ok_or_else(missing)?;
+        let is_far = |first: &Receipt| height.0.saturating_sub(first.height) > SPAN_BLOCKS_MAX;
+        if found.receipts.first().is_some_and(is_far) || read_bytes > READ_BYTES_MAX {
+            break;
+        }
+        let mut named = BTreeSet::new();
+        for receipt in index.results(height)?.iter().filter_map(Kept::receipt) {
+            if sequences.get(found.receipts.len()) == Some(&receipt.sequence) {
+                named.insert(receipt.group);
+                found.receipts.push(receipt);
+            }
+        }
+        if named.is_empty() {
+            return Err(missing());
+        }
+        let block = index.block_at(height)?.ok_or_else(missing)?;
+        for group in proofs::groups(index, &block)? {
+            read_bytes += group.bytes.len();
+            let digest = group.digest();
+            if named.contains(&digest) {
+                found.groups.insert(digest, group.bytes);
+            }
+        }
+    }
+    Ok(found)
+}
