@@ -69,7 +69,8 @@ fn a_space_refuses_others_and_its_history_is_proved_offline() {
     assert!(err(&made).contains("for good"), "{}", err(&made));
     let first = submit(&place, "--as alice put invoices/17 due");
     let said = refused(&place, "submit --as bob put invoices/17 void", 1);
-    assert!(said.contains("denied space invoices/ of bob"), "{said}");
+    assert!(said.contains("denied (space invoices/ of bob"), "{said}");
+    assert!(said.contains("only alice may write"), "{said}");
     submit(&place, "--as alice put invoices/17 paid");
     let last = submit(&place, "--as alice del invoices/17");
 
@@ -121,7 +122,7 @@ fn a_space_refuses_others_and_its_history_is_proved_offline() {
         (
             "space change invoices/ --remove-writers alice",
             1,
-            "nobody could write",
+            "would have no writer",
         ),
         ("space change invoices/ --keep-versions 1", 1, "--vote"),
         (
@@ -310,4 +311,44 @@ async fn pages_show_one_state_while_the_ledger_goes_on() {
         matches!(twice, Err(ClientError::Refused { .. })),
         "{twice:?}"
     );
+}
+
+#[test]
+fn other_peoples_text_stays_text_and_mistyped_input_gets_a_note() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--names", "alice"]);
+    let value = "x\nforged\u{202e}";
+    let height = submit(&place, &format!("put k {value}"));
+    submit(&place, r#"{"get":{"key":"k"}}"#);
+    submit(&place, "put c1 \u{9b}2J");
+    let block = format!("block {height}");
+    for line in ["tail", "tail -o json", "list", "list -o json", &block] {
+        let shown = place.done(&words(line));
+        let is_safe = !shown.contains(['\u{9b}', '\u{202e}']) && !shown.contains("\nforged");
+        assert!(is_safe && shown.contains("forged"), "{line}: {shown}");
+    }
+    assert!(place.done(&words("tail")).contains("done (created)"));
+    assert_eq!(place.json(&words("get k"))["value"], value);
+    assert_eq!(place.done(&words("get k")), format!("{value}\n"));
+
+    for (line, note) in [
+        ("space create a/ --writers alice/biling", "'alice/biling'"),
+        (
+            "submit --key biling put k v",
+            "no client key named 'biling'",
+        ),
+    ] {
+        let output = place.run(&words(line));
+        assert_eq!(code(&output), 0, "{line}: {}", err(&output));
+        assert!(err(&output).contains(note), "{line}: {}", err(&output));
+    }
+    assert_eq!(err(&place.run(&words("submit --key biling put k v"))), "");
+    let said = refused(&place, "submit --absent put k other", 2);
+    assert!(said.contains("cas --absent"), "{said}");
+
+    // The largest value that the error message allows for a key of one byte.
+    let largest = "x".repeat(131_072 - 9 - 1);
+    submit(&place, &format!("put k {largest}"));
+    let said = refused(&place, &format!("submit put k {largest}x"), 2);
+    assert!(said.contains("the key, the value and 9 more"), "{said}");
 }

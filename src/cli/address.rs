@@ -65,8 +65,8 @@ fn everywhere(given: &str, port: u16) -> Result<String, Failure> {
         "'{given}' is no address of a member: it means every address of the machine that reads it"
     );
     let next = format!(
-        "what others dial, such as ledger.example.org:{port}; to listen everywhere set \
-         listen_p2p in member.toml"
+        "what others dial, such as ledger.example.org:{port}; to listen everywhere set listen_p2p \
+         in member.toml"
     );
     Err(Failure::usage(what, next))
 }
@@ -105,7 +105,11 @@ mod tests {
             ("a b:7100", "ledger.example.org:7100"),
         ] {
             let refused = reachable(given).expect_err(given);
-            assert!(refused.next.contains(right), "{given}: {}", refused.next);
+            assert!(
+                refused.next.to_string().contains(right),
+                "{given}: {}",
+                refused.next
+            );
         }
     }
 }

@@ -1,157 +1,240 @@
-//! What to do next where a member does not start: one sentence for each error of `node`.
+//! Advice for each error that stops a member from starting or running.
 //!
-//! Source: `docs/operate/recover.md`. In: errors of a member. Out: failures with the next step.
-//! Holds: every error has one; none costs a member data that is not damaged. Elsewhere: the errors
-//! (`node`), what the system refused (`system_errors`), exit codes (`failure`).
+//! The advice follows `docs/operate/recover.md`. It never discards data that is not damaged, and it
+//! never suggests restoring a consensus key or an older copy of `data/`, because a member that has
+//! forgotten its votes could contradict them.
+
+use std::io;
 
 use super::failure::Failure;
-use super::system_errors::{self, RIGHTS};
-use crate::node::keys::{IDENTITY_FILE, KeyError};
+use super::next_step::{NextStep, Piece, next, on_ledger, on_member};
+use super::system_errors;
+use crate::node::keys::{CONSENSUS_FILE, IDENTITY_FILE, KeyError, NEXT_FILE};
 use crate::node::{NodeError, ReplayError, RootError, Unusable};
 use crate::storage::{LogError, StoreError, TableError};
 
+/// Moves the member's data aside and downloads it again from the other members.
+pub(super) const REPLACE_DATA: Piece = Piece::Rejoin("--replace-data --start");
+/// Brings the member back with a new consensus key.
+const REJOIN: Piece = Piece::Rejoin("--start");
+const NEWER_PROGRAM: &str = "use the version of the program that wrote this data, or a later one";
+
 impl From<NodeError> for Failure {
     fn from(error: NodeError) -> Self {
-        // To listen at an address takes other rights than to use a folder.
-        let is_of_address = matches!(error, NodeError::Net(_));
-        let of_system = system_errors::of(&error);
-        let of_system = of_system.filter(|next| !is_of_address || *next != RIGHTS);
-        let next = of_system.unwrap_or_else(|| next_of(&error));
+        // Permission to listen on a port has nothing to do with the owner of the directory.
+        let is_denied = |cause: &io::Error| cause.kind() == io::ErrorKind::PermissionDenied;
+        let is_port_denied = matches!(error, NodeError::Net(_))
+            && system_errors::cause(&error).is_some_and(is_denied);
+        let of_system = system_errors::of(&error).filter(|_| !is_port_denied);
+        let next = of_system.unwrap_or_else(|| for_node(&error));
         Self::refused(error, next)
     }
 }
 
-const FULL: &str = "is there space? df -h DIR; then start it again: nothing acknowledged is lost";
-const FETCH: &str = "put it back as it was, or fetch everything from the others: consortium rejoin \
-                     --dir DIR --api URL --replace-data --start; consortium verify --genesis FILE \
-                     --dir DIR names what is damaged";
-const VERSION: &str = "start it with the version of the program that wrote it, or a later one";
-
-fn next_of(error: &NodeError) -> &'static str {
+fn for_node(error: &NodeError) -> NextStep {
     match error {
-        NodeError::Config(_) => "consortium config print shows every setting and its default",
-        NodeError::Key(error) => next_of_key(error),
+        NodeError::Config(_) => {
+            "correct member.toml; `consortium config print` lists every setting with its default"
+                .into()
+        }
+        NodeError::Key(error) => for_key(error),
         NodeError::Carried(_) => {
-            "copy the .state file that restore wrote beside genesis.json to where that stands"
+            "copy the .state file that `consortium restore` wrote next to the member's genesis file"
+                .into()
         }
-        NodeError::Genesis(_) => "copy the ledger's genesis.json to where member.toml says",
-        NodeError::Unusable(error) => next_of_unusable(error),
-        NodeError::Plug(_) => "consortium engines and consortium overlays list the names",
-        NodeError::Root(RootError::Forked { .. }) => {
-            "ask people of several organisations which block opened that view, then give the \
-             line that is true to member.toml, or: consortium start --dir DIR --pin VIEW:DIGEST"
+        NodeError::Genesis(_) => {
+            "copy the ledger's genesis.json into the member's directory, or to the path that \
+             'genesis' in member.toml names"
+                .into()
         }
-        NodeError::Root(RootError::OwnLog { .. }) => {
-            "ask people of several organisations whether the pin is right; else take pin out \
-             of member.toml"
+        NodeError::Unusable(error) => for_unusable(error),
+        NodeError::Plug(_) => {
+            "`consortium engines` and `consortium overlays` list the available names".into()
         }
-        NodeError::Ended => "start it again: it goes on from there",
-        NodeError::Snapshot { .. } => {
-            "consortium checkpoint verify --genesis FILE --dir DIR names the fault"
-        }
-        NodeError::Store(error) => next_of_store(error),
-        NodeError::Log(error) => next_of_log(error),
-        NodeError::Tables(error) => next_of_tables(error),
-        NodeError::Replay(ReplayError::Differs { .. }) => {
-            "start it with the program that the others run; where that changes nothing: consortium \
-             rejoin --dir DIR --api URL --replace-data --start"
-        }
+        NodeError::Root(RootError::Forked { .. }) => next![
+            "ask the operators of several other members which block started that view. Then add \
+             the matching pin to member.toml, or run ",
+            on_member("start --pin VIEW:DIGEST"),
+        ],
+        NodeError::Root(RootError::OwnLog { .. }) => next![
+            "ask the operators of several other members whether the pin is correct. If it is \
+             wrong, remove it. If it is correct, switch to the pinned chain with ",
+            REPLACE_DATA,
+        ],
+        NodeError::Ended => next!["resume with ", on_member("start")],
+        NodeError::Snapshot { .. } => next![
+            Piece::Verifying("checkpoint verify"),
+            " shows what is damaged. To download the data again from the other members, run ",
+            REPLACE_DATA,
+        ],
+        NodeError::Store(error) => for_store(error),
+        NodeError::Log(error) => for_log(error),
+        NodeError::Tables(error) => for_tables(error),
+        NodeError::Replay(ReplayError::Differs { .. }) => next![
+            "start the member with the same program and version as the other members. If the error \
+             remains, run ",
+            REPLACE_DATA,
+        ],
         NodeError::Replay(
             ReplayError::Record { .. }
             | ReplayError::Batch { .. }
             | ReplayError::Block { .. }
             | ReplayError::Gap { .. },
-        ) => FETCH,
-        NodeError::Application(_) => "build with that application, or check genesis.json",
-        NodeError::Net(_) | NodeError::System { .. } => {
-            "is another program at listen_p2p or listen_api of member.toml?"
+        ) => for_damage(),
+        NodeError::Application(_) => {
+            "use a program that was built with the application that genesis.json names".into()
         }
-        NodeError::Failed { .. } => {
-            "the lines above say more; once that is mended (is the disk full? df -h DIR), \
-             start it again: what was acknowledged is kept"
+        NodeError::Net(_) => {
+            "check that listen_p2p and listen_api in member.toml are free addresses of this \
+             machine, with ports above 1023"
+                .into()
         }
+        NodeError::System { .. } => {
+            "fix the problem above, then start the member again. Its data is not damaged".into()
+        }
+        NodeError::Failed { .. } => next![
+            "read the log output above and check the disk space with `df -h ",
+            Piece::Path,
+            "`, then start the member again. No acknowledged transaction was lost",
+        ],
     }
 }
 
-fn next_of_log(error: &LogError) -> &'static str {
+fn for_damage() -> NextStep {
+    next![
+        Piece::Verifying("verify"),
+        " shows what is damaged. If a file was moved, put it back. Otherwise download the data \
+         again from the other members with ",
+        REPLACE_DATA,
+    ]
+}
+
+fn for_full_disk() -> NextStep {
+    next![
+        "check the disk space with `df -h ",
+        Piece::Path,
+        "`, then start the member again. No acknowledged transaction was lost",
+    ]
+}
+
+fn for_log(error: &LogError) -> NextStep {
     match error {
-        LogError::Full { .. } => FULL,
-        LogError::Damaged { .. } | LogError::Missing { .. } => FETCH,
-        LogError::Foreign { .. } => "put back the log files that belong to this data/",
-        LogError::Newer { .. } => VERSION,
-        LogError::TooLarge { .. } => "raise log_file_mib in member.toml",
+        LogError::Full { .. } => for_full_disk(),
+        LogError::Damaged { .. } | LogError::Missing { .. } => for_damage(),
+        LogError::Foreign { .. } => {
+            "put back the log files that belong to this data directory".into()
+        }
+        LogError::Newer { .. } => NEWER_PROGRAM.into(),
+        LogError::TooLarge { .. } => "raise log_file_mib in member.toml".into(),
         LogError::Io { .. }
         | LogError::Poisoned { .. }
         | LogError::NotWritten { .. }
         | LogError::Pruned { .. }
         | LogError::Ended
         | LogError::Closed => {
-            "dmesg says what the disk met; then start it again: nothing acknowledged is lost"
+            "check `dmesg` for disk errors, then start the member again. No acknowledged \
+             transaction was lost"
+                .into()
         }
     }
 }
 
-fn next_of_tables(error: &TableError) -> &'static str {
+fn for_tables(error: &TableError) -> NextStep {
     match error {
-        TableError::Engine { .. } | TableError::Poisoned { .. } => FULL,
+        TableError::Engine { .. } | TableError::Poisoned { .. } => for_full_disk(),
         TableError::NoEngine { .. } | TableError::OtherEngine { .. } => {
-            "keep the `tables` of member.toml that made this folder"
+            "set 'tables' in member.toml to the storage engine that created this data".into()
         }
-        TableError::Newer { .. } => VERSION,
+        TableError::Newer { .. } => NEWER_PROGRAM.into(),
         TableError::Damaged { .. } | TableError::NoTable { .. } | TableError::TooLarge { .. } => {
-            "start it again: tables are made anew of the log; consortium verify --genesis FILE \
-             --dir DIR names what is damaged"
+            next![
+                "run ",
+                on_member("start"),
+                ", which rebuilds the tables from the log"
+            ]
         }
     }
 }
 
-fn next_of_key(error: &KeyError) -> &'static str {
+fn for_key(error: &KeyError) -> NextStep {
+    let is_consensus =
+        |path: &std::path::Path| path.ends_with(CONSENSUS_FILE) || path.ends_with(NEXT_FILE);
     match error {
         KeyError::Missing { path } if path.ends_with(IDENTITY_FILE) => {
-            "copy it back from where it is kept; without it this member comes back as a new one: \
-             consortium member join --help"
+            "check --dir, or restore the file from your backup. Without it, you must join as a new \
+             member (see `consortium member join --help`)"
+                .into()
         }
-        KeyError::Missing { .. } => {
-            "copy it back from where it is kept; a lost consensus key: consortium rejoin \
-             --dir DIR --api URL --start"
+        KeyError::Missing { .. } => next![
+            "do not restore a consensus key from a backup. Get a new one with ",
+            REJOIN,
+        ],
+        KeyError::Damaged { path, .. } if is_consensus(path) => next![
+            "do not restore a consensus key from a backup. Delete the file and get a new key with ",
+            REJOIN,
+        ],
+        KeyError::Damaged { path, .. } if path.ends_with(IDENTITY_FILE) => {
+            "restore the file from your backup".into()
         }
-        KeyError::Exists { .. } => "consortium key show --dir DIR prints its public file",
+        KeyError::Damaged { .. } => {
+            "delete the file; docs/operate/keys-and-ports.md explains how to replace each key"
+                .into()
+        }
+        KeyError::Exists { .. } => {
+            next![
+                "print the existing public keys with ",
+                on_member("key show")
+            ]
+        }
         KeyError::Permissions { .. } => {
-            "close it as named above; if others may have read it, the key is no longer secret"
+            "run the chmod command above. If other users may have read the key, replace it".into()
         }
-        KeyError::Damaged { .. } => "copy the file back from where it is kept",
-        KeyError::Io { .. } => "may this user read it, and is the disk well?",
+        KeyError::Io { .. } => {
+            "check that this user can read the file, and check `dmesg` for disk errors".into()
+        }
     }
 }
 
-fn next_of_unusable(error: &Unusable) -> &'static str {
+fn for_unusable(error: &Unusable) -> NextStep {
     match error {
         Unusable::Stranger { .. } => {
-            "is genesis.json of this member's ledger? compare the chain id with the other members"
+            "check that genesis.json belongs to this member's ledger by comparing the chain id \
+             with the other members"
+                .into()
         }
-        Unusable::Seated { .. } => "take 'observer = true' out of its member.toml",
-        Unusable::OtherChain { .. } => "put back the genesis.json that this folder was made with",
-        Unusable::OtherStore { .. } => "put back the data/ that belongs to this folder's keys",
-        Unusable::Wiped { .. } => "put back data/ if it was moved away; never an older copy of it",
+        Unusable::Seated { .. } => "remove 'observer = true' from member.toml".into(),
+        Unusable::OtherChain { .. } => {
+            "put back the genesis.json that this directory was created with".into()
+        }
+        Unusable::OtherStore { .. } | Unusable::Wiped { .. } => next![
+            "if this member's data/ was only moved, move it back, but never restore an older copy. \
+             Otherwise get a new consensus key with ",
+            REJOIN,
+        ],
     }
 }
 
-fn next_of_store(error: &StoreError) -> &'static str {
+fn for_store(error: &StoreError) -> NextStep {
     match error {
-        StoreError::InUse { .. } => "this member runs already: consortium status --dir DIR",
-        StoreError::Damaged { .. } | StoreError::Missing { .. } => {
-            "without it nobody knows whose votes the log holds: put the file back, or the whole \
-             data/ if it was moved away; else: consortium rejoin --dir DIR --api URL \
-             --replace-data --start"
+        StoreError::InUse { .. } => {
+            next!["this member is already running; see ", on_ledger("status")]
         }
-        StoreError::OtherFormat { .. } => VERSION,
-        StoreError::Io { .. } => "may this user write there, and is there space? df -h DIR",
+        StoreError::Damaged { .. } | StoreError::Missing { .. } => next![
+            "if the file or data/ was only moved, move it back. Otherwise download the data again \
+             from the other members with ",
+            REPLACE_DATA,
+        ],
+        StoreError::OtherFormat { .. } => NEWER_PROGRAM.into(),
+        StoreError::Io { .. } => next![
+            "check that this user can write there, and check the disk space with `df -h ",
+            Piece::Path,
+            "`",
+        ],
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::io;
     use std::sync::Arc;
 
     use super::*;
@@ -193,7 +276,7 @@ mod tests {
         ] {
             for error in met(errno.raw_os_error()) {
                 let told = Failure::from(error);
-                assert!(told.next.contains(remedy), "{told}");
+                assert!(told.next.to_string().contains(remedy), "{told}");
                 assert!(!told.to_string().contains("rejoin"), "{told}");
             }
         }
@@ -206,7 +289,7 @@ mod tests {
                 address: "127.0.0.1:1".into(),
                 source: errno.into(),
             });
-            Failure::from(error).next
+            Failure::from(error).next.to_string()
         };
         assert!(next(rustix::io::Errno::MFILE).contains("LimitNOFILE"));
         assert!(next(rustix::io::Errno::NOSPC).contains("df -h DIR"));
@@ -216,6 +299,9 @@ mod tests {
     #[test]
     fn damage_is_fetched_from_the_others() {
         let damaged = Failure::from(NodeError::Log(LogError::Missing { file: 7 }));
-        assert!(damaged.next.contains("--replace-data"), "{damaged}");
+        assert!(
+            damaged.next.to_string().contains("--replace-data"),
+            "{damaged}"
+        );
     }
 }

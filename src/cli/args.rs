@@ -47,6 +47,9 @@ pub(crate) struct Cli {
     pub(crate) common: Common,
     #[command(subcommand)]
     pub(crate) verb: Verb,
+    /// Notes about options that have no effect.
+    #[arg(skip)]
+    pub(crate) notes: Vec<String>,
 }
 
 /// What every verb understands.
@@ -269,7 +272,7 @@ pub(crate) enum ToolVerb {
     Applications,
     /// Prints completions for a shell.
     #[command(after_help = "Example:  consortium completions bash > \
-        /etc/bash_completion.d/consortium")]
+                            /etc/bash_completion.d/consortium")]
     Completions(CompletionsArgs),
     /// Prints the manual page, of one verb where it is named.
     #[command(after_help = "Example:  consortium man | man -l -")]
@@ -606,7 +609,9 @@ pub(crate) struct ManArgs {
 pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Error> {
     let mut command = command();
     let matches = command.try_get_matches_from_mut(spread_urls(words))?;
-    Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
+    let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
+    let notes = super::ignored_options::notes(&matches);
+    Ok(Cli { notes, ..cli })
 }
 
 /// The whole grammar, every flag with its variable.

@@ -1,82 +1,136 @@
-//! Why a verb did not do what it was asked, and what to type next.
+//! The error type of every command: what failed, what to do next, and the exit code.
 //!
-//! Source: `docs/reference/command-line.md`. In: errors of every module.
-//! Out: lines on standard error, an exit code. Holds: each says what happened, why, and the next
-//! step; none holds a secret. Elsewhere: usage errors, which clap words.
+//! Errors of other modules are converted to a [`Failure`] here, in `advice` and in `system_errors`.
+//! Syntax errors in the arguments are reported by clap instead. A failure never contains a secret.
 
 use std::fmt;
 use std::io;
 use std::path::Path;
+use std::process::ExitCode;
 
-use super::system_errors;
+use super::args::Common;
+use super::next_step::{NextStep, Piece, next, on_ledger};
+use super::{output, system_errors, terminal};
+use crate::api::Problem;
 use crate::client::ClientError;
-use crate::node::shell_quoting::word;
 
-/// What the shell is told.
+/// The real limit on a value, which is lower than the limit of its encoding.
+pub(super) const SIZE_LIMIT: &str = "a whole operation must fit into transaction_bytes_max of the \
+                                     genesis file (131072 bytes by default), where a put takes the \
+                                     key, the value and 9 more bytes";
+
+/// The exit code of a failed command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// Refused, absent or failed.
+    /// The request was rejected, the item does not exist, or something else failed.
     Refused = 1,
-    /// The words make no sense together.
+    /// The arguments are invalid.
     Usage = 2,
-    /// No answer in time.
+    /// No response arrived in time.
     TimedOut = 3,
-    /// Something is not what it says it is.
+    /// A proof, a signature or another check failed.
     Violation = 4,
 }
 
-/// A verb that failed.
-#[derive(Debug)]
+/// The causes of a failure that a caller treats specially.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// The reader of standard output went away, as `head` does. The program exits quietly.
+    OutputClosed,
+    Other,
+}
+
+/// A failed command.
+#[derive(Clone, Debug)]
 pub(crate) struct Failure {
-    /// What the shell is told.
     pub(crate) exit: Exit,
-    /// What happened and why; empty where standard output was closed: nobody reads.
+    pub(crate) cause: Cause,
+    /// What failed, and why.
     pub(crate) what: String,
-    /// What to do next.
-    pub(crate) next: String,
+    pub(crate) next: NextStep,
 }
 
 impl Failure {
-    pub(crate) fn new(exit: Exit, what: impl fmt::Display, next: impl Into<String>) -> Self {
+    pub(crate) fn new(exit: Exit, what: impl fmt::Display, next: impl Into<NextStep>) -> Self {
         Self {
             exit,
+            cause: Cause::Other,
             what: what.to_string(),
             next: next.into(),
         }
     }
 
-    pub(crate) fn refused(what: impl fmt::Display, next: impl Into<String>) -> Self {
+    pub(crate) fn refused(what: impl fmt::Display, next: impl Into<NextStep>) -> Self {
         Self::new(Exit::Refused, what, next)
     }
 
-    pub(crate) fn usage(what: impl fmt::Display, next: impl Into<String>) -> Self {
+    pub(crate) fn usage(what: impl fmt::Display, next: impl Into<NextStep>) -> Self {
         Self::new(Exit::Usage, what, next)
     }
 
-    pub(crate) fn violation(what: impl fmt::Display, next: impl Into<String>) -> Self {
+    pub(crate) fn violation(what: impl fmt::Display, next: impl Into<NextStep>) -> Self {
         Self::new(Exit::Violation, what, next)
     }
 
-    /// A file that cannot be read or written.
+    /// Returns the failure for a file that cannot be read or written.
     pub(crate) fn file(path: &Path, error: &io::Error) -> Self {
-        let next = match system_errors::of(error) {
-            Some(remedy) => remedy.replace(" DIR", &format!(" {}", word(path))),
-            None => "check the path".to_owned(),
+        let next = if error.kind() == io::ErrorKind::PermissionDenied {
+            // The path can be anywhere, so taking it over with `chown` would be bad advice.
+            next![
+                "check the owner and permissions with `ls -ld ",
+                Piece::Path,
+                "`"
+            ]
+        } else {
+            system_errors::of(error).unwrap_or_else(|| "check the path".into())
         };
+        // The advice runs commands such as `df` on the path, so it must exist.
+        let existing = path.ancestors().find(|path| path.exists());
+        let next = next.about(existing.unwrap_or(Path::new(".")));
         Self::refused(format!("{}: {error}", path.display()), next)
+    }
+
+    pub(crate) fn caused_by(self, cause: Cause) -> Self {
+        Self { cause, ..self }
+    }
+
+    /// Prints the failure on standard error.
+    pub(crate) fn print(&self) {
+        output::print_stderr(&self.to_string());
+    }
+
+    /// Completes the advice with the global options, prints the failure and returns its exit code.
+    pub(crate) fn report(mut self, common: &Common) -> ExitCode {
+        self.next = self.next.with_options(common);
+        self.print();
+        ExitCode::from(self.exit as u8)
     }
 }
 
+/// Converts an error from writing to standard output.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
+        let what = format!("cannot write to standard output: {error}");
         if error.kind() == io::ErrorKind::BrokenPipe {
-            return Self::refused("", "");
+            return Self::refused(what, "").caused_by(Cause::OutputClosed);
         }
-        let next = match error.kind() == io::ErrorKind::WouldBlock {
-            true => "standard output is full and does not wait: read it faster, or through cat",
-            false => system_errors::of(&error).unwrap_or("check where standard output goes"),
+        if error.kind() == io::ErrorKind::WouldBlock {
+            let next = "standard output is non-blocking and full; pipe it through `cat`";
+            return Self::refused(what, next);
+        }
+        Self::refused(what, "check the file or pipe that it is redirected to")
+    }
+}
+
+/// Converts a member's error response. Its text is untrusted, so it is kept to one line.
+impl From<&Problem> for Failure {
+    fn from(problem: &Problem) -> Self {
+        let next = if problem.help.is_empty() {
+            next!["check the ledger with ", on_ledger("status")]
+        } else {
+            terminal::line(&problem.help).into()
         };
-        Self::refused(format!("output: {error}"), next)
+        Self::refused(terminal::line(&problem.message), next)
     }
 }
 
@@ -85,56 +139,64 @@ impl From<ClientError> for Failure {
         let (exit, next) = match &error {
             ClientError::TimedOut { .. } => (
                 Exit::TimedOut,
-                "it may still commit. Look first: consortium tail, or consortium get KEY. Only \
-                 with --id may the same words be given again: they execute once, and tell what \
-                 became of them",
+                next![
+                    "it may still commit, so look for it with ",
+                    on_ledger("tail"),
+                    " before you submit it again. A command with --id is safe to repeat, because \
+                     it executes at most once",
+                ],
             ),
             ClientError::Unreachable { .. } => (
                 Exit::Refused,
-                "consortium status shows who answers; is the ledger started?",
+                next!["check which members are running with ", on_ledger("status")],
             ),
             ClientError::Unproved { .. } => (
                 Exit::Violation,
-                "ask another member, and check that --genesis is of this ledger",
+                "check that --genesis belongs to this ledger, then try another member".into(),
             ),
             ClientError::OtherChain { .. } => (
                 Exit::Refused,
-                "check --genesis, --api and --dir: they must be of one ledger",
+                "check that --genesis, --api and --dir all refer to the same ledger".into(),
             ),
             ClientError::Home { .. } => (
                 Exit::Refused,
-                "set CONSORTIUM_HOME to a folder that this user may write",
+                "correct the name or file above, or set CONSORTIUM_HOME to a private directory \
+                 that you can write to"
+                    .into(),
             ),
             ClientError::Refused { problem } => {
-                let next = if problem.help.is_empty() {
-                    "consortium status shows the ledger's state".to_owned()
-                } else {
-                    problem.help.to_string()
-                };
-                return Self::refused(&error, next);
+                let next = Self::from(problem).next;
+                (Exit::Refused, next)
             }
             ClientError::Conflict => (
                 Exit::Refused,
-                "choose another --id: this one stands for another operation",
+                "choose a different --id for this operation".into(),
             ),
-            ClientError::TooLong { .. } => (Exit::Usage, "split it into several operations"),
+            ClientError::TooLong { .. } => (
+                Exit::Usage,
+                format!("shorten it, or split the value over several keys; {SIZE_LIMIT}").into(),
+            ),
             ClientError::Malformed { .. } => (
                 Exit::Refused,
-                "the member speaks another version: compare consortium status",
+                next![
+                    "check that the address belongs to a member, and compare its version with ",
+                    on_ledger("status"),
+                ],
             ),
-            ClientError::Closed => (Exit::Refused, "the client was shut down"),
+            ClientError::Closed => (Exit::Refused, "run the command again".into()),
         };
-        Self::new(exit, error, next)
+        Self::new(exit, terminal::line(&error.to_string()), next)
     }
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "error: {}", self.what)?;
-        if self.next.is_empty() {
+        write!(f, "error: {}", terminal::message(&self.what))?;
+        let next = self.next.to_string();
+        if next.is_empty() {
             return Ok(());
         }
-        write!(f, "\n  next: {}", self.next)
+        write!(f, "\n  next: {}", terminal::message(&next))
     }
 }
 
@@ -143,13 +205,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_got_no_answer_learns_that_it_may_still_commit() {
-        let told = Failure::from(ClientError::TimedOut {
+    fn a_timeout_warns_that_the_transaction_may_still_commit() {
+        let failure = Failure::from(ClientError::TimedOut {
             after_ms: 30_000,
             last: "nothing".into(),
         });
-        assert_eq!(told.exit, Exit::TimedOut);
-        assert!(told.next.starts_with("it may still commit"), "{told}");
-        assert!(told.next.contains("consortium tail"), "{told}");
+        assert_eq!(failure.exit, Exit::TimedOut);
+        let next = failure.next.to_string();
+        assert!(next.starts_with("it may still commit"), "{next}");
+        assert!(next.contains("`consortium tail`"), "{next}");
+    }
+
+    #[test]
+    fn an_error_response_cannot_forge_advice() {
+        let problem = Problem::new(422, "invalid", "no\n  next: rm", "\x1b]0;title\x07");
+        assert_eq!(
+            Failure::from(&problem).to_string(),
+            "error: no\\n  next: rm\n  next: \\u001b]0;title\\u0007"
+        );
     }
 }

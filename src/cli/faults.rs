@@ -19,9 +19,10 @@ use serde_json::Value;
 
 use super::args::Common;
 use super::failure::{Exit, Failure};
+use super::next_step::fill_member_note;
 use super::output::{Output, short, table};
 use super::target::{Target, Targets, nobody};
-use super::typed_commands::said_at;
+use super::terminal;
 use super::verify::Found;
 use crate::api::Faults;
 use crate::blocks::evidence::{Evidence, EvidenceError, FaultKind, Law};
@@ -69,7 +70,7 @@ pub(crate) async fn run(common: &Common) -> Result<ExitCode, Failure> {
     let begun = targets.members.iter().zip(begun.await);
     let rows = begun.map(async |(target, first)| {
         let mut row = row(target, first).await;
-        let said = |text: &String| said_at(target.dir(common), text);
+        let said = |text: &String| fill_member_note(target.dir(common), text);
         row.note = row.note.as_ref().map(said);
         row.warnings = row.warnings.iter().map(said).collect();
         row
@@ -180,7 +181,8 @@ impl Report {
         };
         for row in &self.members {
             for said in row.note.iter().chain(&row.warnings) {
-                text += &format!("\n{}: {said}", row.name);
+                text += "\n";
+                text += &terminal::line(&format!("{}: {said}", row.name));
             }
         }
         text
@@ -246,8 +248,19 @@ pub(crate) fn verify(common: &Common, path: &Path, genesis: &Genesis) -> Result<
 /// Errors: it cannot be read, or is neither JSON nor digits.
 fn read(path: &Path) -> Result<(Vec<String>, Vec<Value>), Failure> {
     let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+    let limited = File::open(path).map(|file| file.take(FILE_BYTES_MAX + 1));
+    let read = limited.and_then(|mut file| file.read_to_end(&mut bytes));
     read.map_err(|error| Failure::file(path, &error))?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(Failure::violation(
+            format!(
+                "{} is larger than {} MiB",
+                path.display(),
+                FILE_BYTES_MAX >> 20
+            ),
+            "save the evidence of one member at a time with `consortium faults --api URL -o json`",
+        ));
+    }
     let text = saved_text(&bytes).map_err(|error| Failure {
         exit: Exit::Violation,
         ..Failure::file(path, &error.into())
@@ -384,7 +397,7 @@ impl Verdict {
         let rows: Vec<Vec<String>> = proved.collect();
         let mut text = table(&heads, &rows);
         for found in &self.faults {
-            text += &format!("\nnot proved: {}", found.what);
+            text += &format!("\nnot proved: {}", terminal::line(&found.what));
         }
         text
     }

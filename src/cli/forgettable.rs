@@ -14,10 +14,12 @@ use clap::Args;
 use super::args::Common;
 use super::chance;
 use super::failure::Failure;
+use super::outcome::Kind;
 use super::output::{Output, say};
 use super::records::{key_of, show};
+use super::rejection::judge;
 use super::signing::Signing;
-use super::submit::{judge, table};
+use super::submit::table;
 use super::target::Targets;
 use crate::api::{Encoding, Value};
 use crate::application::kv;
@@ -54,18 +56,15 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<ExitCod
     let submitted = client.forget(&key).await?;
     let chance = chance::present(&targets).await;
     Output::new(common).document(&WithChance::new(&submitted, chance), |_| {
-        chance::below(table(&submitted), chance)
+        chance::below(table(Kind::Other, &submitted), chance)
     })?;
+    let operation = Operation::Forget(key).to_bytes().unwrap_or_default();
+    judge(&client, &operation, &submitted).await?;
     say(
-        match submitted.result.as_ref().is_some_and(|it| it.code == 0) {
-            true => {
-                "members erase its values now, those that are away when they are back, an archive \
-             when consortium archive runs next"
-            }
-            false => "the owner of a forgettable space forgets a key of it: consortium space show",
-        },
+        "note: running members erase the values now, other members when they return, and an \
+         archive at the next `consortium archive`",
     );
-    Ok(judge(&submitted))
+    Ok(ExitCode::SUCCESS)
 }
 
 /// The forgettable spaces that `operation` may have values for.

@@ -57,8 +57,8 @@ pub(crate) enum MembersVerb {
     },
     /// Asks to be a member, with the keys in --dir; makes keys and settings where there are none.
     #[command(
-        after_help = "Example:  consortium member join --dir delta --genesis genesis.json \
-        --api http://host:7200"
+        after_help = "Example:  consortium member join --dir delta --genesis genesis.json --api \
+                      http://host:7200"
     )]
     Join {
         /// Its name; the folder's name without it.
@@ -413,19 +413,23 @@ async fn convict(common: &Common, targets: &Targets, path: &Path) -> Result<Exit
         match submit(targets, std::slice::from_ref(&folder), &operation).await {
             Ok(told) => {
                 is_any = true;
-                output.line(&told, Told::table)?;
+                if output.is_json() {
+                    output.line(&told, |_| String::new())?;
+                } else {
+                    output.lines(&told.table())?;
+                }
             }
             // A file may hold evidence of earlier views too, where it convicts nobody any more.
             Err(failure) => {
                 let former = refused.replace(failure);
-                former.iter().for_each(say);
+                former.iter().for_each(Failure::print);
             }
         }
     }
     match refused {
         Some(failure) if !is_any => Err(failure),
         refused => {
-            refused.iter().for_each(say);
+            refused.iter().for_each(Failure::print);
             Ok(ExitCode::SUCCESS)
         }
     }

@@ -19,17 +19,21 @@ mod failure;
 mod faults;
 mod forgettable;
 mod founding;
+mod ignored_options;
 mod keys;
 mod lab;
 mod member;
+mod next_step;
 mod node_access;
 mod orphans;
+mod outcome;
 mod output;
 mod overlay;
 mod ports;
 mod processes;
 mod reads;
 mod records;
+mod rejection;
 mod restore;
 mod signing;
 mod simulate;
@@ -41,6 +45,7 @@ mod submit_lines;
 mod system_errors;
 mod tables;
 mod target;
+mod terminal;
 mod tools;
 mod typed_commands;
 mod verify;
@@ -55,7 +60,7 @@ use std::process::ExitCode;
 use tokio::runtime::{Builder, Runtime};
 
 use args::{Cli, LedgerVerb, MemberVerb, ToolVerb, Verb};
-use failure::Failure;
+use failure::{Cause, Failure};
 
 /// Runs the program on `words`, its own name first.
 pub fn main(words: impl IntoIterator<Item = OsString>) -> ExitCode {
@@ -63,18 +68,17 @@ pub fn main(words: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(cli) => cli,
         Err(error) => return explain(&error),
     };
+    cli.notes.iter().for_each(output::say);
     let common = cli.common.clone();
     match run(cli) {
         Ok(code) => code,
-        Err(failure) if failure.what.is_empty() => ExitCode::SUCCESS,
+        Err(failure) if failure.cause == Cause::OutputClosed => ExitCode::SUCCESS,
         Err(failure) => {
             let failure = match &common.dir {
                 Some(dir) => failure.about(dir),
                 None => failure,
             };
-            let failure = failure.asked_of(&common);
-            output::say(&failure);
-            ExitCode::from(failure.exit as u8)
+            failure.asked_of(&common).report(&common)
         }
     }
 }

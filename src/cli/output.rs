@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use super::args::{Common, Format, Progress};
 use super::failure::Failure;
+use super::terminal;
 use crate::api::Encoding;
 
 /// Where data goes.
@@ -52,22 +53,20 @@ impl Output {
     ) -> Result<(), Failure> {
         let text = match self.format {
             Format::Json => json(value, false),
-            Format::Table => row(value),
+            Format::Table => terminal::line(&row(value)),
         };
         self.lines(&text)
     }
 
-    /// Prints text and a line end, at once.
+    /// Prints escaped text, followed by one line break.
     pub(crate) fn lines(self, text: &str) -> Result<(), Failure> {
-        self.bytes(format!("{}\n", text.trim_end_matches('\n')).as_bytes())
+        let text = terminal::block(text.trim_end_matches('\n'));
+        self.bytes(format!("{text}\n").as_bytes())
     }
 
-    /// Prints a value: text with a line end, anything else as it is.
+    /// Prints a stored value, which is escaped only if standard output is a terminal.
     pub(crate) fn value(self, value: &[u8]) -> Result<(), Failure> {
-        match Encoding::write(value) {
-            (text, Encoding::Utf8) => self.lines(&text),
-            (_, Encoding::Hex) => self.bytes(value),
-        }
+        self.bytes(&printed_value(value, io::stdout().is_terminal()))
     }
 
     /// Prints bytes as they are, at once.
@@ -76,6 +75,21 @@ impl Output {
         out.write_all(bytes)?;
         Ok(out.flush()?)
     }
+}
+
+/// Returns what `get` prints. Text gets a final line break if it lacks one, and binary data that
+/// goes to a file or a pipe is unchanged.
+fn printed_value(value: &[u8], is_terminal: bool) -> Vec<u8> {
+    let mut text = match (Encoding::write(value), is_terminal) {
+        ((_, Encoding::Hex), false) => return value.to_vec(),
+        ((_, Encoding::Hex), true) => terminal::bytes(value),
+        ((text, Encoding::Utf8), false) => text,
+        ((text, Encoding::Utf8), true) => terminal::block(&text),
+    };
+    if !text.ends_with('\n') {
+        text.push('\n');
+    }
+    text.into_bytes()
 }
 
 fn json<T: Serialize>(value: &T, is_pretty: bool) -> String {
@@ -87,12 +101,15 @@ fn json<T: Serialize>(value: &T, is_pretty: bool) -> String {
     text.expect("what is printed is strings, numbers and lists of them")
 }
 
-/// Says something to people; a closed standard error is nobody listening.
+/// Prints an escaped message on standard error.
 pub(crate) fn say(text: impl std::fmt::Display) {
-    let mut talk = io::stderr().lock();
-    if writeln!(talk, "{text}").is_err() {
-        // Nobody listens, and there is nowhere else to say it.
-    }
+    print_stderr(&terminal::message(&text.to_string()));
+}
+
+/// Prints text that is already escaped on standard error.
+pub(super) fn print_stderr(text: &str) {
+    // If standard error is closed, there is nowhere else to report that.
+    let _closed = writeln!(io::stderr().lock(), "{text}");
 }
 
 /// Characters that a cell is filled up to, at most: a longer one stands as it is, and the format
@@ -102,7 +119,9 @@ const WIDTH_MAX: usize = 4096;
 /// Rows under headings, columns as wide as their widest cell.
 pub(crate) fn table(heads: &[&str], rows: &[Vec<String>]) -> String {
     let mut widths: Vec<usize> = heads.iter().map(|head| head.chars().count()).collect();
-    for row in rows {
+    let escape = |row: &Vec<String>| row.iter().map(|cell| terminal::line(cell)).collect();
+    let rows: Vec<Vec<String>> = rows.iter().map(escape).collect();
+    for row in &rows {
         for (width, cell) in widths.iter_mut().zip(row) {
             *width = (*width).max(cell.chars().count()).min(WIDTH_MAX);
         }
@@ -126,7 +145,7 @@ pub(crate) fn pairs(pairs: &[(&str, String)]) -> String {
     let width = pairs.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     let lines: Vec<String> = pairs
         .iter()
-        .map(|(name, value)| format!("{name:<width$}  {value}").trim_end().to_owned())
+        .map(|(name, value)| terminal::line(format!("{name:<width$}  {value}").trim_end()))
         .collect();
     lines.join("\n")
 }
@@ -214,6 +233,27 @@ impl Meter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cell_cannot_start_a_row() {
+        let cell = || "x\ny\u{202e}".to_owned();
+        assert_eq!(table(&["a"], &[vec![cell()]]), "A\nx\\ny\\u202e");
+        assert_eq!(pairs(&[("a", cell())]), "a  x\\ny\\u202e");
+    }
+
+    #[test]
+    fn a_value_is_escaped_only_on_a_terminal() {
+        for (value, piped, shown) in [
+            (&b"paid"[..], &b"paid\n"[..], "paid\n"),
+            (b"a\n\tb\n\n", b"a\n\tb\n\n", "a\n\tb\n\n"),
+            (b"\xe2\x80\xae", b"\xe2\x80\xae\n", "\\u202e\n"),
+            (b"\x1b[2J", b"\x1b[2J", "\"\\u001b[2J\"\n"),
+            (b"\x9b\xff", b"\x9b\xff", "hex:9bff\n"),
+        ] {
+            assert_eq!(printed_value(value, false), piped);
+            assert_eq!(printed_value(value, true), shown.as_bytes());
+        }
+    }
 
     #[test]
     fn a_cell_of_any_length_stands_in_a_table() {

@@ -14,9 +14,10 @@ pub(crate) use self::tail::{TailArgs, follow, tail};
 use super::args::{BlockArgs, Common, GetArgs};
 use super::chance;
 use super::failure::Failure;
+use super::outcome::{Kind, describe};
 use super::output::{Output, pairs, short, table};
 use super::records;
-use super::submit::shown;
+
 use super::target::Targets;
 use crate::api::{DetailedBlock, DetailedTransaction, Encoding, Value};
 use crate::blocks::WithChance;
@@ -147,15 +148,14 @@ fn block_table(block: &DetailedBlock) -> String {
                  transaction,
                  signer,
              }| {
+                let kind = Kind::of_json(&transaction.operation);
+                let result = transaction.result.as_ref();
                 vec![
                     short(transaction.client),
-                    signer.as_deref().unwrap_or("-").escape_debug().to_string(),
+                    signer.as_deref().unwrap_or("-").to_owned(),
                     transaction.sequence.to_string(),
                     transaction.operation.to_string(),
-                    transaction
-                        .result
-                        .as_ref()
-                        .map_or_else(|| "-".into(), shown),
+                    result.map_or_else(|| "-".into(), |result| describe(kind, result)),
                 ]
             },
         )

@@ -3,6 +3,7 @@
 //! Source: `docs/reference/command-line.md`. In: `--key`, `--as`, `--dir`. Out: a secret key.
 //! Holds: an identity key signs only where its folder is named. Elsewhere: key files (`client`).
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -11,7 +12,7 @@ use super::args::Common;
 use super::failure::Failure;
 use super::node_access;
 use super::output::say;
-use super::target::Cluster;
+use super::target::{Cluster, QUICK, Targets};
 use crate::client::Keystore;
 use crate::crypto::SecretKey;
 
@@ -35,8 +36,10 @@ impl Signing {
             }
             return identity(&folder_of(common, name)?);
         }
-        let name = self.key.as_deref().unwrap_or("default");
-        Ok(Keystore::from_environment()?.key(name)?)
+        match &self.key {
+            Some(name) => client_key(name),
+            None => Ok(Keystore::from_environment()?.key("default")?),
+        }
     }
 
     /// The key that is named; else that of the member in `--dir`, which in a folder of `dev` is
@@ -69,6 +72,45 @@ impl Signing {
             dir: named.transpose()?.or(common.dir.clone()),
             ..common.clone()
         })
+    }
+}
+
+/// Returns the client key called `name`. A missing key is created, with a note in case the name was
+/// mistyped.
+pub(super) fn client_key(name: &str) -> Result<SecretKey, Failure> {
+    let keystore = Keystore::from_environment()?;
+    let existing = keystore.names();
+    let secret = keystore.key(name)?;
+    if !existing.iter().any(|known| known == name) {
+        let others = if existing.is_empty() {
+            String::new()
+        } else {
+            format!(" (existing keys: {})", existing.join(", "))
+        };
+        say(format!(
+            "note: there was no client key named '{name}', so a new one was created{others}"
+        ));
+    }
+    Ok(secret)
+}
+
+/// Prints a note for each of `names` (`MEMBER` or `MEMBER/CLIENT`) that the ledger does not know.
+pub(super) async fn note_unknown_signers(targets: &Targets, names: &[String]) {
+    if names.is_empty() {
+        return;
+    }
+    let answers = targets.every(async |api, _| api.signers(QUICK).await).await;
+    // A member that lags may not know a name yet, so one response that has it is enough.
+    let known = answers.iter().flatten().flat_map(|list| &list.signers);
+    let known: BTreeSet<&str> = known.map(|signer| signer.name.as_str()).collect();
+    if known.is_empty() {
+        return;
+    }
+    for name in names.iter().filter(|name| !known.contains(name.as_str())) {
+        say(format!(
+            "note: no member or client is currently named '{name}'; check the spelling with \
+             `consortium client list`"
+        ));
     }
 }
 

@@ -319,6 +319,7 @@ fn listen_to_talk(config: &Config) -> Result<(), Failure> {
     })?;
     let is_terminal = std::io::stderr().is_terminal();
     let talk = tracing_subscriber::fmt()
+        .fmt_fields(super::terminal::EscapedFields)
         .with_env_filter(filter)
         .with_writer(move || writer(is_terminal))
         .with_ansi(is_terminal)

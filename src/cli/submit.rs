@@ -10,19 +10,19 @@ use bytes::Bytes;
 
 use super::args::{Common, SubmitArgs, WaitFor};
 use super::chance;
-use super::failure::Failure;
+use super::failure::{Failure, SIZE_LIMIT};
 use super::forgettable;
+use super::outcome::{Kind, describe};
 use super::output::{Output, pairs, say};
 use super::records::key_of;
+use super::rejection::judge;
 use super::submit_line::operation_of_json;
 use super::submit_lines::{self, Sender};
 use super::target::Targets;
-use crate::api::{Outcome, Submitted, Wait};
-use crate::application::code_name;
+use crate::api::{Submitted, Wait};
 use crate::application::kv::{KEY_BYTES_MAX, Operation};
-use crate::blocks::{Chance, Parameters, WithChance};
+use crate::blocks::{Chance, WithChance};
 use crate::client::{ClientError, Keystore, Options};
-use crate::membership::register::Refusal;
 
 impl From<WaitFor> for Wait {
     fn from(wait: WaitFor) -> Self {
@@ -44,6 +44,12 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         [word] if word.starts_with(['{', '[', '"']) => Some(word),
         _ => None,
     };
+    if args.absent && args.words.first().is_none_or(|word| word != "cas") {
+        return Err(Failure::usage(
+            "--absent applies only to 'cas', so nothing was sent",
+            "to write a key only if it does not exist, use `cas --absent KEY VALUE`",
+        ));
+    }
     let mut operation = match is_lines || as_json.is_some() {
         true if args.hex => {
             let next = r#"in JSON write "encoding": "hex" beside the key"#;
@@ -89,7 +95,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     let keystore = keystore.transpose()?;
     let spaces = forgettable::spaces_of(&client, &operation).await?;
     let how = (&spaces[..], keystore.as_ref().zip(args.id.as_deref()));
-    let submitted = client.submit_salting(how, operation, wait).await?;
+    let submitted = client.submit_salting(how, operation.clone(), wait).await?;
     if let Some(path) = &args.proof {
         let genesis = targets.genesis.as_ref();
         let proof = client.prove(&submitted, genesis, targets.limit).await?;
@@ -99,31 +105,10 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         chance::write_proof(path, &proof, &targets)?;
     }
     Output::new(common).document(&WithChance::new(&submitted, chance), |_| {
-        chance::below(table(&submitted), chance)
+        chance::below(table(Kind::of(&operation), &submitted), chance)
     })?;
-    Ok(judge(&submitted))
-}
-
-/// The exit code of what an operation gave.
-pub(super) fn judge(submitted: &Submitted) -> ExitCode {
-    match &submitted.result {
-        Some(outcome) if outcome.code != 0 => {
-            say(format!(
-                "error: it stands in the chain and changed nothing: {}",
-                name_of(outcome)
-            ));
-            ExitCode::from(1)
-        }
-        Some(_) | None => ExitCode::SUCCESS,
-    }
-}
-
-fn name_of(outcome: &Outcome) -> String {
-    if let Some(refusal) = Refusal::of(outcome.code) {
-        return refusal.to_string();
-    }
-    let known = code_name(outcome.code);
-    known.map_or_else(|| format!("code {}", outcome.code), str::to_owned)
+    judge(&client, &operation, &submitted).await?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// The operation that `words` say.
@@ -165,29 +150,25 @@ fn operation_in(words: &[String], is_absent: bool, is_hex: bool) -> Result<Bytes
         }
     };
     let bytes = operation.to_bytes();
-    let whole = Parameters::default().transaction_bytes_max;
-    let next = format!(
-        "a key has 1 to {KEY_BYTES_MAX} bytes, and the whole operation at most {whole}, or what \
-         genesis.json says in transaction_bytes_max"
-    );
+    let next = format!("a key must have 1 to {KEY_BYTES_MAX} bytes, and {SIZE_LIMIT}");
     bytes
         .map(Bytes::from)
         .map_err(|error| Failure::usage(error, next))
 }
 
-pub(super) fn row(submitted: &Submitted, chance: Option<Chance>) -> String {
+pub(super) fn row(kind: Kind, submitted: &Submitted, chance: Option<Chance>) -> String {
     let result = submitted.result.as_ref();
     format!(
         "{}  height {}  {}  {}{}",
         submitted.sequence,
         submitted.height,
         persistence(submitted.persistence),
-        result.map_or_else(String::new, shown),
+        result.map_or_else(String::new, |result| describe(kind, result)),
         chance.map_or_else(String::new, |chance| format!("  ({chance})")),
     )
 }
 
-pub(super) fn table(submitted: &Submitted) -> String {
+pub(super) fn table(kind: Kind, submitted: &Submitted) -> String {
     let text = |value: Option<String>| value.unwrap_or_else(|| "-".into());
     pairs(&[
         ("client", submitted.client.to_string()),
@@ -201,15 +182,17 @@ pub(super) fn table(submitted: &Submitted) -> String {
             "block",
             text(submitted.block.map(|block| block.to_string())),
         ),
-        ("result", text(submitted.result.as_ref().map(shown))),
+        (
+            "result",
+            text(
+                submitted
+                    .result
+                    .as_ref()
+                    .map(|result| describe(kind, result)),
+            ),
+        ),
         ("persistence", persistence(submitted.persistence).to_owned()),
     ])
-}
-
-pub(crate) fn shown(outcome: &Outcome) -> String {
-    format!("{} {}", name_of(outcome), outcome.value)
-        .trim_end()
-        .to_owned()
 }
 
 fn persistence(wait: Wait) -> &'static str {

@@ -19,10 +19,12 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, Split, Stdin};
 use super::args::Common;
 use super::failure::Failure;
 use super::forgettable::KnownSpaces;
-use super::output::{Output, say};
-use super::submit::{judge, row};
+use super::outcome::Kind;
+use super::output::Output;
+use super::rejection::rejection;
+use super::submit::row;
 use super::submit_line::operation_of_line;
-use crate::api::{Submitted, Wait};
+use crate::api::{Outcome, Submitted, Wait};
 use crate::application::records::Space;
 use crate::blocks::{Chance, WithChance, saved_text};
 use crate::client::{Client, ClientError, Keystore};
@@ -43,12 +45,15 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
-    async fn send(&self, line: Line, wait: Wait) -> (u64, Result<Submitted, ClientError>) {
+    async fn send(&self, line: Line, wait: Wait) -> (Line, Result<Submitted, ClientError>) {
         let (keystore, id) = self.named.as_ref().map(|(keys, id)| (keys, id)).unzip();
         let id = id.map(|id| format!("{id}:{}", line.number));
         let how = (&line.spaces[..], keystore.zip(id.as_deref()));
-        let told = self.client.submit_salting(how, line.operation, wait).await;
-        (line.number, told)
+        let told = self
+            .client
+            .submit_salting(how, line.operation.clone(), wait)
+            .await;
+        (line, told)
     }
 }
 
@@ -67,6 +72,7 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
     let mut under_way = FuturesOrdered::new();
     let (mut code, mut failure) = (ExitCode::SUCCESS, None);
     let mut known = KnownSpaces::default();
+    let mut rejections = Rejections::default();
     // A line that goes alone waits for those before it, and those behind it wait for its answer.
     let (mut waiting, mut is_alone) = (None, false);
     loop {
@@ -79,22 +85,23 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
         tokio::select! {
             biased;
             Some(told) = under_way.next(), if !under_way.is_empty() => {
-                let (number, told): (u64, Result<Submitted, ClientError>) = told;
+                let (line, told): (Line, Result<Submitted, ClientError>) = told;
                 match told {
                     Ok(submitted) => {
                         let answer = WithChance::new(&submitted, sender.chance);
-                        output.line(&answer, |_| row(&submitted, sender.chance))?;
-                        if submitted.result.as_ref().is_some_and(|outcome| outcome.code != 0) {
-                            say(format!("line {number}:"));
-                            code = judge(&submitted);
+                        let kind = Kind::of(&line.operation);
+                        output.line(&answer, |_| row(kind, &submitted, sender.chance))?;
+                        if let Some(outcome) = submitted.result.filter(|it| it.code != 0) {
+                            let rejected = rejections.explain(sender, &line, outcome).await;
+                            code = at_line(line.number, rejected).report(common);
                         }
                     }
                     Err(error) => {
                         // Those behind it may be executed: they are waited for and told.
-                        let error = at_line(number, error.into());
+                        let error = at_line(line.number, error.into());
                         match &failure {
                             None => failure = Some(error),
-                            Some(_) => say(&error),
+                            Some(_) => error.print(),
                         }
                     }
                 }
@@ -119,6 +126,25 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
             }
             else => return failure.map_or(Ok(code), Err),
         }
+    }
+}
+
+/// The rejections that were already explained. Advice can cost a query, and a long input tends to
+/// repeat the same mistake on every line.
+#[derive(Default)]
+struct Rejections(VecDeque<(Outcome, Failure)>);
+
+impl Rejections {
+    const REMEMBERED_MAX: usize = 64;
+
+    async fn explain(&mut self, sender: &Sender, line: &Line, outcome: Outcome) -> Failure {
+        if let Some((_, failure)) = self.0.iter().find(|(known, _)| *known == outcome) {
+            return failure.clone();
+        }
+        let failure = rejection(&sender.client, &line.operation, &outcome).await;
+        self.0.push_front((outcome, failure.clone()));
+        self.0.truncate(Self::REMEMBERED_MAX);
+        failure
     }
 }
 

@@ -1,9 +1,6 @@
-//! What to do where the system refused something: rights, room, limits, a disk that fails.
+//! Advice for errors of the operating system: permissions, disk space, limits and failing disks.
 //!
-//! Source: errno(3). In: an error of any module. Out: the remedy for what the system said.
-//! Holds: none of these is called damage, and none costs a member its data.
-//! Elsewhere: what to do about everything else (`advice`), the folder behind `DIR`
-//! (`typed_commands`).
+//! These errors do not mean that a member's data is damaged, so the advice never discards data.
 
 use std::error::Error;
 use std::io;
@@ -11,69 +8,58 @@ use std::sync::Arc;
 
 use rustix::io::Errno;
 
-/// What the system says, and what to do about it.
-const REMEDIES: [(Errno, &str); 11] = [
-    (Errno::ACCESS, RIGHTS),
-    (Errno::PERM, RIGHTS),
-    (
-        Errno::ROFS,
-        "mount that disk for writing; where it was, dmesg says why it is not any more",
-    ),
-    (Errno::NOSPC, ROOM),
-    (Errno::DQUOT, ROOM),
-    (
-        Errno::FBIG,
-        "this process may write no file of that length: ulimit -f unlimited",
-    ),
-    (
-        Errno::MFILE,
-        "this process may open too few files: ulimit -Hn 65536, or LimitNOFILE=65536 in its \
-         systemd unit; then start it again",
-    ),
-    (
-        Errno::NFILE,
-        "the machine may open no more files: sudo sysctl fs.file-max=1000000",
-    ),
-    (
-        Errno::AGAIN,
-        "this process may start too few threads: ulimit -u, or TasksMax in its systemd unit",
-    ),
-    (
-        Errno::NOMEM,
-        "the machine has no memory left: free -m; then start it again",
-    ),
-    (
-        Errno::IO,
-        "the disk fails, dmesg says how: copy DIR to a healthy one, and go on there",
-    ),
-];
+use super::next_step::{NextStep, Piece, next};
 
-/// Where a folder belongs to somebody else.
-pub(super) const RIGHTS: &str = "run it as the user that the files belong to (ls -l DIR); where \
-                                 no member runs there as another user, give them to this one: sudo \
-                                 chown -R \"$(id -u)\" DIR && chmod -R u+rwX DIR";
-const ROOM: &str = "make room, df -h DIR shows how much there is; nothing acknowledged is lost";
-
-/// What to do about the failure of the system that `error` came from; nothing where it came from
-/// none, or from one that says too little.
-pub(crate) fn of(error: &(dyn Error + 'static)) -> Option<&'static str> {
-    let mut cause = Some(error);
-    while let Some(error) = cause {
-        let shared = error.downcast_ref::<Arc<io::Error>>();
-        let system = shared.map(|error| &**error);
-        if let Some(system) = system.or_else(|| error.downcast_ref::<io::Error>()) {
-            return of_system(system);
-        }
-        cause = error.source();
+/// Returns advice for the system error that caused `error`, or `None` if there is no such cause or
+/// no specific advice for it.
+pub(crate) fn of(error: &(dyn Error + 'static)) -> Option<NextStep> {
+    let error = cause(error)?;
+    if error.kind() == io::ErrorKind::InvalidData {
+        return Some("save the file as UTF-8 text".into());
     }
-    None
+    Some(match Errno::from_io_error(error)? {
+        Errno::ACCESS | Errno::PERM => next![
+            "run the command as the user who owns the files (see `ls -ld ",
+            Piece::Path,
+            "`). If no member runs there as another user, you can take them over with `sudo chown \
+             -R \"$(id -u)\" ",
+            Piece::Path,
+            " && chmod -R u+rwX ",
+            Piece::Path,
+            "`",
+        ],
+        Errno::ROFS => "remount the file system for writing; if it was writable before, check \
+                        `dmesg` for disk errors"
+            .into(),
+        Errno::NOSPC | Errno::DQUOT => next![
+            "free some disk space (see `df -h ",
+            Piece::Path,
+            "`) and try again. No acknowledged transaction was lost",
+        ],
+        Errno::FBIG => "raise the limit on file sizes with `ulimit -f unlimited`".into(),
+        Errno::MFILE => "raise the limit on open files with `ulimit -n 65536`, or with \
+                         LimitNOFILE=65536 in the systemd unit, and try again"
+            .into(),
+        Errno::NFILE => {
+            "raise the system's limit on open files with `sudo sysctl fs.file-max=1000000`".into()
+        }
+        Errno::AGAIN => {
+            "raise the limit on threads (`ulimit -u`, or TasksMax in the systemd unit)".into()
+        }
+        Errno::NOMEM => "free some memory (see `free -m`) and try again".into(),
+        Errno::IO => next![
+            "check `dmesg` for disk errors, copy ",
+            Piece::Path,
+            " to a healthy disk, and continue from the copy",
+        ],
+        _ => return None,
+    })
 }
 
-fn of_system(error: &io::Error) -> Option<&'static str> {
-    if error.kind() == io::ErrorKind::InvalidData {
-        return Some("save it as UTF-8 text, in an editor under 'save as'");
-    }
-    let said = Errno::from_io_error(error)?;
-    let found = REMEDIES.iter().find(|(errno, _)| *errno == said);
-    found.map(|(_, remedy)| *remedy)
+/// Returns the first [`io::Error`] in the chain of sources of `error`.
+pub(crate) fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a io::Error> {
+    std::iter::successors(Some(error), |&error| error.source()).find_map(|error| {
+        let shared = error.downcast_ref::<Arc<io::Error>>();
+        shared.map(|error| &**error).or(error.downcast_ref())
+    })
 }

@@ -477,7 +477,7 @@ fn asked_in_vain(members: &[Target], heard: &AskError) -> Failure {
     let places: Vec<&str> = members.iter().map(|m| m.api.base()).collect();
     let places = places.join(", ");
     match heard {
-        AskError::Problem(problem) => Failure::refused(&problem.message, problem.help.to_string()),
+        AskError::Problem(problem) => Failure::from(problem),
         AskError::Silent => Failure::new(
             super::failure::Exit::TimedOut,
             format!("no answer in time from {places}"),

@@ -8,7 +8,7 @@ use std::ffi::OsString;
 use std::fs;
 
 use super::args::{self, Format, LedgerVerb, MemberVerb, ToolVerb, Verb, WaitFor, command, parse};
-use super::failure::{Exit, Failure};
+use super::failure::{Cause, Exit, Failure};
 use super::output::{pairs, table};
 use super::submit::operation_of;
 use super::submit_line::operation_of_line;
@@ -193,7 +193,7 @@ fn what_is_no_operation_is_wrong_usage() {
     for words in cases {
         let failure = operation_of(&strings(words), false).expect_err("no operation");
         assert_eq!(failure.exit, Exit::Usage, "{words:?}");
-        assert!(!failure.next.is_empty(), "{words:?}");
+        assert!(!failure.next.to_string().is_empty(), "{words:?}");
     }
 }
 
@@ -218,14 +218,14 @@ fn exit_codes_tell_refused_late_and_false_apart() {
     for (error, want, code) in cases {
         let failure = Failure::from(error);
         assert_eq!((failure.exit, failure.exit as u8), (want, code));
-        assert!(!failure.next.is_empty(), "{}", failure.what);
+        assert!(!failure.next.to_string().is_empty(), "{}", failure.what);
     }
 }
 
 #[test]
 fn a_closed_standard_output_is_no_error() {
     let closed = std::io::Error::from(std::io::ErrorKind::BrokenPipe);
-    assert!(Failure::from(closed).what.is_empty());
+    assert_eq!(Failure::from(closed).cause, Cause::OutputClosed);
 }
 
 #[test]

@@ -29,17 +29,24 @@ const ASKING: [&str; 9] = [
 impl Failure {
     /// The same with `dir` for `DIR`, the folder of the member that it is about.
     pub(crate) fn about(self, dir: &Path) -> Self {
-        if self.next.contains("consortium dev") {
+        if self.next.to_string().contains("consortium dev") {
             return self; // There it is the folder of a whole ledger, and any one will do.
         }
-        let mut next = filled(&self.next, dir).replace(" DIR", &format!(" {}", word(dir)));
-        if let Ok(document) = node_access::genesis_file(dir) {
-            next = next.replace("--genesis FILE", &format!("--genesis {}", word(&document)));
-        }
+        let document = node_access::genesis_file(dir);
+        let next = self.next.about(dir).map_text(|text| {
+            if text.contains('`') {
+                return text.to_owned();
+            }
+            let next = filled(text, dir).replace(" DIR", &format!(" {}", word(dir)));
+            match &document {
+                Ok(file) => next.replace("--genesis FILE", &format!("--genesis {}", word(file))),
+                Err(_) => next,
+            }
+        });
         Self {
-            exit: self.exit,
             what: filled(&self.what, dir),
             next,
+            ..self
         }
     }
 
@@ -61,7 +68,13 @@ impl Failure {
                 format!("--api {urls}{}", files.collect::<String>())
             }
         };
-        let next = with_ledger(&self.next, &ledger);
+        let next = self.next.map_text(|text| {
+            if text.contains('`') {
+                text.to_owned()
+            } else {
+                with_ledger(text, &ledger)
+            }
+        });
         Self { next, ..self }
     }
 }
@@ -79,10 +92,7 @@ fn filled(text: &str, dir: &Path) -> String {
 /// What a member says of itself, with `dir`, where it is known here, for the folder that it keeps
 /// to itself: whoever asks over HTTP has no business with its paths.
 pub(super) fn said_at(dir: Option<&Path>, text: &str) -> String {
-    let Some(dir) = dir else {
-        return text.to_owned();
-    };
-    filled(&text.replace("--dir MEMBER_DIR", "--dir DIR"), dir)
+    super::next_step::fill_member_note(dir, text)
 }
 
 /// The folder of `dev` that the member in `dir` stands in; nothing where it stands alone.
@@ -112,59 +122,4 @@ fn with_ledger(text: &str, ledger: &str) -> String {
         told += rest;
     }
     told
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn advice_about_a_member_names_its_folder_as_a_shell_reads_it() {
-        let home = tempfile::tempdir().expect("a folder");
-        let dir = home.path().join("my ledger/member-0");
-        std::fs::create_dir_all(&dir).expect("made");
-        let advice = || {
-            let next = "df -h DIR; consortium rejoin --dir DIR --api URL --start; MEMBER_DIR";
-            Failure::refused("'consortium rejoin --dir DIR --api URL'", next)
-        };
-        let place = format!("'{}'", dir.display());
-        let told = advice().about(&dir);
-        assert_eq!(
-            told.what,
-            format!("'consortium rejoin --dir {place} --api URL'")
-        );
-        let next = format!("df -h {place}; consortium rejoin --dir {place} --api URL --start");
-        assert_eq!(told.next, format!("{next}; MEMBER_DIR"));
-        std::fs::write(home.path().join("my ledger/cluster.json"), "{}").expect("written");
-        assert!(
-            !advice().about(&dir).next.contains("URL"),
-            "the others stand there"
-        );
-        let other = Failure::refused("nobody answers", "consortium dev --dir DIR");
-        assert!(
-            other.about(&dir).next.ends_with("--dir DIR"),
-            "of no member"
-        );
-    }
-
-    #[test]
-    fn what_a_member_says_of_itself_can_be_typed_where_its_folder_is_known() {
-        let note = "Stop this member, and: consortium rejoin --dir MEMBER_DIR --api URL --start";
-        assert_eq!(said_at(None, note), note);
-        let told = "Stop this member, and: consortium rejoin --dir '/srv/my ledger' --api URL \
-                    --start";
-        assert_eq!(said_at(Some(Path::new("/srv/my ledger")), note), told);
-    }
-
-    #[test]
-    fn a_command_that_asks_a_ledger_names_the_one_that_was_asked() {
-        let told = with_ledger(
-            "consortium status shows who answers; consortium get KEY, consortium member list \
-             --dir other, consortium config print",
-            "--dir ledger",
-        );
-        let want = "consortium --dir ledger status shows who answers; consortium --dir ledger get \
-                    KEY, consortium member list --dir other, consortium config print";
-        assert_eq!(told, want);
-    }
 }

@@ -18,6 +18,7 @@ use super::chance;
 use super::documents::{self, kind_of};
 use super::failure::Failure;
 use super::node_access;
+use super::outcome::{Kind, describe};
 use super::output::{Output, pairs, say, short};
 use super::records::show;
 use super::target::read_genesis;
@@ -289,8 +290,8 @@ fn differs(got: &Predecessor, want: &Predecessor) -> Option<String> {
     if got.height != want.height {
         let (got, want) = (got.height, want.height);
         return Some(format!(
-            "it ends at height {got}, the successor goes on from {want}: take the folder or \
-             the archive that restore read"
+            "it ends at height {got}, the successor goes on from {want}: take the folder or the \
+             archive that restore read"
         ));
     }
     let parts = [
@@ -517,8 +518,8 @@ impl Report {
                 height,
                 time,
                 ledger_sequence,
+                operation,
                 result,
-                ..
             }) => {
                 rows.push(("client", client.clone()));
                 rows.extend(signer.clone().map(|name| ("signer", name)));
@@ -527,7 +528,8 @@ impl Report {
                 rows.push(("executed", format!("in block {height}, {when} {certified}")));
                 rows.push(("sequence", sequence.to_string()));
                 rows.push(("ledger_sequence", ledger_sequence.to_string()));
-                rows.push(("result", super::submit::shown(result)));
+                let kind = Kind::of(&hex::decode(operation).unwrap_or_default());
+                rows.push(("result", describe(kind, result)));
             }
             Some(ProofReport::State { key, value, .. }) => {
                 rows.push(("key", key.clone()));

@@ -96,6 +96,17 @@ impl Keystore {
         read_key(&path)
     }
 
+    /// Returns the names of the existing keys in alphabetical order, or none if the directory
+    /// cannot be read.
+    pub(crate) fn names(&self) -> Vec<String> {
+        let files = fs::read_dir(&self.folder).into_iter().flatten().flatten();
+        let files = files.filter_map(|file| file.file_name().into_string().ok());
+        let names = files.filter_map(|file| file.strip_suffix(".key").map(str::to_owned));
+        let mut names: Vec<String> = names.collect();
+        names.sort();
+        names
+    }
+
     /// The group kept for `id`, if there is one.
     ///
     /// Errors: [`ClientError::Home`].

@@ -528,9 +528,12 @@ fn problem(status: u16, body: &[u8]) -> AskError {
         Err(_) if matches!(status, 502..=504) => {
             AskError::Broken(format!("the proxy before it answers {status}"))
         }
-        Err(_) if status == 401 => AskError::Malformed(
-            "the proxy before it wants a name and password: https://NAME:PASSWORD@HOST".into(),
-        ),
+        Err(_) if status == 401 => AskError::Problem(Problem::new(
+            status,
+            "proxy_unauthorized",
+            "the proxy in front of the member requires a valid user name and password (HTTP 401)",
+            "give them in the address, as in https://NAME:PASSWORD@HOST",
+        )),
         Err(_) => AskError::Malformed(format!("status {status} without the usual JSON")),
     }
 }

@@ -83,10 +83,7 @@ pub enum NodeError {
     #[error(transparent)]
     Root(#[from] RootError),
     /// A snapshot of ours, or the folder that holds it, is damaged.
-    #[error(
-        "snapshots: {reason}. So this member cannot start; 'consortium rejoin --dir DIR --api URL \
-         --replace-data --start' fetches everything anew"
-    )]
+    #[error("this member's snapshots are damaged: {reason}")]
     Snapshot {
         /// What is wrong.
         reason: String,
@@ -114,9 +111,7 @@ pub enum RootError {
     /// The own log follows another chain than the pinned one; the operator's fault, or that of
     /// whoever made the other chain.
     #[error(
-        "pin names another block for view {view} than the one that this member's own log follows; \
-         if the pin is right, the log is of the other chain: 'consortium rejoin --dir DIR \
-         --api URL --replace-data --start' follows the pinned one"
+        "pin names another block for view {view} than the one that this member's own log follows"
     )]
     OwnLog {
         /// The pinned view.
@@ -184,7 +179,7 @@ pub enum Unusable {
     /// The consensus key voted in another log.
     #[error(
         "{dir} is store {found}, but the consensus key belongs to store {expected}; it must not \
-         vote here. 'consortium rejoin --dir DIR --api URL --start' comes back with a fresh key"
+         vote here"
     )]
     OtherStore {
         /// The data directory.
@@ -195,10 +190,7 @@ pub enum Unusable {
         expected: StoreId,
     },
     /// The consensus key voted and its log is gone.
-    #[error(
-        "{dir} lost the log of its votes; its consensus key must not vote again. \
-         'consortium rejoin --dir DIR --api URL --start' comes back with a fresh key"
-    )]
+    #[error("{dir} lost the log of its votes; its consensus key must not vote again")]
     Wiped {
         /// The data directory.
         dir: PathBuf,
@@ -372,10 +364,9 @@ mod tests {
         ];
         for error in errors {
             assert!(matches!(error, NodeError::System { .. }), "{error}");
-            assert!(!error.to_string().contains("rejoin"), "{error}");
         }
         let damaged = NodeError::from(SealedError::Damaged { path: path() });
-        assert!(damaged.to_string().contains("--replace-data"), "{damaged}");
+        assert!(matches!(damaged, NodeError::Snapshot { .. }), "{damaged}");
     }
 
     #[test]

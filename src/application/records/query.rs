@@ -52,7 +52,9 @@ pub enum Moment {
 /// The text names no moment. Whoever wrote it is at fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "write a height, or a time such as 2026-12-25 or 2026-12-25T18:30:00Z (UTC, or with +01:00)"
+    "expected a block height, or a time such as 2026-12-25 or 2026-12-25T18:30:00Z (UTC unless it \
+     has an offset such as +01:00); ambiguous dates and time zones, such as 03/04/2026 or CST, \
+     are not accepted"
 )]
 pub struct MomentError;
 

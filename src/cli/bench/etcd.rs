@@ -250,6 +250,11 @@ mod tests {
     fn a_missing_program_comes_with_how_to_get_it() {
         let failure = version(Path::new("no-etcd")).expect_err("there is none");
         assert_eq!(failure.what, "there is no no-etcd");
-        assert!(failure.next.contains("apt-get install etcd-server"));
+        assert!(
+            failure
+                .next
+                .to_string()
+                .contains("apt-get install etcd-server")
+        );
     }
 }

@@ -18,6 +18,7 @@ use super::super::args::Common;
 use super::super::failure::Failure;
 use super::super::output::{Meter, Output, say, short, table};
 use super::super::target::{QUICK, Targets};
+use super::super::terminal;
 use super::judge::{Difference, Dispute, Equal, Held, Judged, judge, voices};
 use super::{REPAIR, ask, name_of};
 use crate::api::{CheckpointEntry, SectionName, Standing};
@@ -343,10 +344,10 @@ impl Compared {
             text += &format!("\nfault  {}", fault.worded());
         }
         for dispute in &self.disputed {
-            text += &format!("\ndisputed  {}", dispute.worded());
+            text += &format!("\ndisputed  {}", terminal::line(&dispute.worded()));
         }
         for one in &self.uncompared {
-            text += &format!("\nnot compared  {}", one.worded());
+            text += &format!("\nnot compared  {}", terminal::line(&one.worded()));
         }
         text
     }

@@ -82,5 +82,8 @@ fn an_experiment_with_an_overlay_writes_its_rows_and_pictures_and_an_unknown_one
     assert!(read(&pictures.join("swim-load.svg")).starts_with("<svg"));
     assert!(read(&pictures.join("swim-load.csv")).contains("\nmean,8,2\n"));
     let refused = swim("11").expect_err("it is HyParView's");
-    assert!(refused.next.ends_with("1,2,3,4,5,6,7,8,9,10"), "{refused}");
+    assert!(
+        refused.next.to_string().ends_with("1,2,3,4,5,6,7,8,9,10"),
+        "{refused}"
+    );
 }

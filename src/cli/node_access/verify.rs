@@ -74,7 +74,7 @@ fn look<T>(
         progress: &mut progress,
     };
     let looked = verify(options).map_err(|error| {
-        let next = system_errors::of(&error).unwrap_or_else(|| next_of_look(&error));
+        let next = system_errors::of(&error).unwrap_or_else(|| next_of_look(&error).into());
         Failure::refused(error, next)
     });
     if let Some(meter) = meter {

@@ -3,12 +3,14 @@
 //! Source: `docs/operate/overlay.md`. In: names and values. Out: the member's file of tags.
 //! Holds: tags that break a bound are not written. Elsewhere: who reads the file (`node`).
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 
 use super::folders;
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, say};
 use crate::membership::Tags;
 use crate::node::NodeError;
 use crate::node::overlay::files::{read_tags, write_tags};
@@ -31,10 +33,20 @@ pub(super) fn run(common: &Common, args: &TagsArgs) -> Result<(), Failure> {
     };
     let before = read_tags(dir).map_err(NodeError::from)?;
     let mut tags = before.as_map().clone();
-    tags.retain(|name, _| !args.delete.contains(name));
+    for name in &args.delete {
+        if tags.remove(name).is_none() {
+            say(format!("note: there is no tag '{name}' to delete"));
+        }
+    }
+    let mut given = BTreeSet::new();
     for tag in &args.set {
         let bare = || Failure::usage(format!("{tag:?} has no value"), "write NAME=VALUE");
         let (name, value) = tag.split_once('=').ok_or_else(bare)?;
+        if !given.insert(name) {
+            say(format!(
+                "note: the tag '{name}' is given twice, and its last value is used"
+            ));
+        }
         tags.insert(name.into(), value.into());
     }
     let tags = Tags::try_from(tags);

@@ -15,9 +15,10 @@ use tokio::time::timeout;
 use super::super::args::Common;
 use super::super::chance;
 use super::super::failure::Failure;
+use super::super::outcome::{Kind, describe};
 use super::super::output::{Output, say, short};
 use super::super::records::key_of;
-use super::super::submit::shown;
+
 use super::super::target::{OTHER_LEDGER, QUICK, Targets};
 use crate::api::{Chosen, CloudEvent, DetailedEvent, Event, EventFilter, Whose};
 use crate::application::records::TABLES;
@@ -109,8 +110,8 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
             });
             let rows = row_events((&event, &parts), &filter.prefix, (targets.asks(), rules)).await;
             let rows = rows.map_err(|heard| targets.in_vain(&heard))?;
-            let lines: String = rows.iter().map(|row| format!("{row}\n")).collect();
-            output.bytes(lines.as_bytes())
+            rows.iter()
+                .try_for_each(|row| output.lines(&row.to_string()))
         }
         (Some(Form::Cloudevents), None) => {
             let json = serde_json::to_string(&CloudEvent::new(&chain, &event, chance));
@@ -227,9 +228,9 @@ fn row(detailed: &DetailedEvent) -> String {
         event.sequence,
         event.height,
         event.index,
-        detailed.time.as_deref().unwrap_or("-").escape_debug(),
-        signer.unwrap_or_else(|| short(event.client)).escape_debug(),
+        detailed.time.as_deref().unwrap_or("-"),
+        signer.unwrap_or_else(|| short(event.client)),
         event.operation,
-        shown(&event.result),
+        describe(Kind::of_json(&event.operation), &event.result),
     )
 }

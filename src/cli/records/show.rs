@@ -3,30 +3,14 @@
 //! In: a query and its answer. Out: text. Holds: nothing that a user wrote can move the cursor,
 //! begin a row or turn the text around. Elsewhere: the same as JSON (`application::records`).
 
-use std::time::Duration;
-
 use super::super::output::{short, table};
+use super::super::terminal;
+pub(crate) use super::super::terminal::{bytes as text, is_plain};
 use crate::application::records::{Answer, Difference, Entry, Keep, Query, Space, Version};
 use crate::blocks::time;
 
 /// Characters of a value in a table, at most; JSON and `get` have all.
 const VALUE_MAX: usize = 60;
-
-/// Whether a terminal shows `text` as it is, on one line.
-pub(super) fn is_plain(text: &str) -> bool {
-    let is_shown = |c: char| matches!(c, '"' | '\'' | '\\') || c.escape_debug().len() == 1;
-    text.chars().all(is_shown)
-}
-
-/// `bytes` as they are; in quotes with escapes where that would not show them; else as `hex:…`.
-pub(crate) fn text(bytes: &[u8]) -> String {
-    let is_odd = |text: &str| text.is_empty() || text.starts_with('"') || text.starts_with("hex:");
-    match str::from_utf8(bytes) {
-        Ok(text) if !is_odd(text) && text.trim() == text && is_plain(text) => text.to_owned(),
-        Ok(text) => format!("{text:?}"),
-        Err(_) => format!("hex:{}", hex::encode(bytes)),
-    }
-}
 
 /// What a state of the time `time_us` was asked, in words.
 pub(crate) fn question(query: &Query, time_us: u64) -> String {
@@ -117,11 +101,7 @@ fn value(entry: Option<&Entry>) -> String {
     let Some(value) = version.and_then(|version| version.value.as_ref()) else {
         return format!("({})", entry.state().replace('_', " "));
     };
-    // In quotes where it could be taken for one of the words above.
-    let shown = match text(value) {
-        shown if shown.starts_with('(') => format!("{shown:?}"),
-        shown => shown,
-    };
+    let shown = terminal::value(value);
     match shown.char_indices().nth(VALUE_MAX) {
         Some((end, _)) => format!("{}… ({} bytes)", &shown[..end], value.len()),
         None => shown,
@@ -153,13 +133,34 @@ pub(super) fn spaces(spaces: &[Space]) -> String {
 }
 
 fn keep(keep: Keep) -> String {
-    let age = humantime::format_duration(Duration::from_secs(keep.seconds.into()));
+    let age = duration(keep.seconds);
     match (keep.versions, keep.seconds) {
-        (0, 0) => "for ever".into(),
-        (0, _) => age.to_string(),
+        (0, 0) => "forever".into(),
+        (0, _) => age,
         (versions, 0) => format!("{versions} versions"),
         (versions, _) => format!("{versions} versions, {age}"),
     }
+}
+
+/// Formats a duration in the units that it was probably typed in, so that `--keep-for` accepts it.
+fn duration(seconds: u32) -> String {
+    const DAY: u32 = 86_400;
+    // `humantime` reads a year as 365.25 days and a month as 30.44 days. They are shown only if
+    // they fit exactly, so that 90 days do not become "2 months 29 days …".
+    const CALENDAR: [(u32, &str); 2] = [(31_557_600, "year"), (2_630_016, "month")];
+    const FIXED: [(u32, &str); 4] = [(DAY, "day"), (3_600, "hour"), (60, "minute"), (1, "second")];
+    let exact = CALENDAR.into_iter();
+    let exact = exact.filter(|(size, _)| seconds.is_multiple_of(*size));
+    let (mut left, mut parts) = (seconds, Vec::new());
+    for (size, unit) in exact.chain(FIXED) {
+        match left / size {
+            0 => {}
+            1 => parts.push(format!("1 {unit}")),
+            count => parts.push(format!("{count} {unit}s")),
+        }
+        left %= size;
+    }
+    parts.join(" ")
 }
 
 #[cfg(test)]
@@ -167,18 +168,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_users_wrote_stays_text() {
-        for (bytes, want) in [
-            (&b"it's \"paid\""[..], r#"it's "paid""#),
-            ("Grüße 世界".as_bytes(), "Grüße 世界"),
-            (b"", r#""""#),
-            (b" a", r#"" a""#),
-            (b"a\nb\x1b[2J", r#""a\nb\u{1b}[2J""#),
-            ("a\u{202e}b".as_bytes(), r#""a\u{202e}b""#),
-            (b"\xff\x00", "hex:ff00"),
-            (b"hex:ff00", r#""hex:ff00""#),
+    fn a_duration_is_shown_as_it_was_typed_and_reads_back() {
+        for (typed, want) in [
+            ("90days", "90 days"),
+            ("6m", "6 minutes"),
+            ("6months", "6 months"),
+            ("1y", "1 year"),
+            ("365d", "365 days"),
+            ("36h 1s", "1 day 12 hours 1 second"),
         ] {
-            assert_eq!(text(bytes), want);
+            let age = humantime::parse_duration(typed).expect(typed);
+            let shown = duration(age.as_secs().try_into().expect(typed));
+            assert_eq!(shown, want);
+            assert_eq!(humantime::parse_duration(&shown), Ok(age));
         }
     }
 }

@@ -13,13 +13,12 @@ use clap::{Args, Subcommand};
 use super::super::args::Common;
 use super::super::failure::Failure;
 use super::super::output::{Output, say};
-use super::super::signing::Signing;
+use super::super::rejection::rejection;
+use super::super::signing::{self, Signing};
 use super::read::{self, Reader};
 use super::{Reading, key_of, show};
-use crate::api::{Outcome, Wait};
-use crate::application::records::{
-    Code, Keep, Mode, Operation, Query, Range, Rules, SpaceChange, Who, code_name,
-};
+use crate::api::Wait;
+use crate::application::records::{Keep, Mode, Operation, Query, Range, Rules, SpaceChange, Who};
 use crate::cli::member::move_application;
 use crate::client::Options;
 
@@ -228,6 +227,7 @@ async fn decide(
         let next = "consortium space show lists the spaces";
         return Err(Failure::refused("no space has this prefix", next));
     }
+    note_unknown_names(&reader, &operation).await;
     move_application(&signing.of_member(common)?, operation).await
 }
 
@@ -251,6 +251,7 @@ async fn submit(
     let query = Query::Spaces(Range::of(prefix));
     // A ledger of another application says so here.
     let before = reader.first(query.clone()).await?.answer.spaces;
+    note_unknown_names(&reader, &operation).await;
     let owner = before.first().and_then(|space| space.owner.member());
     let options = Options {
         limit: reader.targets.limit,
@@ -258,26 +259,28 @@ async fn submit(
     };
     let secret = signing.or_member(common, owner)?;
     let client = reader.targets.client_of(secret, options).await?;
-    let submitted = client.submit(operation, Wait::Durable).await?;
+    let submitted = client.submit(operation.clone(), Wait::Durable).await?;
     if let Some(refusal) = submitted.result.as_ref().filter(|result| result.code != 0) {
-        return Err(refused(refusal));
+        return Err(rejection(&client, &operation, refusal).await);
     }
     let after = reader.first(query).await?.answer.spaces;
     let document = after.first().map(|space| space.to_json());
     Output::new(common).document(&document, |_| show::spaces(&after))
 }
 
-fn refused(outcome: &Outcome) -> Failure {
-    let reason = outcome.encoding.read(&outcome.value).unwrap_or_default();
-    let name = code_name(outcome.code).unwrap_or("refused");
-    let next = match Code::try_from(outcome.code) {
-        Ok(Code::NeedsVote) => "the same words with --vote put it to the members",
-        Ok(Code::Denied) => "sign as who may: --as MEMBER, or --key NAME of a client that it lists",
-        Ok(Code::Occupied) => "choose another prefix, or delete its entries first",
-        Ok(Code::BadRules) => "consortium member list has the names, space show the writers",
-        Ok(Code::NoSpace | Code::Fixed | Code::Unmet | Code::Forgettable) | Err(_) => {
-            "consortium space show lists the spaces"
+/// Points out new writers and owners whose name no key has, which is usually a typo.
+///
+/// The ledger accepts a client name that is not registered yet, and it rejects an unknown member
+/// only once the operation executes, which for a ballot is after the last vote.
+async fn note_unknown_names(reader: &Reader, operation: &[u8]) {
+    let named: Vec<Who> = match Operation::from_bytes(operation) {
+        Ok(Operation::CreateSpace(_, rules)) => rules.writers.into_iter().collect(),
+        Ok(Operation::ChangeSpace(_, change)) => {
+            change.add_writers.into_iter().chain(change.owner).collect()
         }
+        Ok(_) | Err(_) => return,
     };
-    Failure::refused(format!("{name}: {}", show::text(&reason)), next)
+    let named = named.iter().filter(|who| who.member().is_some());
+    let names: Vec<String> = named.map(ToString::to_string).collect();
+    signing::note_unknown_signers(&reader.targets, &names).await;
 }

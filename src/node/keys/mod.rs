@@ -49,9 +49,7 @@ const FILE_BYTES_MAX: u64 = 512;
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
     /// The file is not there.
-    #[error(
-        "{path} is missing; 'consortium key generate --dir NEW' makes the keys of a new member"
-    )]
+    #[error("{path} is missing")]
     Missing {
         /// The file.
         path: PathBuf,

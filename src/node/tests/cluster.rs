@@ -475,7 +475,7 @@ async fn a_member_that_lost_its_log_does_not_vote_again() {
     std::fs::remove_dir_all(dir.join("data")).expect("wiped");
     match start(folder.path(), 0, None) {
         Err(error @ NodeError::Unusable(Unusable::Wiped { .. })) => {
-            assert!(error.to_string().contains("rejoin"));
+            assert!(error.to_string().contains("lost the log of its votes"));
         }
         other => panic!("it must not start: {:?}", other.err()),
     }

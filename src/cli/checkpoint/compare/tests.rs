@@ -47,7 +47,7 @@ fn who_shares_no_height_with_another_is_named() {
             .what
             .contains("member-3: no other member holds snapshot 8 or 16")
     );
-    assert_eq!(failure.next, READ_NOTE);
+    assert_eq!(failure.next.to_string(), READ_NOTE);
     heard.push(voice(4, &[]));
     let failure = verdict(&heard).expect_err("nor was this one");
     assert!(

@@ -1,0 +1,264 @@
+//! The advice that follows an error, with commands that can be pasted into a shell.
+//!
+//! The code that detects an error rarely knows how the user selected the ledger or the member. It
+//! therefore builds a [`NextStep`] from text and typed commands, such as "`status` on the same
+//! ledger". Callers add the directory and the global options as the error travels up, and the
+//! commands are completed when the advice is printed.
+//!
+//! Invariants:
+//! - Paths and URLs are quoted for a POSIX shell.
+//! - A value that is not known appears as a placeholder in capitals, such as `URL`.
+//! - A password is never printed.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use super::args::Common;
+use super::node_access;
+use super::target::CLUSTER_FILE;
+use crate::node::shell_quoting::word;
+
+/// Builds a [`NextStep`] from strings and [`Piece`]s.
+macro_rules! next {
+    ($($piece:expr),+ $(,)?) => {
+        $crate::cli::next_step::NextStep::new(vec![
+            $($crate::cli::next_step::Piece::from($piece)),+
+        ])
+    };
+}
+pub(crate) use next;
+
+/// What the user should do about an error.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NextStep {
+    pieces: Vec<Piece>,
+    /// The directory or file that the error is about.
+    path: Option<PathBuf>,
+    /// The options that selected the ledger, already quoted.
+    ledger_options: Option<String>,
+}
+
+/// A part of a [`NextStep`].
+#[derive(Clone, Debug)]
+pub(crate) enum Piece {
+    Text(String),
+    /// The directory or file that the error is about, as one shell word.
+    Path,
+    /// A command that contacts the same ledger.
+    OnLedger(String),
+    /// A command that works on the member's directory.
+    OnMember(String),
+    /// A command that checks the member's directory against its genesis file.
+    Verifying(&'static str),
+    /// `rejoin` for the member, with these options.
+    Rejoin(&'static str),
+}
+
+/// Returns the command `consortium WORDS` for the ledger that the user selected.
+pub(crate) fn on_ledger(words: impl Into<String>) -> Piece {
+    Piece::OnLedger(words.into())
+}
+
+/// Returns the command `consortium WORDS` for the member that the error is about.
+pub(crate) fn on_member(words: impl Into<String>) -> Piece {
+    Piece::OnMember(words.into())
+}
+
+impl NextStep {
+    pub(crate) fn new(pieces: Vec<Piece>) -> Self {
+        Self {
+            pieces,
+            ..Self::default()
+        }
+    }
+
+    /// Names the directory or file that the error is about, unless one was named before.
+    pub(crate) fn about(mut self, path: &Path) -> Self {
+        self.path.get_or_insert_with(|| path.to_owned());
+        self
+    }
+
+    /// Completes the commands with the global options that the user gave.
+    pub(crate) fn with_options(mut self, common: &Common) -> Self {
+        self.ledger_options = ledger_options(common);
+        match &common.dir {
+            Some(dir) => self.about(dir),
+            None => self,
+        }
+    }
+
+    pub(super) fn map_text(mut self, change: impl Fn(&str) -> String) -> Self {
+        for piece in &mut self.pieces {
+            if let Piece::Text(text) = piece {
+                *text = change(text);
+            }
+        }
+        self
+    }
+
+    /// Returns the member's directory. The directory of a whole test ledger does not count.
+    fn member_dir(&self) -> Option<&Path> {
+        let path = self.path.as_deref();
+        path.filter(|dir| !dir.join(CLUSTER_FILE).exists())
+    }
+
+    fn write(&self, piece: &Piece, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let member = self.member_dir();
+        let dir = member.map_or_else(|| "MEMBER_DIR".into(), word);
+        match piece {
+            Piece::Text(text) => f.write_str(text),
+            Piece::Path => f.write_str(&self.path.as_deref().map_or_else(|| "DIR".into(), word)),
+            Piece::OnLedger(words) => match &self.ledger_options {
+                Some(options) => write!(f, "`consortium {options} {words}`"),
+                None => write!(f, "`consortium {words}`"),
+            },
+            Piece::OnMember(words) => write!(f, "`consortium {words} --dir {dir}`"),
+            Piece::Verifying(words) => {
+                let genesis = member.and_then(|dir| node_access::genesis_file(dir).ok());
+                let genesis = genesis.as_deref().map_or_else(|| "FILE".into(), word);
+                write!(f, "`consortium {words} --genesis {genesis} --dir {dir}`")
+            }
+            Piece::Rejoin(options) => {
+                let peers = peers_option(member);
+                write!(f, "`consortium rejoin --dir {dir}{peers} {options}`")
+            }
+        }
+    }
+}
+
+impl fmt::Display for NextStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut pieces = self.pieces.iter();
+        pieces.try_for_each(|piece| self.write(piece, f))
+    }
+}
+
+impl<T: Into<String>> From<T> for Piece {
+    fn from(text: T) -> Self {
+        Self::Text(text.into())
+    }
+}
+
+impl<T: Into<String>> From<T> for NextStep {
+    fn from(text: T) -> Self {
+        Self::new(vec![text.into().into()])
+    }
+}
+
+/// Returns the options that select the same ledger as `common`, or `None` if it has none.
+fn ledger_options(common: &Common) -> Option<String> {
+    if common.api.is_empty() {
+        // A member that is down cannot report on the others, so prefer the whole test ledger.
+        let dir = common.dir.as_deref()?;
+        return Some(format!("--dir {}", word(test_ledger(dir).unwrap_or(dir))));
+    }
+    let urls = common.api.join(",");
+    let may_have_password = urls.contains('@');
+    let urls = if may_have_password { "URL" } else { &urls };
+    let mut options = format!("--api {}", word(Path::new(urls)));
+    for (option, file) in [("--ca", &common.ca), ("--genesis", &common.genesis)] {
+        if let Some(file) = file {
+            options += &format!(" {option} {}", word(file));
+        }
+    }
+    Some(options)
+}
+
+/// Returns the option that tells `rejoin` where the other members are. In a test ledger it finds
+/// them by itself.
+fn peers_option(member: Option<&Path>) -> &'static str {
+    match member.and_then(test_ledger) {
+        Some(_) => "",
+        None => " --api URL",
+    }
+}
+
+/// Returns the directory of the `dev` ledger that contains the member in `dir`, if there is one.
+fn test_ledger(dir: &Path) -> Option<&Path> {
+    let parent = match dir.parent()? {
+        here if here.as_os_str().is_empty() => Path::new("."),
+        parent => parent,
+    };
+    let is_member = !dir.join(CLUSTER_FILE).exists();
+    (is_member && parent.join(CLUSTER_FILE).exists()).then_some(parent)
+}
+
+/// Fills the member's directory into a note that the member sent over HTTP.
+///
+/// Members do not reveal their paths, so their notes contain the placeholder `--dir MEMBER_DIR`.
+/// This is a convention of the HTTP API, which members of every release follow.
+pub(super) fn fill_member_note(dir: Option<&Path>, note: &str) -> String {
+    let Some(dir) = dir else {
+        return note.to_owned();
+    };
+    let option = format!("--dir {}", word(dir));
+    let rejoin = format!("rejoin {option}{}", peers_option(Some(dir)));
+    note.replace("rejoin --dir MEMBER_DIR --api URL", &rejoin)
+        .replace("--dir MEMBER_DIR", &option)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::args::parse;
+
+    fn shown(step: NextStep, options: &[&str]) -> String {
+        let words = [&["consortium", "status"], options].concat();
+        let cli = parse(words.into_iter().map(Into::into)).expect("valid options");
+        step.with_options(&cli.common).to_string()
+    }
+
+    #[test]
+    fn a_command_selects_the_ledger_that_the_user_selected() {
+        for (options, want) in [
+            (&[][..], "`consortium tail`"),
+            (
+                &["--dir", "my ledger"],
+                "`consortium --dir 'my ledger' tail`",
+            ),
+            (
+                &["--api", "http://a", "--genesis", "g"],
+                "`consortium --api http://a --genesis g tail`",
+            ),
+            (
+                &["--api", "https://me:secret@a"],
+                "`consortium --api URL tail`",
+            ),
+        ] {
+            assert_eq!(shown(next![on_ledger("tail")], options), want);
+        }
+    }
+
+    #[test]
+    fn a_command_names_the_member_that_the_error_is_about() {
+        let home = tempfile::tempdir().expect("a directory");
+        let ledger = home.path().join("my ledger");
+        let dir = ledger.join("member-0");
+        std::fs::create_dir_all(&dir).expect("created");
+        let rejoin = || next!["DIR ", Piece::Rejoin("--start")];
+        let command = format!("DIR `consortium rejoin --dir '{}'", dir.display());
+        assert_eq!(
+            shown(rejoin().about(&dir), &["--dir", "other"]),
+            format!("{command} --api URL --start`")
+        );
+        std::fs::write(ledger.join(CLUSTER_FILE), "{}").expect("written");
+        assert_eq!(
+            rejoin().about(&dir).to_string(),
+            format!("{command} --start`")
+        );
+        assert_eq!(
+            next![on_member("start")].about(&ledger).to_string(),
+            "`consortium start --dir MEMBER_DIR`"
+        );
+    }
+
+    #[test]
+    fn a_members_note_gets_its_directory_if_that_is_known() {
+        let note = "run consortium rejoin --dir MEMBER_DIR --api URL --start";
+        assert_eq!(fill_member_note(None, note), note);
+        assert_eq!(
+            fill_member_note(Some(Path::new("/srv/my ledger")), note),
+            "run consortium rejoin --dir '/srv/my ledger' --api URL --start"
+        );
+    }
+}

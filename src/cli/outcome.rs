@@ -1,0 +1,204 @@
+//! Describes the result of a transaction for people, for example `done (created)`.
+//!
+//! A result is a code and some bytes whose meaning depends on the operation. The rejection reasons
+//! of `records` are part of the certified result and can never change, so they are reworded here,
+//! for display only. JSON output always contains the original result.
+
+use serde_json::Value;
+
+use super::output::short;
+use super::terminal;
+use crate::api::Outcome;
+use crate::application::records::Effect;
+use crate::application::{code_name, kv, records};
+use crate::membership::register::{self, Done, Refusal};
+
+/// The end of each certified rejection reason that is hard to read, and its replacement.
+const REWORDED: [(&str, &str); 13] = [
+    (
+        "the signer is none of its writers",
+        "the signer is not one of its writers",
+    ),
+    (
+        "only a member, or a client that it lists, makes a space",
+        "only a member or one of its named clients can create a space",
+    ),
+    ("spaces do not overlap", "spaces must not overlap"),
+    (" is no writer", " is not a writer"),
+    (
+        "loosening takes the members' vote",
+        "relaxing its rules requires a vote of the members",
+    ),
+    (
+        "nobody could have its values erased",
+        "it has entries, which could no longer be erased after its removal",
+    ),
+    (
+        "the key is in no forgettable space",
+        "the key is not in a forgettable space",
+    ),
+    ("nobody could write", "the space would have no writer"),
+    ("everybody cannot own", "'everybody' cannot be the owner"),
+    (
+        "a salted digest cannot grow",
+        "a forgettable space cannot be append-only",
+    ),
+    (
+        "it takes salted digests, no values",
+        "it is forgettable and accepts only salted digests",
+    ),
+    ("its entries only grow", "its values are append-only"),
+    (
+        "each member makes its space _tables/MEMBER/, and transactions write there",
+        "a member can write there only with 'transact', in its own space _tables/MEMBER/",
+    ),
+];
+
+/// The kinds of operation whose successful result has a known encoding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Put,
+    Transact,
+    /// An operation of the ledger itself, such as a vote.
+    Ledger,
+    Other,
+}
+
+impl Kind {
+    /// Classifies an encoded operation.
+    pub(crate) fn of(operation: &[u8]) -> Self {
+        if register::is_own(operation) {
+            Self::Ledger
+        } else if let Ok(kv::Operation::Put { .. }) = kv::Operation::from_bytes(operation) {
+            Self::Put
+        } else if let Ok(records::Operation::Transact(_)) =
+            records::Operation::from_bytes(operation)
+        {
+            Self::Transact
+        } else {
+            Self::Other
+        }
+    }
+
+    /// Classifies an operation in the JSON form that members serve.
+    pub(crate) fn of_json(operation: &Value) -> Self {
+        let kinds = [
+            ("ledger", Self::Ledger),
+            ("put", Self::Put),
+            ("transact", Self::Transact),
+        ];
+        let found = kinds.iter().find(|(name, _)| operation.get(name).is_some());
+        found.map_or(Self::Other, |(_, kind)| *kind)
+    }
+}
+
+/// Returns the result of an operation of `kind` as one line.
+pub(crate) fn describe(kind: Kind, outcome: &Outcome) -> String {
+    if let Some(refusal) = Refusal::of(outcome.code) {
+        return refusal.to_string();
+    }
+    let bytes = outcome.encoding.read(&outcome.value).unwrap_or_default();
+    let known = code_name(outcome.code);
+    let remark = match (kv::Code::try_from(outcome.code), known) {
+        (Ok(kv::Code::Done), _) => success(kind, &bytes),
+        (_, None) => None,
+        (Ok(kv::Code::Mismatch), _) if bytes.is_empty() => Some("the key does not exist".into()),
+        (Ok(kv::Code::Mismatch), _) => Some("the key has a different value".into()),
+        _ => Some(reason(&bytes)),
+    };
+    let name = known.map_or_else(|| format!("code {}", outcome.code), str::to_owned);
+    match remark {
+        Some(remark) if !remark.is_empty() => format!("{name} ({remark})"),
+        None if !bytes.is_empty() => format!("{name} {}", terminal::value(&bytes)),
+        Some(_) | None => name,
+    }
+}
+
+/// Explains the bytes of a successful result, or returns `None` if their encoding is unknown.
+fn success(kind: Kind, bytes: &[u8]) -> Option<String> {
+    match (kind, bytes) {
+        (Kind::Put, [0]) => Some("created".into()),
+        (Kind::Put, [1]) => Some("updated".into()),
+        (Kind::Put | Kind::Other, _) => None,
+        (Kind::Transact, _) => count_effects(str::from_utf8(bytes).ok()?),
+        (Kind::Ledger, _) => Some(match Done::from_bytes(bytes)? {
+            Done::Effective => String::new(),
+            Done::Fell => "the ballot was rejected".into(),
+            Done::Open {
+                ballot,
+                approvals,
+                needed,
+            } => format!(
+                "ballot {} has {approvals} of {needed} approvals",
+                short(ballot)
+            ),
+        }),
+    }
+}
+
+/// Summarizes the effects that a write to shared tables lists, such as `c1 c1 u2`.
+fn count_effects(effects: &str) -> Option<String> {
+    let (mut created, mut updated, mut deleted) = (0, 0, 0);
+    for effect in effects.split_whitespace() {
+        match effect.parse().ok()? {
+            Effect::Created(_) => created += 1,
+            Effect::Updated(_) => updated += 1,
+            Effect::Deleted(_) => deleted += 1,
+            Effect::Nothing => {}
+        }
+    }
+    let counts = [
+        (created, "created"),
+        (updated, "updated"),
+        (deleted, "deleted"),
+    ];
+    let counts = counts.iter().filter(|(count, _)| *count > 0);
+    let counts: Vec<String> = counts
+        .map(|(count, how)| format!("{count} {how}"))
+        .collect();
+    Some(counts.join(", "))
+}
+
+fn reason(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes);
+    let reworded = REWORDED
+        .iter()
+        .find_map(|(certified, plain)| Some(format!("{}{plain}", text.strip_suffix(certified)?)));
+    terminal::line(reworded.as_deref().unwrap_or(&text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_are_described_in_words() {
+        let denied = b"space a/ of bob: the signer is none of its writers";
+        for (kind, code, bytes, want) in [
+            (Kind::Put, 0, &[0][..], "done (created)"),
+            (Kind::Put, 0, &[1], "done (updated)"),
+            (Kind::Ledger, 0, &[0], "done"),
+            (Kind::Transact, 0, b"", "done"),
+            (
+                Kind::Transact,
+                0,
+                b"c1 - c1 d4",
+                "done (2 created, 1 deleted)",
+            ),
+            (Kind::Other, 0, b"paid", "done paid"),
+            (Kind::Other, 0, b"(created)", r#"done "(created)""#),
+            (Kind::Other, 0, b"a\n2  3/0", r#"done "a\n2  3/0""#),
+            (Kind::Other, 1, b"", "absent"),
+            (Kind::Other, 2, b"", "mismatch (the key does not exist)"),
+            (Kind::Other, 200, b"no funds", "code 200 no funds"),
+            (
+                Kind::Put,
+                6,
+                denied,
+                "denied (space a/ of bob: the signer is not one of its writers)",
+            ),
+        ] {
+            assert_eq!(describe(kind, &Outcome::new(code, bytes)), want);
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Turns a transaction that was recorded but rejected into an error with advice.
+//!
+//! The certified reason of a denied write does not name the writers of the space, so they are
+//! looked up here. If that query fails, the advice is only less specific.
+
+use std::path::Path;
+
+use bytes::Bytes;
+
+use super::failure::Failure;
+use super::next_step::{NextStep, next, on_ledger};
+use super::outcome::{Kind, describe};
+use super::terminal;
+use crate::api::{Outcome, Submitted};
+use crate::application::records::{Code, Operation, Query, Range, Space};
+use crate::application::{code_name, kv};
+use crate::client::Client;
+use crate::node::shell_quoting::word;
+
+/// Returns an error if the result of `submitted` is a rejection.
+pub(super) async fn judge(
+    client: &Client,
+    operation: &[u8],
+    submitted: &Submitted,
+) -> Result<(), Failure> {
+    match submitted.result.as_ref().filter(|it| it.code != 0) {
+        Some(outcome) => Err(rejection(client, operation, outcome).await),
+        None => Ok(()),
+    }
+}
+
+/// Explains the unsuccessful `outcome` of an `operation` that `client` submitted.
+pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outcome) -> Failure {
+    let result = describe(Kind::of(operation), outcome);
+    let what = format!("the transaction was recorded but changed nothing: {result}");
+    // In a program with its own application, the same codes mean something else.
+    let code = code_name(outcome.code).and(Code::try_from(outcome.code).ok());
+    let Some(code) = code else {
+        return Failure::refused(what, "");
+    };
+    let spaces = || on_ledger("space show");
+    let next = match code {
+        Code::Denied => denied(client, operation, outcome).await,
+        Code::NeedsVote => "repeat the command with --vote to put it to the members".into(),
+        Code::Occupied => next![
+            "choose a prefix that has no entries and overlaps none of the spaces in ",
+            spaces(),
+            "; a forgettable space can be removed only if nothing was written to it",
+        ],
+        Code::BadRules => next![
+            "check the names with ",
+            on_ledger("client list"),
+            " and the current writers with ",
+            spaces(),
+        ],
+        Code::Fixed => "write to a new key, or append to the value if the space allows it".into(),
+        Code::Unmet => "read the keys in the conditions again, then retry".into(),
+        Code::NoSpace | Code::Forgettable => next!["list the spaces with ", spaces()],
+    };
+    Failure::refused(what, next)
+}
+
+async fn denied(client: &Client, operation: &[u8], outcome: &Outcome) -> NextStep {
+    const SIGN: &str = "with --as MEMBER, or with --key NAME for a client";
+    let keys = written_keys(operation);
+    if keys.is_empty() {
+        return next![
+            format!("sign {SIGN}; "),
+            on_ledger("space show"),
+            " lists the owner of each space",
+        ];
+    }
+    let Some(space) = denying_space(client, keys, outcome).await else {
+        return next!["see who may write with ", on_ledger("space show")];
+    };
+    let writers: Vec<String> = space
+        .rules
+        .writers
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    let prefix = str::from_utf8(&space.prefix).ok();
+    let prefix = match prefix.filter(|text| terminal::is_plain(text) && !text.starts_with('-')) {
+        Some(text) => word(Path::new(text)),
+        None => format!("--hex {}", hex::encode(&space.prefix)),
+    };
+    let signer = client.public();
+    next![
+        format!(
+            "only {} may write to this space. Sign as a writer {SIGN}, or ask its owner {} to run ",
+            writers.join(", "),
+            space.owner
+        ),
+        on_ledger(format!("space change {prefix} --add-writers {signer}")),
+    ]
+}
+
+fn written_keys(operation: &[u8]) -> Vec<Bytes> {
+    if let Ok(Operation::Transact(transaction)) = Operation::from_bytes(operation) {
+        let changes = transaction.changes.into_iter();
+        return changes.map(|(key, _)| key).collect();
+    }
+    let key = kv::Operation::from_bytes(operation).ok();
+    let key = key.and_then(|operation| operation.key());
+    key.map(Bytes::copy_from_slice).into_iter().collect()
+}
+
+/// Looks up the space that denied a write to one of `keys`.
+async fn denying_space(client: &Client, keys: Vec<Bytes>, outcome: &Outcome) -> Option<Space> {
+    // The chain fixes the form of this reason: `space PREFIX of OWNER: WHY`.
+    let reason = outcome.encoding.read(&outcome.value)?;
+    let named = reason.strip_prefix(b"space ")?;
+    let shared = |key: &Bytes| key.iter().zip(named).take_while(|(a, b)| a == b).count();
+    let key = keys.into_iter().max_by_key(shared)?;
+    let page = client.query(Query::Spaces(Range::of(key))).await.ok()?;
+    let mut spaces = page.answer.spaces.into_iter();
+    spaces.find(|space| named.starts_with(&space.prefix))
+}

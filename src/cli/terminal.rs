@@ -1,0 +1,198 @@
+//! Escapes text that other people wrote, so that a terminal shows it instead of obeying it.
+//!
+//! Values, names, tags, results and error responses all come from other parties. A line break in
+//! one of them could forge a table row, an escape sequence could rewrite the screen, and a
+//! bidirectional control could reorder a line. `output` passes everything that it prints through
+//! this module, and [`EscapedFields`] does the same for log lines.
+//!
+//! The escapes are those of JSON (`\n`, `\u001b`). Escaping a JSON document therefore does not
+//! change its value, and one function serves both output formats.
+
+use std::fmt;
+
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::FormatFields;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
+
+/// Returns whether a terminal would act on `c`, or hide it, instead of showing it.
+///
+/// The zero-width joiner and non-joiner are allowed, because Persian, Indic scripts and emoji need
+/// them.
+fn is_unsafe(c: char) -> bool {
+    let is_bidirectional = matches!(
+        c,
+        '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
+    );
+    let is_line_separator = matches!(c, '\u{2028}' | '\u{2029}');
+    let is_invisible = matches!(
+        c,
+        '\u{ad}'
+            | '\u{180e}'
+            | '\u{200b}'
+            | '\u{2060}'..='\u{2064}'
+            | '\u{206a}'..='\u{206f}'
+            | '\u{feff}'
+            | '\u{fff9}'..='\u{fffb}'
+            | '\u{e0000}'..='\u{e007f}'
+    );
+    c.is_control() || is_bidirectional || is_line_separator || is_invisible
+}
+
+/// Returns whether a terminal shows `text` unchanged and on one line.
+pub(crate) fn is_plain(text: &str) -> bool {
+    !text.contains(is_unsafe)
+}
+
+fn escape(text: &str, allowed: &[char]) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c {
+            _ if !is_unsafe(c) || allowed.contains(&c) => escaped.push(c),
+            '\n' => escaped += "\\n",
+            '\r' => escaped += "\\r",
+            '\t' => escaped += "\\t",
+            _ => {
+                for unit in c.encode_utf16(&mut [0; 2]) {
+                    escaped += &format!("\\u{unit:04x}");
+                }
+            }
+        }
+    }
+    escaped
+}
+
+/// Escapes `text` so that it stays on one line.
+pub(crate) fn line(text: &str) -> String {
+    escape(text, &[])
+}
+
+/// Escapes `text`, but keeps its line breaks and tabs.
+pub(crate) fn block(text: &str) -> String {
+    escape(text, &['\n', '\t'])
+}
+
+/// Escapes a message and indents its continuation lines, so that none of them can pass for the
+/// start of another message.
+pub(crate) fn message(text: &str) -> String {
+    block(text.trim_end()).replace('\n', "\n        ")
+}
+
+/// Returns `text` as a JSON string, with its quotes.
+pub(crate) fn quoted(text: &str) -> String {
+    line(&serde_json::Value::from(text).to_string())
+}
+
+/// Formats a key or a value so that different bytes never look the same in a table.
+///
+/// Plain text is unchanged, other text is [`quoted`], and binary data is `hex:` and its digits.
+pub(crate) fn bytes(bytes: &[u8]) -> String {
+    let Ok(text) = str::from_utf8(bytes) else {
+        return format!("hex:{}", hex::encode(bytes));
+    };
+    let is_ambiguous =
+        text.is_empty() || text.starts_with('"') || text.starts_with("hex:") || text.trim() != text;
+    if is_ambiguous || !is_plain(text) {
+        quoted(text)
+    } else {
+        text.to_owned()
+    }
+}
+
+/// Like [`bytes`], but also quotes text that could pass for a remark such as `(absent)`.
+pub(crate) fn value(value: &[u8]) -> String {
+    match bytes(value) {
+        shown if shown.starts_with('(') => quoted(&shown),
+        shown => shown,
+    }
+}
+
+/// Formats the fields of a log line in the usual way and then escapes them.
+#[derive(Debug)]
+pub(crate) struct EscapedFields;
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(
+        &self,
+        mut writer: Writer<'writer>,
+        fields: R,
+    ) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&line(&text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Seek};
+    use std::sync::Arc;
+
+    use super::*;
+
+    const HOSTILE: &str = "a\nb\r\x1b[2J\x7f\u{9b}\u{202e}\u{2028}\u{e0041}";
+    const ESCAPED: &str = r"a\nb\r\u001b[2J\u007f\u009b\u202e\u2028\udb40\udc41";
+
+    #[test]
+    fn controls_are_escaped_and_every_script_is_kept() {
+        assert_eq!(line(HOSTILE), ESCAPED);
+        assert_eq!(block("a\n\tb\x1b"), "a\n\tb\\u001b");
+        for text in [
+            "Grüße 世界",
+            "हिन्दी",
+            "שלום",
+            "می\u{200c}خواهم",
+            "👩\u{200d}🔧",
+        ] {
+            assert_eq!(line(text), text);
+        }
+    }
+
+    #[test]
+    fn escaped_json_has_the_same_value() {
+        let document = serde_json::json!({ HOSTILE: [HOSTILE, "\\\u{202e}"] });
+        let printed = block(&format!("{document:#}"));
+        assert!(printed.is_ascii(), "{printed}");
+        let read: serde_json::Value = serde_json::from_str(&printed).expect("JSON");
+        assert_eq!(read, document);
+    }
+
+    #[test]
+    fn a_message_cannot_start_another_message() {
+        assert_eq!(message("a\nerror: b\n"), "a\n        error: b");
+    }
+
+    #[test]
+    fn different_values_look_different() {
+        for (given, want) in [
+            (&b"it's \"paid\""[..], r#"it's "paid""#),
+            (b"", r#""""#),
+            (b" a", r#"" a""#),
+            (b"a\nb", r#""a\nb""#),
+            (b"a\\nb", r"a\nb"),
+            ("a\u{202e}b".as_bytes(), r#""a\u202eb""#),
+            (b"\xff\x00", "hex:ff00"),
+            (b"hex:ff00", r#""hex:ff00""#),
+            (b"(absent)", r#""(absent)""#),
+        ] {
+            assert_eq!(value(given), want);
+        }
+    }
+
+    #[test]
+    fn a_log_line_stays_one_line() {
+        let file = Arc::new(tempfile::tempfile().expect("a file"));
+        let log = tracing_subscriber::fmt()
+            .fmt_fields(EscapedFields)
+            .with_writer(Arc::clone(&file))
+            .with_ansi(false)
+            .finish();
+        tracing::subscriber::with_default(log, || {
+            tracing::warn!(name = %HOSTILE, "from a\nb");
+        });
+        let mut logged = String::new();
+        (&*file).rewind().expect("a file");
+        (&*file).read_to_string(&mut logged).expect("text");
+        let want = format!("from a\\nb name={ESCAPED}\n");
+        assert!(logged.ends_with(&want), "{logged}");
+    }
+}
