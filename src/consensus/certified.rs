@@ -1,12 +1,9 @@
-//! The `certified` engine: the committee's certificate is final.
+//! The `certified` engine, which treats the committee's certificate as final.
 //!
-//! In: certificates that the host has checked. Out: the newest, at once; it covers every lower
-//! place, since it certifies all below it. Holds: emitted places only rise; two digests at one
-//! place end the view, and nothing is emitted after that.
-//! Elsewhere: the check of a certificate, how blocks reach everybody (`consortium`).
-//!
-//! It sends nothing. It journals nothing but the proof of a dead view: the host holds each
-//! certificate that it emitted durably, and names the last one in the setup.
+//! It emits each new certificate immediately and sends no messages. A certificate covers all lower
+//! heights, so gaps do not matter. If it sees two different digests at one place, it journals the
+//! conflict and emits nothing more. It needs no other records, because the host stores each emitted
+//! certificate and passes the last one in the setup.
 
 use std::collections::BTreeMap;
 
@@ -21,14 +18,14 @@ use crate::blocks::codec;
 use crate::crypto::Digest;
 use crate::machine::Time;
 
-/// Bytes of one payload, at most; a longer one is ignored. A certificate of 256 seats has 17 KiB.
+/// The maximum size of a payload. Larger ones are ignored. A certificate of 256 seats is 17 KiB.
 pub const PAYLOAD_BYTES_MAX: usize = 64 << 10;
 
-/// Emitted places whose digests are remembered to notice a second one; older ones are forgotten,
-/// and what comes for them is taken as covered.
+/// The number of recent emissions that are remembered to detect conflicts. Items for older places
+/// are ignored.
 pub const RECENT_PLACES_MAX: usize = 64;
 
-/// The registry's entry.
+/// This engine's entry in the registry.
 pub(super) static PLUGIN: EnginePlugin = EnginePlugin {
     name: "certified",
     about: "the committee's certificate is final",
@@ -40,36 +37,39 @@ pub(super) static PLUGIN: EnginePlugin = EnginePlugin {
     make: |setup| Ok(Box::new(Certified::new(&setup)?)),
 };
 
-/// Evidence of a dead view: two payloads of different digests at one place.
+/// Evidence of a fork: two items with different digests at one place.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conflict {
-    /// Where.
+    /// The place of both items.
     pub place: u64,
-    /// What was emitted first, which stays. An engine that agrees may see both before it emits
-    /// either: then this is only the one that it held first.
+    /// The digest that was emitted first, which remains in effect. If an engine saw both items
+    /// before emitting either, this is the one that it saw first.
     pub emitted: Digest,
-    /// Its payload; empty when it was emitted before the last start: the host holds it.
+    /// The first item's payload. It is empty if the item was emitted before the last restart, in
+    /// which case the host has it.
     pub emitted_payload: Bytes,
-    /// What came second.
+    /// The digest of the second item.
     pub other: Digest,
-    /// Its payload.
+    /// The second item's payload.
     pub other_payload: Bytes,
 }
 
 impl Conflict {
-    /// The evidence of a fault of this engine, or the record it journals.
+    /// Decodes the evidence of a dead view, or the journal record of one.
     ///
-    /// Errors: [`codec::DecodeError`] for any other bytes.
+    /// # Errors
+    ///
+    /// Returns a [`codec::DecodeError`] for any other input.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, codec::DecodeError> {
         codec::decode(bytes, 2 * PAYLOAD_BYTES_MAX + 256)
     }
 }
 
-/// See the module's head.
+/// The state of the `certified` engine.
 struct Certified {
     emitted: Mark,
     recent: BTreeMap<u64, (Digest, Bytes)>,
-    /// The view is dead: nothing more is emitted.
+    /// The encoded conflict, if there is one. Nothing more is emitted then.
     conflict: Option<Bytes>,
     ignored: u64,
 }
@@ -103,7 +103,7 @@ impl Certified {
                 Some((digest, payload)) if digest != item.digest => {
                     self.die(item, digest, payload, out);
                 }
-                // A repeat, or covered by what was emitted.
+                // A duplicate, or already covered by a later emission.
                 Some(_) | None => self.ignored += 1,
             }
         }
@@ -141,7 +141,7 @@ impl Certified {
         self.tell(out);
     }
 
-    /// Reports the dead view, if it is.
+    /// Reports the conflict, if there is one.
     fn tell(&self, out: &mut Vec<EngineOutput>) {
         let fault = self.conflict.clone().map(|evidence| EngineFault {
             who: None,

@@ -1,7 +1,5 @@
-//! An engine as a genesis document names it: `snowball`, or `snowball:k=20,beta=12`.
-//!
-//! In: that text. Out: engines that have their parameters. Holds: a parameter stands once.
-//! Elsewhere: which names there are (`registry`), what a parameter means (each engine).
+//! Parses an engine choice from a genesis document, for example `snowball` or
+//! `snowball:k=20,beta=12`, and creates the engine.
 
 use super::{
     Engine, EnginePlugin, EngineRegistryError, EngineSetup, Finality, MakeError, Mark, Participant,
@@ -11,19 +9,23 @@ use crate::blocks::Chance;
 use crate::committee::MemberId;
 use crate::crypto::{Digest, Domain, PublicKey, Verifier};
 
-/// A registered engine with its parameters.
+/// A registered engine and the parameters chosen for it.
 #[derive(Clone, Debug)]
 pub struct EngineChoice<'a> {
-    /// The engine.
+    /// The engine's entry in the registry.
     pub plugin: &'static EnginePlugin,
-    /// Names and values, as they were written.
+    /// Parameter names and values as written. [`EngineChoice::make`] validates them.
     pub parameters: Vec<(&'a str, &'a str)>,
 }
 
 impl<'a> EngineChoice<'a> {
-    /// Reads `text`.
+    /// Parses `NAME` or `NAME:PARAMETER=VALUE,...`.
     ///
-    /// Errors: [`ChoiceError::Registry`], [`ChoiceError::Feature`], [`ChoiceError::Parameter`].
+    /// # Errors
+    ///
+    /// Returns [`ChoiceError::Registry`] if the engine is unknown, [`ChoiceError::Feature`] if it
+    /// was left out of this build, and [`ChoiceError::Parameter`] if a parameter is malformed or
+    /// repeated.
     pub fn parse(text: &'a str) -> Result<Self, ChoiceError> {
         let mut parts = text.splitn(2, ':');
         let name = parts.next().unwrap_or_default();
@@ -45,9 +47,12 @@ impl<'a> EngineChoice<'a> {
         Ok(choice)
     }
 
-    /// An engine that has its parameters and has not started.
+    /// Creates and configures the engine without starting it.
     ///
-    /// Errors: [`ChoiceError::Make`], [`ChoiceError::Parameter`].
+    /// # Errors
+    ///
+    /// Returns [`ChoiceError::Make`] or [`ChoiceError::Parameter`] if the engine rejects the setup
+    /// or a parameter.
     pub fn make(&self, setup: EngineSetup) -> Result<Box<dyn Engine>, ChoiceError> {
         let mut engine = (self.plugin.make)(setup)?;
         let configured = engine.configure(&self.parameters);
@@ -55,9 +60,12 @@ impl<'a> EngineChoice<'a> {
         Ok(engine)
     }
 
-    /// An engine that only watches so many made-up members: good for asking it about itself.
+    /// Creates a non-voting engine with `members` dummy participants, so that its properties can be
+    /// inspected.
     ///
-    /// Errors: those of [`EngineChoice::make`].
+    /// # Errors
+    ///
+    /// The same as for [`EngineChoice::make`].
     pub fn watcher(&self, members: usize) -> Result<Box<dyn Engine>, ChoiceError> {
         let participants = (0..members as u64).map(|number| {
             let digest = Digest::of(Domain::Member, &number.to_le_bytes());
@@ -83,10 +91,12 @@ impl<'a> EngineChoice<'a> {
         })
     }
 
-    /// What its emissions are worth among so many members; of an engine that cannot only watch,
-    /// what its plugin says.
+    /// Returns the engine's finality for a group of `members`. If the engine cannot be created
+    /// without a key, returns the plugin's default.
     ///
-    /// Errors: [`ChoiceError::Parameter`].
+    /// # Errors
+    ///
+    /// Returns [`ChoiceError::Parameter`] if a parameter is invalid.
     pub fn finality(&self, members: usize) -> Result<Finality, ChoiceError> {
         match self.watcher(members) {
             Err(ChoiceError::Make(_)) => Ok((self.plugin.finality)(members)),
@@ -101,7 +111,8 @@ impl<'a> EngineChoice<'a> {
 }
 
 impl Finality {
-    /// What answers and proofs name, if this is the finality among so many members.
+    /// Returns the error bound that responses and proofs state for a group of `members`, or `None`
+    /// if finality is deterministic.
     pub fn chance(self, members: usize) -> Option<Chance> {
         match self {
             Self::Certificate => None,
@@ -113,30 +124,30 @@ impl Finality {
     }
 }
 
-/// Why there is no such engine. Nothing was changed.
+/// A failure to create the chosen engine.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ChoiceError {
-    /// Nobody registered the name.
+    /// The engine could not be found in the registry.
     #[error(transparent)]
     Registry(#[from] EngineRegistryError),
-    /// The build is at fault.
+    /// The engine was left out of this build.
     #[error("engine '{engine}' needs the feature '{feature}': build with --features {feature}")]
     Feature {
-        /// Which engine.
+        /// The engine's name.
         engine: &'static str,
-        /// The feature of this crate that was left out.
+        /// The Cargo feature that enables it.
         feature: &'static str,
     },
-    /// The text is at fault.
+    /// A parameter is malformed, repeated or rejected by the engine.
     #[error("engine '{engine}': {reason}")]
     Parameter {
-        /// Which engine.
+        /// The engine's name.
         engine: &'static str,
-        /// What is wrong, and what is allowed.
+        /// The problem and the allowed values.
         reason: String,
     },
-    /// The engine refuses its setup.
+    /// The engine rejected its setup.
     #[error(transparent)]
     Make(#[from] MakeError),
 }

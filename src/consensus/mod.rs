@@ -1,27 +1,28 @@
-//! Group-wide consensus as a plug-in: the [`Engine`] contract, the registry, the engines.
+//! Pluggable consensus: the [`Engine`] trait, its registry and the built-in engines.
 //!
-//! In: payloads that the host submits, messages of the other participants, timers.
-//! Out: one agreed sequence, journal records, messages.
-//! Holds: places are emitted in ascending order, each is covered once, nothing emitted is undone,
-//! and nothing is emitted that was not submitted somewhere.
-//! Elsewhere: what a payload is (`consortium`), who the participants are (`membership`), the thread
-//! that a heavy engine runs on (`node`).
+//! A committee orders and certifies blocks, and a *group engine* then lets the whole membership
+//! confirm them. The *host*, usually the replica, submits [`Item`]s, each at a *place* (a block
+//! height). The engine exchanges messages with its peers and *emits* the items that are agreed.
 //!
-//! An engine is driven like a machine: its outputs are carried out in order and a save is a
-//! barrier. What the host made durable tells it where to go on: after a restart it emits again
-//! whatever was agreed above [`EngineSetup::emitted`].
+//! An engine is a state machine without I/O. The host performs its outputs in order, and makes a
+//! saved record durable before it performs any later output. After a restart, the engine emits
+//! again whatever was agreed above [`EngineSetup::emitted`].
 //!
-//! A group engine that [agrees](Engine::agrees) lives for one view of the chain: the block that
-//! ends the view is the last place it emits, and the next engine begins above it with the members
-//! that the chain lists then. Its setup names the view in [`EngineSetup::chain`], and its keys are
-//! the members' identity keys, since only seats have others. It can rely on this:
+//! Every engine must guarantee the following:
+//! - Emissions have ascending places, and each place is covered exactly once.
+//! - An emission is never revoked.
+//! - Every emitted item was submitted by some host.
 //!
-//! - All that a correct host submits lies on one chain, also across its restarts. Places have gaps,
-//!   and other gaps at other hosts; the newest item reaches every correct host in the end, and is
-//!   submitted again after a restart.
-//! - Links lose messages: the engine says again what matters, while it has something open.
-//! - It need not carry along a member that lags: once more members than may be faulty say that they
-//!   emitted an item, the host makes a new engine above it, with the journal.
+//! An engine that [agrees](Engine::agrees) runs for one view. The block that ends the view is its
+//! last emission, and the next engine starts above that block with the new member list.
+//! [`EngineSetup::chain`] identifies the view. The engine signs with identity keys, because only
+//! committee members have current consensus keys. Its host guarantees the following:
+//! - All items that a correct host submits lie on one chain, even across restarts. Places may have
+//!   gaps, which can differ between hosts. The newest item eventually reaches every correct host,
+//!   and is submitted again after a restart.
+//! - Messages can be lost, so the engine must retransmit while a place is undecided.
+//! - The engine need not help a member that lags. Once more than f members report that they emitted
+//!   an item, the host creates a new engine above it, with the existing journal.
 
 mod certified;
 mod choice;
@@ -46,230 +47,234 @@ use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey, SecretKey, Verifier};
 use crate::machine::{Span, Time, To};
 
-/// What is ordered: bytes that mean nothing to the engine, and the digest of what they are about.
+/// A value to agree on: an opaque payload and the digest of what it represents.
 ///
-/// Two payloads of one digest are the same to an engine: a block has one digest and may have
-/// several certificates.
+/// An engine treats two payloads with the same digest as the same item, because one block can have
+/// several valid certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
-    /// Where in the sequence: a height.
+    /// The item's position in the sequence, which is a block height.
     pub place: u64,
-    /// The digest of what it is about: of the block for a certificate.
+    /// The digest of what the payload represents. For a certificate, this is the block's digest.
     pub digest: Digest,
-    /// The bytes.
+    /// The payload, which the engine does not interpret.
     pub payload: Bytes,
 }
 
-/// What an engine is told.
+/// An input to an engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EngineInput {
-    /// The host is ready to act: begin, or go on behind the journal.
+    /// The host is ready. The engine starts, or resumes from its journal.
     Start,
-    /// The host holds this item, has checked it and wants it agreed.
+    /// The host has validated this item and wants it to be agreed.
     Submit(Item),
-    /// Another participant said something; `from` is authenticated by the link, the bytes are not
-    /// checked.
+    /// A message from another participant.
     Message {
-        /// Who sent it.
+        /// The sender, as authenticated by the link.
         from: MemberId,
-        /// What it says.
+        /// The message, which has not been validated.
         bytes: Bytes,
     },
-    /// A timer that was armed has run out; a late one is harmless.
+    /// A timer expired. It is harmless to deliver this late.
     Timer(u64),
 }
 
-/// What an engine wants done. The driver carries outputs out in order.
+/// An action that an engine requests. The host performs actions in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EngineOutput {
-    /// Append to the durable journal: nothing behind it leaves before it is durable.
+    /// Append a record to the journal, and make it durable before performing any later action.
     Save(JournalRecord),
-    /// Send to one participant, or to all others with [`To::Members`].
+    /// Send a message.
     Send {
-        /// Whom to.
+        /// One participant, or [`To::Members`] for all others.
         to: To<MemberId>,
-        /// What.
+        /// The encoded message.
         bytes: Bytes,
     },
-    /// Run `timer` out after `after`; arming it again replaces it.
+    /// Start a timer, replacing any running timer with the same id.
     Arm {
-        /// What it guards; numbered by the engine.
+        /// The timer's id, chosen by the engine.
         timer: u64,
-        /// How long from now.
+        /// The delay until the timer expires.
         after: Span,
     },
-    /// Forget a timer.
+    /// Cancel the timer with this id.
     Cancel(u64),
-    /// Agreed, for ever.
+    /// An item is irrevocably agreed.
     Emit(Agreed),
-    /// Somebody broke a rule.
+    /// The engine detected a protocol violation.
     Fault(EngineFault),
 }
 
-/// One record of the journal.
+/// A record in an engine's journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalRecord {
-    /// The host may drop the record once it durably holds the emission at this place or a higher
-    /// one; `u64::MAX` keeps it for ever.
+    /// The host may delete the record once it has durably stored an emission at this place or
+    /// above. Use `u64::MAX` to keep the record forever.
     pub place: u64,
-    /// What the engine wants back at its next start.
+    /// The data that the engine gets back in [`EngineSetup::journal`] after a restart.
     pub bytes: Bytes,
 }
 
-/// An emission.
+/// An emission: an agreed item, which also settles the places since the previous emission.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Agreed {
-    /// The lowest place that this emission covers: one above the last emission's place.
+    /// The lowest place covered, which is one above the previous emission's place.
     pub from: u64,
-    /// What was agreed; its place is the highest that is covered.
+    /// The agreed item. Its place is the highest one covered.
     pub item: Item,
 }
 
-/// Misbehaviour that an engine noticed.
+/// Misbehaviour that an engine detected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EngineFault {
-    /// The participant at fault; none where more than one must be.
+    /// The participant at fault, or `None` if several must be at fault.
     pub who: Option<MemberId>,
-    /// What was done.
+    /// The kind of misbehaviour.
     pub what: EngineFaultKind,
-    /// Bytes that prove it where the kind allows, in the engine's own format; else empty.
+    /// A proof in the engine's own format, or empty if there is none.
     pub evidence: Bytes,
 }
 
-/// The kinds of misbehaviour that engines notice.
+/// The kinds of misbehaviour that engines detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EngineFaultKind {
-    /// Two items of one place: more than f committee members are faulty, and the view is dead.
-    /// The engine emits nothing more.
+    /// Two different items exist at one place, so more than f committee members are faulty and the
+    /// view cannot continue. The engine emits nothing above that place.
     DeadView,
-    /// A participant contradicted itself.
+    /// A participant sent contradictory messages.
     Equivocation,
-    /// A message that no correct participant sends.
+    /// A message that no correct participant would send.
     BadMessage,
 }
 
-/// What an emission is worth. Only replies, proofs and bootstrap read it.
+/// The guarantee that an emission carries. It affects only responses, proofs and bootstrap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finality {
-    /// A certificate proves it to anybody.
+    /// Deterministic finality: the certificate proves the emission to anyone.
     Certificate,
-    /// It is wrong with a bounded chance.
+    /// The emission is wrong with a bounded probability.
     Probabilistic {
-        /// An emission is wrong with a chance of at most one in two to this power.
+        /// The probability is at most `2^-error_bits`.
         error_bits: u32,
     },
 }
 
-/// Somebody who takes part.
+/// A member that takes part in an engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Participant {
-    /// The member.
+    /// The member's id.
     pub id: MemberId,
-    /// Its certified consensus key; none makes it a dead participant that still counts.
+    /// The key that the member signs with. Without one it cannot vote, but still counts towards n.
     pub key: Option<PublicKey>,
 }
 
-/// The last emission that the host durably holds.
+/// The last emission that the host has durably stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
-    /// Its place; 0 is the genesis block.
+    /// The emission's place. Place 0 is the genesis block.
     pub place: u64,
-    /// Its digest.
+    /// The digest of the emitted item.
     pub digest: Digest,
 }
 
-/// What an engine is made from.
+/// The arguments for creating an engine.
 #[derive(Clone, Debug)]
 pub struct EngineSetup {
-    /// The chain; everything that an engine signs names it.
+    /// Identifies the chain and view. Every signature of the engine must cover it.
     pub chain: Digest,
-    /// Who takes part, in ascending order of ids, each once.
+    /// The participants, sorted by id and without duplicates.
     pub participants: Vec<Participant>,
-    /// Which of them this is; none watches only.
+    /// This participant, or `None` for an engine that only watches.
     pub me: Option<MemberId>,
-    /// Its consensus key, for engines that sign.
+    /// This participant's signing key, for engines that sign.
     pub secret: Option<SecretKey>,
-    /// The signature scheme.
+    /// The scheme used to verify signatures.
     pub verifier: Verifier,
-    /// Where all chance comes from; drawn by the driver.
+    /// The seed for all of the engine's randomness, chosen by the host.
     pub seed: [u8; 32],
-    /// The last emission that the host durably holds: the engine emits above it.
+    /// The last emission that the host has durably stored. The engine resumes above it.
     pub emitted: Mark,
-    /// Every record that was saved and not dropped, in order.
+    /// Every saved record that the host has not deleted, in order.
     pub journal: Vec<Bytes>,
 }
 
-/// Why an engine could not be made. Nothing was changed.
+/// A failure to create an engine.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MakeError {
-    /// The genesis document is at fault: this engine is a part of the replica and orders inside
-    /// the committee only.
+    /// The engine is built into the replica and can only order within the committee.
     #[error("engine '{name}' is built into the replica and orders inside the committee only")]
     BuiltIn {
-        /// Which engine.
+        /// The engine's name.
         name: &'static str,
     },
-    /// The host is at fault: participants are not in ascending order, each once.
+    /// The participants are not sorted by id, or contain a duplicate.
     #[error("participants are not in ascending order of ids, each once")]
     Participants,
-    /// The host is at fault: the engine needs what the setup lacks.
+    /// The setup does not meet a requirement of the engine.
     #[error("engine '{name}' needs {what}")]
     Missing {
-        /// Which engine.
+        /// The engine's name.
         name: &'static str,
-        /// What it needs.
+        /// The requirement.
         what: &'static str,
     },
-    /// The disk is at fault: a journal record does not read back.
+    /// A journal record cannot be decoded.
     #[error("record {index} of the engine's journal does not read back")]
     Journal {
-        /// Its place in the journal.
+        /// The record's index in the journal.
         index: usize,
     },
 }
 
-/// Turns submitted items into one sequence that all participants agree on.
+/// A consensus protocol that turns submitted items into one sequence on which all participants
+/// agree. The [module documentation](self) describes the contract.
 pub trait Engine: Send {
-    /// The name it is registered under.
+    /// Returns the name under which the engine is registered.
     fn name(&self) -> &'static str;
 
-    /// What its emissions are worth.
+    /// Returns the guarantee that its emissions carry.
     fn finality(&self) -> Finality;
 
-    /// Whether it computes for long: then the node drives it on a thread of its own.
+    /// Returns whether the engine is CPU-intensive, in which case the node runs it on its own
+    /// thread.
     fn is_heavy(&self) -> bool {
         false
     }
 
-    /// Takes one input at `now` and appends what it wants done to `out`.
+    /// Processes one input at time `now` and appends the resulting actions to `out`.
     ///
-    /// It never fails and never blocks: what a participant says wrongly is ignored and counted, or
-    /// reported as a fault.
+    /// This must not fail or block. An invalid message is ignored and counted, or reported as a
+    /// fault.
     fn handle(&mut self, now: Time, input: EngineInput, out: &mut Vec<EngineOutput>);
 
-    /// Inputs that it had no use for.
+    /// Returns the number of inputs that were ignored.
     fn ignored(&self) -> u64;
 
-    /// Is given, before its start, the host's judgement of items that other participants show.
+    /// Receives, before the engine starts, the host's validator for items that come from other
+    /// participants.
     ///
-    /// What the host submits was judged already. An engine that emits nothing but that needs no
-    /// judge, and leaves this out.
+    /// Items that the host submits are already valid, so an engine that emits only those can keep
+    /// the default implementation.
     fn judge_by(&mut self, judge: ItemJudge) {
         drop(judge);
     }
 
-    /// Whether it agrees with the others before it emits, and is hosted as the module's head says.
+    /// Returns whether the engine reaches agreement with its peers before it emits. If so, the host
+    /// follows the contract in the module documentation.
     ///
-    /// One that does not is made once for each start, of the founders and without a key, and is
-    /// given the certificates of blocks that executed here.
+    /// Otherwise the host creates the engine once per process start, with the founders as
+    /// participants and no key, and submits the certificates of locally executed blocks.
     fn agrees(&self) -> bool {
         false
     }
 
-    /// Is given, before its start, what the genesis document says behind its name:
-    /// `snowball:k=20,beta=12` gives two pairs.
+    /// Receives, before the engine starts, the parameters that follow its name in the genesis
+    /// document. For example, `snowball:k=20,beta=12` gives two pairs.
     ///
-    /// Errors: a sentence that names the parameter and what it may be.
+    /// # Errors
+    ///
+    /// Returns a message that names the invalid parameter and its allowed values.
     fn configure(&mut self, parameters: &[(&str, &str)]) -> Result<(), String> {
         match parameters.first() {
             Some((name, _)) => Err(format!("it has no parameters, so leave '{name}' out")),
@@ -277,53 +282,54 @@ pub trait Engine: Send {
         }
     }
 
-    /// What it needs, gives and costs, for people who choose one.
+    /// Returns a description of the engine's assumptions, guarantees and costs for users.
     fn profile(&self) -> Option<EngineProfile> {
         None
     }
 
-    /// About how many bytes it holds for places that are open; the conformance suite bounds them.
+    /// Estimates the memory used for undecided places. The conformance suite checks that it is
+    /// bounded.
     fn held_bytes(&self) -> usize {
         0
     }
 }
 
-/// An engine in a few words each.
+/// A short description of an engine, as printed by `consortium engines`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EngineProfile {
-    /// What it assumes of members and the network.
+    /// The engine's assumptions about members and the network.
     pub needs: &'static str,
-    /// What becomes of two certified blocks at one height.
+    /// What happens if a committee certifies two blocks at one height.
     pub gives: &'static str,
-    /// Messages and steps for a block.
+    /// The messages and communication steps per block.
     pub costs: &'static str,
 }
 
-/// Whether an item is one that a correct host could submit. It answers by the item's bytes alone,
-/// so every participant hears the same.
+/// Decides whether a correct host could have submitted an item. The result must depend only on the
+/// item, so that all participants get the same one.
 pub type ItemJudge = Arc<dyn Fn(&Item) -> bool + Send + Sync>;
 
-/// What an engine may be chosen for.
+/// The roles for which an engine can be chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EngineRoles {
-    /// It gates the committee's blocks for the whole membership.
+    /// It can be the group engine, which confirms the committee's blocks for all members.
     pub gates_group: bool,
-    /// It orders proposals inside the committee.
+    /// It can be the committee engine, which orders proposals.
     pub orders_committee: bool,
 }
 
-/// An engine that a genesis document can name.
+/// An engine that a genesis document can select by name.
 #[derive(Debug)]
 pub struct EnginePlugin {
-    /// Its name: lower-case letters, digits and hyphens.
+    /// The engine's name, made of lower-case letters, digits and hyphens.
     pub name: &'static str,
-    /// One line for people.
+    /// A one-line description for users.
     pub about: &'static str,
-    /// What it may be chosen for.
+    /// The roles for which it can be chosen.
     pub roles: EngineRoles,
-    /// What its emissions are worth among so many participants.
+    /// Returns the finality for a number of participants, with default parameters.
     pub finality: fn(usize) -> Finality,
-    /// Makes one.
+    /// Creates an instance of the engine.
     pub make: fn(EngineSetup) -> Result<Box<dyn Engine>, MakeError>,
 }
 

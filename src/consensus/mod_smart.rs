@@ -1,14 +1,12 @@
-//! Mod-SMaRt as an engine: the entry that names the committee's own ordering.
+//! The registry entry for Mod-SMaRt, the default committee engine.
 //!
-//! Holds: it is never made: the replica drives the ordering machines without this contract.
-//! Elsewhere: these machines (`fsm::Ordering`).
-//!
-//! Inside the committee the ordering machines hear checked messages and seats instead of bytes, and
-//! the replica prunes them by block certificates; neither passes through an engine over bytes.
+//! The entry only provides the name, and creating the engine always fails. The replica drives
+//! `fsm::Ordering` directly, because those state machines work with verified messages and seats and
+//! are pruned by block certificates. The byte-oriented engine trait can express neither.
 
 use super::{EnginePlugin, EngineRoles, Finality, MakeError};
 
-/// The registry's entry.
+/// This engine's entry in the registry.
 pub(super) static PLUGIN: EnginePlugin = EnginePlugin {
     name: "mod-smart",
     about: "leader-driven ordering in three steps, for n >= 3f + 1; built into the replica",

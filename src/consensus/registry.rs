@@ -1,30 +1,30 @@
-//! The registry of group engines, by name.
+//! Looks up engines by name.
 //!
-//! Source: the `inventory` crate. In: registrations of this crate and of others.
-//! Out: [`EnginePlugin`]s. Holds: a name is taken once; iteration is in the order of names.
-//! Elsewhere: which one is in use (the genesis document).
-//!
-//! Our own are named explicitly as well, since a linker drops what nobody references.
+//! Other crates register engines through the `inventory` crate. The built-in engines are registered
+//! explicitly, because the linker can drop objects that nothing references.
 
 use std::collections::BTreeMap;
 
 use super::{EnginePlugin, certified, mod_smart, quorum_broadcast, snowball};
 
-/// What another crate submits to `inventory`: a plugin in a static of its own.
+/// Registers another crate's engine when it is passed to `inventory::submit!`.
 #[derive(Debug)]
 pub struct EngineRegistration(pub &'static EnginePlugin);
 
 inventory::collect!(EngineRegistration);
 
-/// The engines known to this process.
+/// The engines available in this process, with unique names.
 #[derive(Debug, Default)]
 pub struct EngineRegistry {
     plugins: BTreeMap<&'static str, &'static EnginePlugin>,
 }
 
-/// Our own engines and all that were submitted to `inventory`.
+/// Returns a registry of the built-in engines and all those submitted to `inventory`.
 ///
-/// Errors: [`EngineRegistryError::Taken`] where two share a name, [`EngineRegistryError::Name`].
+/// # Errors
+///
+/// Returns [`EngineRegistryError::Taken`] if two engines share a name, and
+/// [`EngineRegistryError::Name`] if a name is invalid.
 pub fn engines() -> Result<EngineRegistry, EngineRegistryError> {
     let mut registry = EngineRegistry::default();
     for plugin in [
@@ -44,10 +44,12 @@ pub fn engines() -> Result<EngineRegistry, EngineRegistryError> {
 }
 
 impl EngineRegistry {
-    /// Adds `plugin`; the same one again is no error.
+    /// Adds `plugin`. Adding the same plugin again has no effect.
     ///
-    /// Errors: [`EngineRegistryError::Taken`] where another has its name,
-    /// [`EngineRegistryError::Name`].
+    /// # Errors
+    ///
+    /// Returns [`EngineRegistryError::Taken`] if a different plugin has the same name, and
+    /// [`EngineRegistryError::Name`] if the name is invalid.
     pub fn register(&mut self, plugin: &'static EnginePlugin) -> Result<(), EngineRegistryError> {
         let name = plugin.name;
         let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
@@ -61,9 +63,11 @@ impl EngineRegistry {
         Ok(())
     }
 
-    /// The plugin of that name.
+    /// Returns the plugin called `name`.
     ///
-    /// Errors: [`EngineRegistryError::Unknown`], which lists the names there are.
+    /// # Errors
+    ///
+    /// Returns [`EngineRegistryError::Unknown`], which lists the available names.
     pub fn get(&self, name: &str) -> Result<&'static EnginePlugin, EngineRegistryError> {
         let found = self.plugins.get(name).copied();
         found.ok_or_else(|| EngineRegistryError::Unknown {
@@ -72,33 +76,33 @@ impl EngineRegistry {
         })
     }
 
-    /// Every plugin, in the order of names.
+    /// Iterates over the plugins in order of name.
     pub fn iter(&self) -> impl Iterator<Item = &'static EnginePlugin> + '_ {
         self.plugins.values().copied()
     }
 }
 
-/// Why a plugin is not to be had. The registry is unchanged.
+/// A failure to register or find an engine. The registry is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EngineRegistryError {
-    /// Two crates chose one name; the build is at fault.
+    /// Two different engines in this build have the same name.
     #[error("two engines are named '{name}'")]
     Taken {
-        /// The name.
+        /// The duplicated name.
         name: &'static str,
     },
-    /// The plugin's author is at fault.
+    /// A plugin's name is empty or contains a character that is not allowed.
     #[error("'{name}' is no name: use lower-case letters, digits and hyphens")]
     Name {
-        /// The name.
+        /// The invalid name.
         name: &'static str,
     },
-    /// The caller's name is of none; nobody registered it.
+    /// No engine is registered under the requested name.
     #[error("no engine is named '{name}'; there are: {known}")]
     Unknown {
-        /// The name asked for.
+        /// The requested name.
         name: String,
-        /// The names there are.
+        /// The registered names, separated by commas.
         known: String,
     },
 }

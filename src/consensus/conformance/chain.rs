@@ -1,7 +1,6 @@
-//! What the committee of a scenario certifies: a trunk, and two branches above it.
+//! The chain that a scenario's committee certifies: a common trunk with two branches above it.
 //!
-//! In: a scenario. Out: items, and the judgement of them. Holds: an item follows from its place and
-//! branch alone. Elsewhere: who is given which (`world`).
+//! Items are derived from their place and branch, so any host can generate or validate them.
 
 use super::scenario::{Feed, Fork, Scenario};
 use crate::consensus::Item;
@@ -9,13 +8,13 @@ use crate::crypto::{Digest, Domain};
 
 /// The last place that both branches share.
 pub(super) const TRUNK: u64 = 3;
-/// About a certificate of four seats.
+/// Roughly the size of a certificate of four seats.
 const PAYLOAD_BYTES: usize = 256;
 const FLOOD_PAYLOAD_BYTES: usize = 2 << 10;
 
 impl Scenario {
-    /// The places that have an item, ascending. A gate need not see every height: only sealed ones
-    /// have a certificate.
+    /// Iterates over the places of a branch that have an item. There are gaps, as in a ledger,
+    /// where only sealed heights have a certificate.
     pub(super) fn places_of(self, is_second: bool) -> impl Iterator<Item = u64> {
         (1..=self.places).filter(move |place| match self.fork {
             Some(Fork::OtherPlaces) if *place > TRUNK => (place % 2 == 0) == is_second,
@@ -43,7 +42,8 @@ impl Scenario {
         }
     }
 
-    /// Whether `item` is of the second branch; none for what the committee does not certify.
+    /// Returns whether `item` is on the second branch, or `None` if the committee did not certify
+    /// it.
     pub(super) fn branch_of(self, item: &Item) -> Option<bool> {
         let mut branches = [false, self.fork.is_some()].into_iter();
         branches.find(|is_second| self.item(item.place, *is_second) == *item)

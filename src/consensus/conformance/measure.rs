@@ -1,8 +1,7 @@
-//! What an engine costs for a block, among correct members.
+//! Measures an engine's cost per block when all members are correct.
 //!
-//! In: an engine and a [`Trial`]. Out: [`Measured`]. Holds: a link takes 10 ms, disks and
-//! processors nothing; a block is given to all at once, when all is quiet after the one before.
-//! Elsewhere: processor time, which the caller takes.
+//! Links take 10 ms, and disks and processors take no time. Each block is submitted to all members
+//! at once, after the network has become quiet. The caller measures CPU time itself.
 
 use super::scenario::{Links, PLAIN, Scenario};
 use super::world::World;
@@ -12,37 +11,40 @@ use crate::consensus::EngineChoice;
 const LOSS_PERCENT_MAX: u32 = 50;
 const BLOCKS_MAX: u64 = 10_000;
 
-/// What is measured.
+/// The setup of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trial {
-    /// From 1 to 1,000.
+    /// The number of members, from 1 to 1,000.
     pub members: usize,
-    /// The share of messages that is lost, up to 50.
+    /// The percentage of messages that are lost, up to 50.
     pub loss_percent: u32,
-    /// From 1 to 10,000, of 256 bytes each.
+    /// The number of blocks, from 1 to 10,000. Each payload has 256 bytes.
     pub blocks: u64,
-    /// Where all chance comes from.
+    /// The seed for all randomness.
     pub seed: u64,
 }
 
-/// Means for one block. What an engine does before the first is not counted.
+/// The mean costs per block. An engine's work before the first block is not included.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Measured {
-    /// Messages of all members, one for each receiver, lost ones too.
+    /// The messages sent by all members, counted once per receiver and including lost ones.
     pub messages: f64,
-    /// Their bytes.
+    /// The total size of those messages.
     pub bytes: f64,
-    /// Journal records of all members.
+    /// The journal records saved by all members.
     pub saves: f64,
-    /// Messages in a row before the last emission; a query and its answer are two.
+    /// The longest causal chain of messages before the last emission. A query and its response
+    /// count as two.
     pub rounds: f64,
-    /// Virtual time until the last member has the block.
+    /// The simulated time until the last member has the block.
     pub latency_ms: f64,
 }
 
-/// Runs `trial` with real signatures, under the rules of the suite.
+/// Runs `trial` with real signatures, checking the same properties as the suite.
 ///
-/// Errors: [`BrokenError`], also for a trial that is out of range.
+/// # Errors
+///
+/// Returns a [`BrokenError`] if the engine violates its contract or the trial is out of range.
 pub fn measure(choice: &EngineChoice<'_>, trial: Trial) -> Result<Measured, BrokenError> {
     let subject = Subject::of(choice, trial.members, trial.seed);
     let loss_percent = trial.loss_percent;

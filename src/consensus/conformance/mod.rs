@@ -1,8 +1,8 @@
-//! One suite of scenarios that every engine passes, and a measure of what it costs.
+//! A conformance test suite for implementations of [`super::Engine`], and a cost measurement.
 //!
-//! In: an engine, a number of members and a seed. Out: the first promise of [`super::Engine`] that
-//! is broken. Holds: the same scenarios run over every engine, and a seed runs the same each time.
-//! Elsewhere: what goes wrong (`scenario`), hosts and links (`world`), what must hold (`oracle`).
+//! The suite runs an engine in a deterministic simulation with message loss, crashes, faulty
+//! members and forks. It reports the first violation of the engine contract, with the seed that
+//! reproduces it.
 
 mod chain;
 mod measure;
@@ -15,27 +15,31 @@ use self::scenario::{BASIC, FORKS, Scenario, TROUBLES};
 use self::world::World;
 use super::{EngineChoice, EnginePlugin};
 
-/// Members of one world, at most.
+/// The maximum number of members in a simulation.
 const MEMBERS_MAX: usize = 1_000;
 
-/// A promise that an engine broke. The engine is at fault.
+/// A violation of the engine contract.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{engine}, {scenario}, seed {seed}: {what}")]
 pub struct BrokenError {
-    /// The engine.
+    /// The engine's name.
     pub engine: &'static str,
-    /// The scenario.
+    /// The scenario in which it happened.
     pub scenario: &'static str,
-    /// The seed that shows it again.
+    /// The seed that reproduces it.
     pub seed: u64,
-    /// What happened.
+    /// A description of the violation.
     pub what: String,
 }
 
-/// Runs the suite over the engine of `plugin` among four members, all chance drawn from `seed`.
+/// Runs the suite for `plugin` with four members and the given random `seed`.
 ///
-/// An engine that does not [agree](super::Engine::agrees) is spared lossy links and faulty members.
-/// Errors: [`BrokenError`], the first promise that does not hold.
+/// An engine that does not [agree](super::Engine::agrees) is not tested with lossy links, faulty
+/// members or forks.
+///
+/// # Errors
+///
+/// Returns the first violation as a [`BrokenError`].
 pub fn check(plugin: &EnginePlugin, seed: u64) -> Result<(), BrokenError> {
     let subject = Subject {
         plugin,
@@ -50,9 +54,12 @@ pub fn check(plugin: &EnginePlugin, seed: u64) -> Result<(), BrokenError> {
     Ok(())
 }
 
-/// Runs the suite among 1 to 1,000 `members`; an engine that does not agree is spared only forks.
+/// Runs the suite with 1 to 1,000 `members`. An engine that does not agree skips only the fork
+/// scenarios.
 ///
-/// Errors: [`BrokenError`], the first promise that does not hold, or why there is no such engine.
+/// # Errors
+///
+/// Returns a [`BrokenError`] for the first violation, or if the engine cannot be created.
 pub fn check_among(
     choice: &EngineChoice<'_>,
     members: usize,
@@ -66,7 +73,7 @@ pub fn check_among(
     Ok(())
 }
 
-/// What is tried.
+/// The engine under test and its configuration.
 #[derive(Clone, Copy)]
 struct Subject<'a> {
     plugin: &'a EnginePlugin,
@@ -85,7 +92,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// Gives whether the engine is one that agrees.
+    /// Runs `scenarios`, and returns the engine's value of `agrees` if all of them pass.
     fn passes(self, scenarios: &[Scenario]) -> Result<bool, BrokenError> {
         scenarios
             .iter()

@@ -1,8 +1,7 @@
-//! What must hold of everything that the engine of a correct member does.
+//! Checks the safety properties of every emission and fault that a correct member's engine outputs.
 //!
-//! In: submissions, emissions, faults, sizes. Out: the rule that is broken, in words.
-//! Holds: it forgets nothing at a crash, so an emission binds everybody for good.
-//! Elsewhere: that all get to the end and fall silent (`world`).
+//! The oracle survives crashes and sees all members, so it also detects contradictions across
+//! restarts and between members. `world` checks liveness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,10 +11,11 @@ use crate::committee::MemberId;
 use crate::consensus::{Agreed, Conflict, EngineFault, EngineFaultKind, Item, Mark};
 use crate::crypto::Digest;
 
-/// What an engine may hold for each participant. A backlog has twice what four may hold.
+/// The memory allowed per participant. The backlog scenario is twice as large as the allowance for
+/// four.
 const HELD_BYTES_MAX: usize = 256 << 10;
 
-/// See the module's head.
+/// The history against which outputs are checked.
 pub(super) struct Oracle {
     scenario: Scenario,
     pub(super) twins: BTreeSet<MemberId>,
@@ -85,7 +85,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// The place at which `evidence` shows both branches.
+    /// Returns the place at which `evidence` proves that both branches were certified.
     fn proved(&self, evidence: &[u8]) -> Option<u64> {
         let Conflict {
             place,

@@ -1,75 +1,76 @@
-//! What goes wrong in each scenario of the suite.
+//! The scenarios of the conformance suite.
 //!
-//! Out: three tables. Holds: no host does what the head of `consensus` rules out, but for twins.
-//! Elsewhere: how it is brought about (`world`).
+//! Except for twins, hosts always keep the guarantees in the documentation of `consensus`.
 
-/// One scenario. Hosts stand on two sides, which partitions, twins and forks part.
+/// The conditions of one run. Hosts are divided into two sides, which partitions, twins and forks
+/// separate.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scenario {
     pub(super) name: &'static str,
-    /// The place of the newest item.
+    /// The place of the last item.
     pub(super) places: u64,
     pub(super) feed: Feed,
-    /// Random bytes come between the items, in anybody's name.
+    /// Whether random bytes are injected as messages from arbitrary members.
     pub(super) is_hostile: bool,
     pub(super) links: Links,
     pub(super) crashes: Crashes,
     pub(super) faulty: Faulty,
     pub(super) fork: Option<Fork>,
-    /// The share of the members on the second side.
+    /// The percentage of correct members on the second side.
     pub(super) second_percent: usize,
-    /// At this place one member leaves and two join.
+    /// The place at which the view ends. One member then leaves and two join.
     pub(super) view_end: Option<u64>,
 }
 
-/// How items reach hosts.
+/// How items are submitted to hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Feed {
     InOrder,
-    /// Each twice, and at any time.
+    /// Each item twice, at random times.
     Shuffled,
-    /// Each host misses other ones.
+    /// Each host misses a different random subset.
     Gaps,
-    /// Large ones, all at once.
+    /// Large items, all at once.
     Flood,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Links {
-    /// They reorder only.
+    /// Messages are reordered but not lost.
     Sound,
-    /// Until the network settles, a third is lost and some of the rest comes late, and twice.
+    /// Until the network stabilizes, a third of the messages are lost and some are duplicated and
+    /// delayed.
     Lossy,
-    /// Until the network settles, nothing crosses between the sides.
+    /// Until the network stabilizes, the two sides are partitioned.
     Parted,
-    /// One delay for all, and a loss that never ends.
+    /// A constant delay and a constant loss rate.
     Even { loss_percent: u32 },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Crashes {
     None,
-    /// Single hosts, between any two outputs.
+    /// Individual hosts crash between two outputs.
     Any,
-    /// Those, and all hosts at once.
+    /// In addition, all hosts lose power at once.
     All,
 }
 
-/// What f members do.
+/// How the f faulty members behave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Faulty {
     None,
     Silent,
-    /// Each runs twice with one key, once on each side and branch. Without a fork the second
-    /// branch is forged: the judge refuses it.
+    /// Each runs twice with the same key, once on each side and branch. Without a fork, the second
+    /// branch is forged and the validator rejects it.
     Twins,
 }
 
-/// The committee certifies a branch for each side. An engine may stop at that.
+/// How the committee certifies a different branch for each side. An engine may stop at a fork.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fork {
     SamePlaces,
-    /// No place has two items, so nobody can prove the fork.
+    /// The branches use different places, so no member can prove the fork.
     OtherPlaces,
 }
 

@@ -1,8 +1,7 @@
-//! Hosts that drive engines, and the links between them, under virtual time and a seed.
+//! A deterministic simulation of the hosts that drive engines and the links between them.
 //!
-//! In: an engine and a scenario. Out: where each host got to, and at what cost.
-//! Holds: a host does what the head of `consensus` promises and no more; signatures are real.
-//! Elsewhere: what an engine may do (`oracle`).
+//! Hosts provide exactly the guarantees in the documentation of `consensus`, so an engine that
+//! relies on more will fail. Time is simulated, but signatures are real.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,32 +22,33 @@ use crate::consensus::{
 use crate::crypto::{Digest, Domain, SecretKey, Verifier};
 use crate::machine::{Span, Time, To};
 
-/// What a message takes, in the mean.
+/// The mean message delay.
 const DELAY: Span = Span::from_ms(10);
-/// From one place to the next.
+/// The interval between consecutive places.
 const PACE: Span = Span::from_ms(25);
-/// When links that are lossy or parted become sound.
+/// The time at which lossy or partitioned links become reliable.
 const SETTLED: Time = Time(Span::from_ms(4_000).0);
-/// How long a host lags before it takes the word of others.
+/// How long a host lags before it adopts an emission that others report.
 const LAG: Span = Span::from_ms(2_000);
-/// How long an engine that agrees has to finish, and how long a fork is watched.
+/// How long an agreeing engine has to finish. A fork is observed for the shorter time below.
 const DEADLINE: Span = Span::from_ms(600_000);
 const FORK_DEADLINE: Span = Span::from_ms(15_000);
-/// Events, for each cube of the members, after which an engine is taken to run for ever.
+/// An engine is considered not to terminate after this many events times the cube of the member
+/// count.
 const STEPS_MAX: u64 = 10_000;
 
-/// See the module's head.
+/// One run of a scenario.
 pub(super) struct World<'a> {
     subject: Subject<'a>,
     scenario: Scenario,
     pub(super) agrees: bool,
     rng: ChaCha12Rng,
-    /// The founders and the two that may join, ascending by id.
+    /// The founders and the two members that may join, sorted by id.
     members: Vec<(Participant, SecretKey)>,
-    /// Ascending by member: none for a silent one, two for twins.
+    /// Sorted by member. A silent member has no host and a twin has two.
     pub(super) hosts: Vec<Host>,
     agenda: Agenda,
-    /// How many correct hosts emitted each item.
+    /// The number of correct hosts that emitted each item.
     emitters: BTreeMap<Digest, usize>,
     pub(super) oracle: Oracle,
     pub(super) cost: Cost,
@@ -84,7 +84,8 @@ impl<'a> World<'a> {
         Ok(world)
     }
 
-    /// Runs until nothing is left to do. Without a fork, all must have emitted `place` by then.
+    /// Runs until there are no more events. Unless there is a fork, every correct host must have
+    /// emitted `place` by then.
     pub(super) fn run_to(&mut self, place: u64) -> Result<(), String> {
         let is_forked = self.scenario.fork.is_some();
         let deadline = self.now() + if is_forked { FORK_DEADLINE } else { DEADLINE };
@@ -105,7 +106,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Gives all hosts the item at `place` now, and counts the cost anew.
+    /// Resets the cost counters and submits the item at `place` to all hosts.
     pub(super) fn submit_everywhere(&mut self, place: u64) {
         self.cost = Cost::default();
         for i in 0..self.hosts.len() {
@@ -119,10 +120,10 @@ impl<'a> World<'a> {
         self.agenda.now
     }
 
-    /// Says who is faulty, and who stands on which side.
+    /// Chooses the faulty members and assigns hosts to sides.
     fn cast(&mut self, finality: Finality) {
         let (count, scenario) = (self.subject.members, self.scenario);
-        // An engine that samples bears fewer liars, and they can do harm only at a fork.
+        // A probabilistic engine tolerates fewer liars, but they can do harm only at a fork.
         let bears_few = finality != Finality::Certificate && scenario.fork.is_some();
         let correct = match scenario.faulty {
             Faulty::None => count,
@@ -165,7 +166,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Gives host `i` a new engine, of what it holds durably. What was on its way to it is lost.
+    /// Starts a new engine on host `i` from its durable state. Inputs in flight to it are lost.
     fn boot(&mut self, i: usize) -> Result<(), String> {
         let host = &mut self.hosts[i];
         host.journal.retain(|record| record.place > host.mark.place);
@@ -223,7 +224,7 @@ impl<'a> World<'a> {
         usize::from(view)..self.subject.members + 2 * usize::from(view)
     }
 
-    /// Plans what host `i` submits in this life.
+    /// Schedules the items that host `i` submits until its next restart.
     fn feed(&mut self, i: usize) {
         let (host, scenario, now) = (&self.hosts[i], self.scenario, self.now());
         let is_second = host.is_second && (scenario.fork.is_some() || !host.is_correct);
@@ -243,7 +244,7 @@ impl<'a> World<'a> {
             .map(|place| (place, host.began + Span(place * pace)))
             .collect();
         for (at, (place, when)) in due.iter().enumerate() {
-            // Of what came before a restart only the newest is promised.
+            // Of the items due before a restart, only the newest is guaranteed to be submitted.
             let is_missed = due.get(at + 1).is_some_and(|(_, next)| {
                 (self.agrees && *next <= now)
                     || (scenario.feed == Feed::Gaps && self.rng.random_ratio(1, 4))
@@ -301,7 +302,7 @@ impl<'a> World<'a> {
                 self.reach(i, mark);
                 self.boot(i)?;
             }
-            Event::Input { .. } | Event::Timer(_) | Event::Word(_) => {} // Overtaken.
+            Event::Input { .. } | Event::Timer(_) | Event::Word(_) => {} // stale
         }
         Ok(())
     }
@@ -316,13 +317,13 @@ impl<'a> World<'a> {
         }
         let is_message = matches!(input, EngineInput::Message { .. });
         engine.handle(now, input, &mut out);
-        // Asking after each message would cost more than most engines do.
+        // Skip the check for messages, where it would cost more than most engines do.
         if !is_message && host.is_correct {
             Oracle::memory(engine.held_bytes(), self.subject.members)?;
         }
         let falls = !out.is_empty() && std::mem::take(&mut host.is_doomed);
         if falls {
-            // Power fails between two outputs: what stands behind is lost.
+            // The host crashes between two outputs, and the remaining ones are lost.
             out.truncate(self.rng.random_range(0..=out.len()));
         }
         out.into_iter()
@@ -368,7 +369,7 @@ impl<'a> World<'a> {
     fn send(&mut self, i: usize, peer: usize, bytes: &Bytes) {
         let (sender, receiver) = (&self.hosts[i], &self.hosts[peer]);
         let crosses = sender.is_second != receiver.is_second;
-        // A twin keeps to its side, but for a slip that lets somebody hear both.
+        // A twin mostly stays on its side, but occasionally lets a member hear both versions.
         let is_withheld = crosses && !sender.is_correct && self.rng.random_ratio(9, 10);
         if sender.member == receiver.member || sender.view != receiver.view || is_withheld {
             return;
@@ -421,24 +422,24 @@ fn member(seed: [u8; 32]) -> (Participant, SecretKey) {
     (Participant { id, key }, secret)
 }
 
-/// One engine, and what its host made durable.
+/// One engine instance and its host's durable state.
 pub(super) struct Host {
     member: usize,
     is_second: bool,
     pub(super) is_correct: bool,
     view: u8,
-    /// When its view began.
+    /// When the host's current view began.
     began: Time,
-    /// None outside the view.
+    /// `None` if the member is not in the view.
     engine: Option<Box<dyn Engine>>,
     journal: Vec<JournalRecord>,
     pub(super) mark: Mark,
     timers: BTreeMap<u64, Time>,
-    /// How often it was started.
+    /// The number of times that the host has started.
     life: u32,
-    /// It falls amid its next outputs.
+    /// Whether the host will crash partway through its next outputs.
     is_doomed: bool,
-    /// The longest row of messages that leads here.
+    /// The longest causal chain of messages that has reached this host.
     depth: u32,
 }
 
@@ -462,7 +463,7 @@ impl Host {
     }
 }
 
-/// What happens to a host.
+/// A scheduled event at a host.
 enum Event {
     Input {
         life: u32,
@@ -472,11 +473,11 @@ enum Event {
     Timer(u64),
     Doom,
     PowerCut,
-    /// More members than may be faulty say that they emitted this.
+    /// More than f members report that they emitted this.
     Word(Mark),
 }
 
-/// Events by their time, and then in the order in which they were planned.
+/// The event queue, ordered by time and then by insertion.
 #[derive(Default)]
 struct Agenda {
     now: Time,
@@ -498,14 +499,14 @@ impl Agenda {
     }
 }
 
-/// What all hosts did together.
+/// The combined costs of all hosts.
 #[derive(Default)]
 pub(super) struct Cost {
     pub(super) messages: u64,
     pub(super) bytes: u64,
     pub(super) saves: u64,
-    /// The longest row of messages that led to an emission.
+    /// The longest causal chain of messages that led to an emission.
     pub(super) depth: u32,
-    /// When a host last got to a higher place.
+    /// The last time at which a host advanced to a higher place.
     pub(super) reached: Time,
 }

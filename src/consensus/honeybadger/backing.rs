@@ -1,12 +1,13 @@
-//! Which items the gate may propose, so that each emission extends the one before.
+//! Decides which items the group engine may propose, so that each emission extends the previous
+//! one.
 //!
-//! In: what the host submits, the others' signed word of what theirs did. Out: [`Candidate`]s.
-//! Holds: whatever is kept here was checked. Elsewhere: agreeing on one of them (`sequence`).
+//! The host's validator accepts both branches of a fork, and an item does not reveal what it
+//! extends. So each participant signs, or *backs*, the items that its host submits. A correct host
+//! submits one chain, and therefore all items backed by a quorum lie on one chain.
 //!
-//! The judge accepts both branches of a fork, and an item does not show what it extends. But a
-//! correct host submits one chain, so all items that a quorum *backs* lie on one chain. Where two
-//! items of one place split the hosts, f + 1 backers are enough if they also submitted the last
-//! emission: one of them is correct. Such an item is the view's last.
+//! If two items at one place split the hosts, f + 1 backers are enough provided that they also
+//! submitted the last emission, because one of them is correct. Such an item is the last of its
+//! view. Everything stored in this module has been verified.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,12 +21,12 @@ use crate::committee::Sizes;
 use crate::consensus::{Conflict, EngineFaultKind, EngineOutput, Item, PAYLOAD_BYTES_MAX};
 use crate::crypto::{Digest, SignBytes, Signature};
 
-/// Items that are kept of one backer; the lowest goes.
+/// The number of items stored per backer. The lowest is evicted first.
 const BACKED_MAX: usize = 16;
-/// Two items, and the word of everybody.
+/// The maximum size of a candidate: two payloads and a signature from every participant.
 pub(super) const CANDIDATE_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX + 80 * super::PARTICIPANTS_MAX;
 
-/// "My host submitted this item."
+/// A participant's signed statement that its host submitted an item.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Backing {
     #[serde(with = "ItemForm")]
@@ -35,7 +36,7 @@ pub(super) struct Backing {
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 struct Word {
-    /// "It extends the emission just below this place"; 0 says nothing.
+    /// States that the item extends the emission just below this place. 0 makes no such claim.
     base: u64,
     signature: Signature,
 }
@@ -48,12 +49,12 @@ struct ItemForm {
     payload: Bytes,
 }
 
-/// A contribution of the gate: an item, and why it may be emitted.
+/// A group engine's contribution: an item and the signatures that allow it to be emitted.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Candidate {
     #[serde(with = "ItemForm")]
     pub(super) item: Item,
-    /// Digest and payload of another item at its place.
+    /// The digest and payload of a conflicting item at the same place.
     rival: Option<(Digest, Bytes)>,
     words: BTreeMap<Index, Word>,
 }
@@ -63,7 +64,8 @@ impl Candidate {
         wire::decode(&outcome.parts.first()?.1)
     }
 
-    /// The best of `batch` that is sound in the slot at `next`; `ours` is known to be.
+    /// Returns the best valid candidate in `batch` for the slot at `next`. Signatures that also
+    /// appear in our own candidate `ours` are not verified again.
     pub(super) fn select(group: &Group, next: u64, batch: Parts, ours: &[u8]) -> Parts {
         let ours = wire::decode::<Self>(ours);
         let read = |part: (Index, Bytes)| Some((wire::decode::<Self>(&part.1)?, part));
@@ -83,7 +85,8 @@ impl Candidate {
         })
     }
 
-    /// The lowest conflict comes first; then the highest item, so that the gate keeps up.
+    /// Returns the sort key. The lowest conflict comes first, and otherwise the highest item, so
+    /// that the engine keeps up with the committee.
     fn rank(&self) -> (bool, u64) {
         match self.rival {
             Some(_) => (false, self.item.place),
@@ -113,10 +116,10 @@ impl Candidate {
     }
 }
 
-/// Who backs what above the last emission.
+/// The backings of each participant above the last emission.
 pub(super) struct Backings {
     by: BTreeMap<Index, BTreeMap<u64, Backing>>,
-    /// Places just above an emission that our host's chain is known to hold.
+    /// The places directly above an emission that is known to be on our host's chain.
     pub(super) bases: BTreeSet<u64>,
 }
 
@@ -126,7 +129,8 @@ impl Backings {
         Self { by, bases }
     }
 
-    /// Tells all that our host submitted `item`. Nothing is saved: the host keeps to its chain.
+    /// Signs and broadcasts that our host submitted `item`. This needs no journal record, because
+    /// the host never leaves its chain.
     pub(super) fn back(
         &mut self,
         group: &Group,
@@ -142,7 +146,7 @@ impl Backings {
         self.keep(group.me, backing);
     }
 
-    /// Whether `backing` is news.
+    /// Verifies and stores another participant's backing. Returns whether it was new.
     pub(super) fn hear(
         &mut self,
         group: &Group,
@@ -169,7 +173,7 @@ impl Backings {
         Ok(true)
     }
 
-    /// Backs again, with the present base, those of our items that have a rival.
+    /// Backs our items that have a rival again, this time with the current base.
     pub(super) fn contest(&mut self, group: &Group, next: u64, out: &mut Vec<EngineOutput>) {
         let stale = self.ours(group).filter(|ours| {
             ours.word.base != next
@@ -181,7 +185,7 @@ impl Backings {
         }
     }
 
-    /// The best that we can propose.
+    /// Returns the best candidate that we can propose.
     pub(super) fn candidate(&self, group: &Group, next: u64) -> Option<Candidate> {
         let mut candidates = BTreeMap::new();
         for (by, backed) in &self.by {
@@ -214,7 +218,7 @@ impl Backings {
         same_place.find(|held| held.digest != item.digest).cloned()
     }
 
-    /// Forgets what `emitted` covers.
+    /// Discards the backings that `emitted` covers.
     pub(super) fn pass(&mut self, group: &Group, emitted: &Item) {
         if self.ours_at(group, emitted.place) == Some(emitted.digest) {
             self.bases.insert(emitted.place + 1);
@@ -246,7 +250,7 @@ impl Backings {
     }
 }
 
-/// The evidence of a dead view.
+/// Encodes the evidence of a fork.
 pub(super) fn conflict(emitted: &Item, other: Item) -> Bytes {
     wire::bytes_of(&Conflict {
         place: other.place,

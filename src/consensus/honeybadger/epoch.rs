@@ -1,8 +1,13 @@
-//! One epoch of hbbft: its QueueingHoneyBadger over DynamicHoneyBadger, behind its SenderQueue.
+//! Runs one epoch of the hbbft crate (QueueingHoneyBadger over DynamicHoneyBadger, behind a
+//! SenderQueue).
 //!
-//! In: our contribution, then messages. Out: messages, a batch, culprits.
-//! Holds: the same inputs in the same order give the same outputs; the crate sees one message of a
-//! sender on a topic, of bounded size. Elsewhere: saving and resending (`sequence`).
+//! This wrapper filters messages before the crate sees them, and works around the liveness bugs
+//! listed in `docs/internals/honeybadger.md`.
+//!
+//! Invariants:
+//! - The same inputs in the same order produce the same outputs, so an epoch can be replayed from
+//!   the journal.
+//! - The crate sees at most one message per sender and topic, of bounded size.
 
 use std::collections::BTreeMap;
 
@@ -25,14 +30,15 @@ use super::topic::{self, Kind, Topic};
 use super::wire::{self, FRAME_BYTES, Slot};
 use crate::consensus::{EngineFaultKind, PAYLOAD_BYTES_MAX};
 
-/// Rounds above the highest that we spoke in for which messages are taken; others come again.
+/// How far beyond our highest round we accept messages. Later ones are dropped and will be
+/// retransmitted.
 const ROUNDS_AHEAD_MAX: u64 = 6;
-/// More than the crate's lengths and its encryption add to a contribution.
+/// An upper bound on the bytes that the crate's framing and encryption add to a contribution.
 const WRAPPING_BYTES: usize = 256;
 
 type Stack = SenderQueue<QueueingHoneyBadger<Bytes, Node, Once>>;
 
-/// See the module's head.
+/// One agreement on a subset of contributions.
 pub(super) struct Epoch {
     me: Index,
     stack: Stack,
@@ -43,16 +49,16 @@ pub(super) struct Epoch {
     spoken: BTreeMap<Topic, Bytes>,
     highest_round: u64,
     pub(super) contribution: Bytes,
-    /// All that we said, to one or to all, in order.
+    /// Every message that we produced, in order, with its recipient (`None` for all).
     pub(super) said: Vec<(Option<Index>, Bytes)>,
-    /// What was agreed; empty where it cannot be decrypted.
+    /// The agreed contributions. Empty if they cannot be decrypted.
     pub(super) batch: Option<Parts>,
-    /// Proposers of what cannot be read.
+    /// The participants that sent an unreadable contribution or message.
     pub(super) culprits: Vec<Index>,
 }
 
 struct Terms {
-    /// The crate's era and epoch, which name its coins.
+    /// The crate's era and epoch numbers, which identify its common coins.
     name: (u64, u64),
     encrypts: bool,
     bytes_max: usize,
@@ -60,8 +66,8 @@ struct Terms {
 }
 
 impl Epoch {
-    /// Proposes `contribution`. There is no epoch without one, as the crate would make up an empty
-    /// one, and batches of those could go on for ever.
+    /// Starts an epoch by proposing `contribution`. One is required, because the crate would
+    /// otherwise propose an empty one, and could agree on empty batches forever.
     pub(super) fn new(
         group: &Group,
         keys: NetworkInfo<Node>,
@@ -116,7 +122,8 @@ impl Epoch {
         epoch
     }
 
-    /// Whether `message` is taken in. If not, or at a fault, nothing has changed.
+    /// Processes a message and returns whether it was accepted. A duplicate, premature or invalid
+    /// message changes nothing.
     pub(super) fn hear(
         &mut self,
         group: &Group,
@@ -134,13 +141,14 @@ impl Epoch {
             None if topic.round > self.highest_round + ROUNDS_AHEAD_MAX => return Ok(false),
             None => self.heard.insert((topic, from), message.clone()),
         };
-        // The crate leaves its `Conf` out where it knows the coin first, and others wait for it.
+        // Hold back coin shares until we have sent `Conf`. The crate skips its `Conf` if it learns
+        // the coin first, and others would wait for it forever.
         let kind = Kind::Conf;
         if topic.kind != Kind::Coin || self.spoken.contains_key(&Topic { kind, ..topic }) {
             self.feed(from, message);
         }
-        // The crate repeats what f + 1 say only in the round that it is in, and those who are
-        // still in an earlier one wait for that.
+        // Echo a `BVal` that f + 1 have sent. The crate does this only for its current round, but
+        // participants in earlier rounds still need it.
         if matches!(topic.kind, Kind::BVal(_)) {
             if self.heard_on(topic).count() > group.f() {
                 self.say(None, topic, message.clone());
@@ -160,7 +168,7 @@ impl Epoch {
             .map(|(_, message)| message.clone())
     }
 
-    /// The crate holds about as much again as was heard and said.
+    /// Estimates memory use, assuming that the crate holds a second copy of each message.
     pub(super) fn held_bytes(&self) -> usize {
         let said = self.said.iter().map(|(_, message)| message);
         let all = said.chain(self.heard.values());
@@ -173,8 +181,8 @@ impl Epoch {
         all.map(|((_, from), message)| (*from, message.clone()))
     }
 
-    /// A `BVal` can make a `Conf` count, but the crate counts only when a `Conf` comes. Ours, if
-    /// it is out, changes nothing else by coming again.
+    /// Feeds our own `Conf` to the crate again, which has no effect except to trigger a recount. A
+    /// `BVal` can make an earlier `Conf` valid, but the crate counts only when a `Conf` arrives.
     fn recount(&mut self, conf: Topic) {
         if let Some(ours) = self.spoken.get(&conf).cloned() {
             self.feed(self.me, &ours);
@@ -211,14 +219,15 @@ impl Epoch {
 
     fn follow(&mut self, step: CpStep<Stack>) {
         let mut parts = BTreeMap::new();
-        // Its other faults are passed over: some of them name correct participants.
+        // Ignore the crate's other faults, because some of them blame correct participants.
         for fault in step.fault_log.0 {
             let is = |kind| fault.kind == dynamic::FaultKind::HbFault(kind);
             if is(FaultKind::BatchDeserializationFailed) {
                 parts.insert(fault.node_id.0, Bytes::new());
                 self.culprits.push(fault.node_id.0);
             } else if is(FaultKind::InvalidCiphertext) || is(FaultKind::DeserializeCiphertext) {
-                // It is in the agreed subset, so at all participants the crate waits for ever.
+                // The ciphertext is in the agreed subset, so the crate would hang at every
+                // participant. An empty batch makes us retry without encryption.
                 self.batch = Some(Parts::new());
                 self.culprits.push(fault.node_id.0);
             }
@@ -234,7 +243,7 @@ impl Epoch {
         }
         let mut confs = Vec::new();
         for sent in step.messages {
-            // The slot in the head of our messages stands for era, epoch and their announcement.
+            // Our message header's slot replaces the crate's era, epoch and epoch announcements.
             let sender_queue::Message::Algo(dynamic::Message::HoneyBadger(_, inner)) = sent.message
             else {
                 continue;
@@ -250,7 +259,7 @@ impl Epoch {
             }
         }
         for conf in confs {
-            // In the same step the crate may have read a `BVal` that it had put aside.
+            // In the same step, the crate may have processed a `BVal` that it had queued.
             self.recount(conf);
             let kind = Kind::Coin;
             for (from, share) in Vec::from_iter(self.heard_on(Topic { kind, ..conf })) {
@@ -267,26 +276,28 @@ impl Epoch {
     }
 }
 
-/// A participant, as the crate knows it.
+/// A participant's id within the crate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub(super) struct Node(pub(super) Index);
 
-/// Never succeeds. The crate reads a node only inside a contribution, as the signer of a vote or of
-/// a step of its key generation; so nobody changes its list, or has it check signatures in vain.
+/// Always fails. The crate deserializes a node id only inside a contribution, as the signer of a
+/// membership vote or a key generation step. Rejecting those stops peers from changing its member
+/// list or making it verify useless signatures.
 impl<'de> Deserialize<'de> for Node {
     fn deserialize<D: Deserializer<'de>>(_: D) -> Result<Self, D::Error> {
         Err(serde::de::Error::custom("the chain lists the members"))
     }
 }
 
-/// The crate's bounds ask for it.
+/// Required by the crate's trait bounds.
 impl Distribution<Node> for Standard {
     fn sample<R: Rng + ?Sized>(&self, chance: &mut R) -> Node {
         Node(chance.r#gen())
     }
 }
 
-/// A queue that gives all that it has to the first proposal, so that there is no second.
+/// A transaction queue that empties itself into the first proposal, so that there is never a
+/// second.
 #[derive(Debug, Default)]
 struct Once(Vec<Bytes>);
 

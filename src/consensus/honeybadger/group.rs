@@ -1,8 +1,7 @@
-//! Who takes part, and on which terms: all that stays the same while an engine lives.
+//! The participants and parameters that stay fixed for the lifetime of an engine.
 //!
-//! In: the setup. Out: participants by index, addressed outputs, secret chance.
-//! Holds: all chance follows from the participant's key, so no record holds a seed.
-//! Elsewhere: the keys of the coin (`keys`).
+//! All randomness is derived from this participant's secret key, so a restart reproduces it and the
+//! journal never contains a seed.
 
 use bytes::Bytes;
 use hbbft_rand::SeedableRng;
@@ -15,10 +14,10 @@ use crate::consensus::{EngineFault, EngineFaultKind, EngineOutput, EngineSetup, 
 use crate::crypto::{Digest, Domain, Hasher, SecretKey, SignBytes, Signature, Verifier};
 use crate::machine::To;
 
-/// A participant, by its position in the list.
+/// A participant's position in the list.
 pub(super) type Index = u16;
 
-/// See the module's head.
+/// The engine's participants, key and configuration.
 pub(super) struct Group {
     pub(super) chain: Digest,
     pub(super) participants: Vec<Participant>,
@@ -31,7 +30,8 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// None for one that only watches.
+    /// Returns `None` if the setup has no participating member or no key, so the engine only
+    /// watches.
     pub(super) fn of(setup: EngineSetup, rule: Rule) -> Option<Self> {
         Some(Self {
             me: index_of(&setup.participants, setup.me?)?,
@@ -62,7 +62,7 @@ impl Group {
         self.all().filter(move |index| *index != me)
     }
 
-    /// The index of another participant.
+    /// Returns the index of a participant other than this one.
     pub(super) fn other(&self, id: MemberId) -> Option<Index> {
         index_of(&self.participants, id).filter(|index| *index != self.me)
     }
@@ -71,7 +71,7 @@ impl Group {
         self.participants[usize::from(index)].id
     }
 
-    /// Chance that only this participant knows, the same at every start.
+    /// Returns a secret random number generator that yields the same values after every restart.
     pub(super) fn chance(&self, purpose: &str, about: &[u8]) -> StdRng {
         let mut hasher = Hasher::new(Domain::Threshold);
         hasher.update(b"honeybadger").update(self.secret.seed());
@@ -80,7 +80,7 @@ impl Group {
         StdRng::from_seed(hasher.finish().0)
     }
 
-    /// The start of what is signed as `kind`.
+    /// Returns the prefix of a signed statement of the given `kind`.
     pub(super) fn statement(&self, kind: &str) -> SignBytes {
         SignBytes::of_engine(super::PLUGIN.name, &self.chain).bytes(kind.as_bytes())
     }
@@ -91,7 +91,7 @@ impl Group {
         key.is_some_and(|key| self.verifier.is_valid(&key, what, signature))
     }
 
-    /// A message to one participant, or with none to all others.
+    /// Builds a message to one participant, or to all others if `to` is `None`.
     pub(super) fn send(&self, to: Option<Index>, slot: Slot, body: &Body) -> EngineOutput {
         EngineOutput::Send {
             to: to.map_or(To::Members, |index| To::One(self.id(index))),
@@ -99,7 +99,7 @@ impl Group {
         }
     }
 
-    /// A fault without evidence: messages are not signed.
+    /// Builds a fault report. It has no evidence, because messages are not signed.
     pub(super) fn fault(&self, who: Index, what: EngineFaultKind) -> EngineOutput {
         EngineOutput::Fault(EngineFault {
             who: Some(self.id(who)),

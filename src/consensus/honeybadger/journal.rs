@@ -1,7 +1,7 @@
-//! What the engine saves, and finds again at its start.
+//! The engine's journal, which it replays after a restart.
 //!
-//! In: entries. Out: records, each of one slot. Holds: an entry is noted once in its slot, so
-//! records differ; none holds a secret in the clear. Elsewhere: when to save (`sequence`).
+//! Each record holds entries of one slot. An entry is written once per slot, so no two records are
+//! identical. Secrets are stored only in encrypted form.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,27 +17,27 @@ use crate::crypto::Digest;
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Entry {
-    /// Our contribution.
+    /// Our own contribution.
     Proposed(Bytes),
-    /// A message that the epoch took in.
+    /// A message that the epoch accepted.
     Heard(Index, Bytes),
-    /// A contribution of the outcome.
+    /// One contribution in the outcome.
     Part(Index, Bytes),
-    /// The outcome, after its parts.
+    /// The outcome, written after its parts.
     Decided(Names),
-    /// Our host's chain holds the emission just below this place.
+    /// The emission just below this place is on our host's chain.
     Base(u64),
-    /// Enough others hold the outcome.
+    /// Enough other participants have the outcome for us to leave the slot.
     Closed,
-    /// What a dealer gave us.
+    /// The row that a dealer sent us.
     Dealt(Index, Sealed),
-    /// The common key with our share.
+    /// The threshold public key and our share.
     Share(Sealed),
-    /// The evidence for which this slot is not worked on, nor any later one.
+    /// The evidence of a fork, which stops work on this slot and all later ones.
     Dead(Bytes),
 }
 
-/// Gathers entries into records.
+/// Batches entries into records.
 pub(super) struct Journal {
     chain: Digest,
     slot: Slot,
@@ -47,19 +47,20 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// For entries of `slot` that are needed `until` the host holds that place.
+    /// Creates a batch for entries of `slot` that are needed until the host has stored the place
+    /// `until`.
     pub(super) fn new(chain: Digest, slot: Slot, until: u64) -> Self {
         Self {
             chain,
             slot,
-            // Keys serve all places.
+            // Keys are needed for the whole view.
             until: if slot == Slot::KEYS { u64::MAX } else { until },
             entries: Vec::new(),
             bytes: 0,
         }
     }
 
-    /// Adds `entry` to the next record; it may be lost until that is saved.
+    /// Buffers `entry`. It is not durable until the next flush.
     pub(super) fn note(&mut self, entry: Entry, out: &mut Vec<EngineOutput>) {
         if let Entry::Proposed(bytes) | Entry::Heard(_, bytes) | Entry::Part(_, bytes) = &entry {
             self.bytes += bytes.len() + FRAME_BYTES;
@@ -70,13 +71,13 @@ impl Journal {
         }
     }
 
-    /// Saves what was noted, and `entry`.
+    /// Saves the buffered entries followed by `entry`.
     pub(super) fn save(&mut self, entry: Entry, out: &mut Vec<EngineOutput>) {
         self.entries.push(entry);
         self.flush(out);
     }
 
-    /// Saves what was noted.
+    /// Saves the buffered entries.
     pub(super) fn flush(&mut self, out: &mut Vec<EngineOutput>) {
         if !self.entries.is_empty() {
             out.push(EngineOutput::Save(JournalRecord {
@@ -89,7 +90,7 @@ impl Journal {
     }
 }
 
-/// A journal that was read back.
+/// The contents of the journal after a restart.
 #[derive(Default)]
 pub(super) struct Saved {
     pub(super) slots: BTreeMap<Slot, SavedSlot>,
@@ -100,7 +101,7 @@ pub(super) struct Saved {
     pub(super) dead: Option<(Slot, Bytes)>,
 }
 
-/// The work on one slot.
+/// The journalled progress of one slot.
 #[derive(Default)]
 pub(super) struct SavedSlot {
     pub(super) proposed: Option<Bytes>,
@@ -109,7 +110,7 @@ pub(super) struct SavedSlot {
 }
 
 impl Saved {
-    /// Reads the records of `chain`; those of other views are passed over.
+    /// Reads the records for `chain`, skipping those of other views.
     pub(super) fn read(chain: &Digest, records: &[Bytes]) -> Result<Self, MakeError> {
         let (mut saved, mut parts) = (Self::default(), BTreeMap::new());
         for (index, record) in records.iter().enumerate() {
@@ -125,7 +126,8 @@ impl Saved {
                     Entry::Proposed(contribution) => work.proposed = Some(contribution),
                     Entry::Heard(from, message) => work.heard.push((from, message)),
                     Entry::Part(_, part) => drop(parts.insert(name_of(&part), part)),
-                    // A host may have dropped some of the records that are no longer needed.
+                    // Parts may be missing, because the host can delete records that are no longer
+                    // needed.
                     Entry::Decided(names) => {
                         let outcome = Outcome::assemble(&names, &parts);
                         saved.outcomes.extend(outcome.map(|held| (slot, held)));

@@ -1,14 +1,13 @@
-//! The keys of the coin, made without a trusted dealer and without waiting for everybody.
+//! Asynchronous distributed key generation for the common coin, without a trusted dealer.
 //!
-//! Source: sharing by a polynomial in two variables, as in Cachin et al., Asynchronous Verifiable
-//! Secret Sharing and Proactive Cryptosystems (2002). In: [`KeyMessage`]s, the agreed dealings.
-//! Out: the same messages, our dealing, keys. Holds: a row is durable before its receipt leaves.
-//! Elsewhere: the agreement on the dealings (`sequence`).
+//! It uses bivariate polynomials, as in Cachin et al., "Asynchronous Verifiable Secret Sharing and
+//! Proactive Cryptosystems" (2002). Every participant is a dealer. It sends a *row* of its
+//! polynomial to each participant that asks, and gets back a signed *receipt* once that row is
+//! durable. Its commitment together with 2f + 1 receipts is its *dealing*.
 //!
-//! Everybody deals: it gives a *row* of its polynomial to each who asks, and gets a signed
-//! *receipt*. Its commitment with 2f + 1 receipts is its *dealing*. The key is the sum of the
-//! agreed dealings, of which one is of a correct dealer. Any two rows meet in a *point*, so whoever
-//! lacks its row of a dealing gets it from the f + 1 correct participants that signed.
+//! The key is the sum of f + 1 agreed dealings, so at least one comes from a correct dealer. Any
+//! two rows intersect in a *point*, so a participant that lacks its row can interpolate it from the
+//! f + 1 correct participants that signed receipts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,16 +34,16 @@ use crate::crypto::{SignBytes, Signature};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum KeyMessage {
-    /// Asks for a row, encrypted to this key, and for a receipt.
+    /// Requests our row, encrypted to this key, and a receipt for the row that we dealt.
     WantRow(Bytes),
     Row(Sealed),
     Receipt(Signature),
-    /// Asks for the points in which our rows meet, encrypted to this key.
+    /// Requests the points at which our rows intersect the receiver's, encrypted to this key.
     WantPoints(Bytes),
     Points(Bytes),
 }
 
-/// A commitment, and encrypted a secret that it commits to.
+/// A commitment and the encrypted secret that it commits to.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Sealed {
     commitment: Bytes,
@@ -57,7 +56,7 @@ struct Dealing {
     receipts: BTreeMap<Index, Signature>,
 }
 
-/// What is done once for a peer, since it takes long.
+/// Cached work for one peer, so that it cannot make us repeat expensive operations.
 #[derive(Default)]
 struct Peer {
     row: Option<Sealed>,
@@ -65,13 +64,13 @@ struct Peer {
     gave_row: bool,
 }
 
-/// An agreed dealing of which we lack our row.
+/// An agreed dealing for which we lack our row, and the points collected so far.
 struct Lacking {
     row: Commitment,
     points: BTreeMap<u64, Fr>,
 }
 
-/// The sum of the agreed dealings, so far.
+/// The running sum of the agreed dealings.
 struct Sum {
     key: Commitment,
     share: Fr,
@@ -79,11 +78,11 @@ struct Sum {
     answered: BTreeSet<Index>,
 }
 
-/// See the module's head.
+/// The state of key generation at one participant.
 #[derive(Default)]
 pub(super) struct Keys {
     own: Option<(BivarPoly, Dealing)>,
-    /// What we gave a receipt for, by dealer, and the same decrypted once it was needed.
+    /// The encrypted rows that we signed receipts for, by dealer. `rows` caches them decrypted.
     dealt: BTreeMap<Index, Sealed>,
     rows: BTreeMap<Index, Poly>,
     peers: BTreeMap<Index, Peer>,
@@ -101,13 +100,13 @@ impl Keys {
         }
     }
 
-    /// Keys that anybody can work out, and with them every coin.
+    /// Returns keys that anyone can derive, which makes every coin predictable.
     pub(super) fn public(group: &Group) -> NetworkInfo<Node> {
         let constant = Poly::random(0, &mut StdRng::from_seed(group.chain.0));
         network(group, constant.commitment(), constant.evaluate(0))
     }
 
-    /// Asks for what is missing.
+    /// Asks all participants for the rows or points that we are missing.
     pub(super) fn ask(&self, group: &Group, out: &mut Vec<EngineOutput>) {
         let key = wire::bytes_of(&opener(group).public_key());
         let want = match self.sum {
@@ -166,13 +165,13 @@ impl Keys {
         Ok(())
     }
 
-    /// Our dealing, once it has its receipts.
+    /// Returns our dealing once it has enough receipts.
     pub(super) fn dealing(&mut self, group: &Group) -> Option<Bytes> {
         let (_, dealing) = self.own(group);
         (dealing.receipts.len() > 2 * group.f()).then(|| wire::bytes_of(dealing))
     }
 
-    /// The dealings of `batch` that count: f + 1, so that one is of a correct dealer.
+    /// Selects f + 1 valid dealings from `batch`, so that at least one is from a correct dealer.
     pub(super) fn select(group: &Group, batch: Parts) -> Parts {
         let counts = |(dealer, bytes): &(Index, Bytes)| {
             wire::decode(bytes).is_some_and(|dealing: Dealing| {
@@ -185,7 +184,7 @@ impl Keys {
         Vec::from_iter(batch.into_iter().filter(counts).take(group.f() + 1))
     }
 
-    /// Makes the keys of the agreed `dealings`, or asks for what that takes.
+    /// Derives the keys from the agreed `dealings`, or requests the points that are missing.
     pub(super) fn agree(&mut self, group: &Group, dealings: &Parts, out: &mut Vec<EngineOutput>) {
         if let Some(saved) = self.saved.take()
             && let Some(key) = wire::decode(&saved.commitment)
@@ -207,7 +206,7 @@ impl Keys {
         for (dealer, commitment) in dealings.iter().filter_map(read) {
             sum.key += commitment.row(0);
             let (row, points) = (commitment.row(x(group.me)), BTreeMap::new());
-            // A dealer may have given us a row of another polynomial.
+            // A faulty dealer may have sent us a row of a different polynomial.
             match self.rows(group).get(&dealer) {
                 Some(held) if held.commitment() == row => sum.share.add_assign(&held.evaluate(0)),
                 _ => drop(sum.lacking.insert(dealer, Lacking { row, points })),
@@ -274,7 +273,8 @@ impl Keys {
         Some(KeyMessage::Receipt(group.secret.sign(&receipt)))
     }
 
-    /// A correct peer asks after the agreement, when all rows that it relies on are here.
+    /// Returns the encrypted points for `peer`. Caching them is safe, because a correct peer asks
+    /// only after the agreement, when we have every row that it relies on.
     fn points_for(&mut self, group: &Group, peer: Index, key: &[u8]) -> Option<Bytes> {
         if self.peers.entry(peer).or_default().points.is_none() {
             let key = wire::decode(key)?;
@@ -288,7 +288,8 @@ impl Keys {
 }
 
 impl Sum {
-    /// A wrong point is no fault of `from`: its dealer may have dealt two polynomials.
+    /// Adds the valid points from `from`. An invalid point is not its fault, because the dealer may
+    /// have dealt two polynomials.
     fn add(&mut self, f: usize, from: Index, points: BTreeMap<Index, FieldWrap<Fr>>) {
         for (dealer, FieldWrap(point)) in points {
             if let Some(lacking) = self.lacking.get_mut(&dealer)
@@ -304,8 +305,8 @@ impl Sum {
     }
 }
 
-/// The value at 0 of the polynomial through `points`, by Lagrange. `Poly::interpolate` panics
-/// where the first points fit a lower degree, which a dealer can bring about.
+/// Evaluates the polynomial through `points` at 0 by Lagrange interpolation. `Poly::interpolate`
+/// panics if the first points fit a lower degree, which a faulty dealer can arrange.
 fn at_zero(points: &BTreeMap<u64, Fr>) -> Fr {
     let mut sum = Fr::zero();
     for (at, value) in points {
@@ -322,7 +323,7 @@ fn at_zero(points: &BTreeMap<u64, Fr>) -> Fr {
     sum
 }
 
-/// Where the polynomials are evaluated for a participant; the secret is at 0.
+/// Returns a participant's evaluation point. The secret is at 0.
 fn x(index: Index) -> u64 {
     u64::from(index) + 1
 }
@@ -332,7 +333,7 @@ fn journal(group: &Group) -> Journal {
 }
 
 fn network(group: &Group, key: Commitment, mut share: Fr) -> NetworkInfo<Node> {
-    // The crate wants keys for votes, of which it never reads one: see `Node`.
+    // The crate requires keys for membership votes, but never gets to read one (see `Node`).
     let unused = SecretKey::from_mut(&mut Fr::one());
     let public = unused.public_key();
     let voters = group.all().map(|index| (Node(index), public)).collect();
@@ -345,7 +346,8 @@ fn receipt(group: &Group, dealer: Index, commitment: &[u8]) -> SignBytes {
     statement.u32(dealer.into()).digest(&name_of(commitment))
 }
 
-/// A commitment of degree f. The bound comes first, as reading a point takes long.
+/// Decodes a commitment of degree f. The size is checked first, because decoding curve points is
+/// slow.
 fn commitment_of(group: &Group, bytes: &[u8]) -> Option<BivarCommitment> {
     let points = (group.f() + 1) * (group.f() + 2) / 2;
     let most = 2 * size_of::<u64>() + points * hbbft::crypto::PK_SIZE;
@@ -353,14 +355,14 @@ fn commitment_of(group: &Group, bytes: &[u8]) -> Option<BivarCommitment> {
     is_of_f.then(|| codec::decode(bytes, most).ok())?
 }
 
-/// Our row, if it is what the dealer committed to.
+/// Decrypts our row and returns it if it matches the dealer's commitment.
 fn row_of(group: &Group, sealed: &Sealed) -> Option<Poly> {
     let promised = commitment_of(group, &sealed.commitment)?.row(x(group.me));
     let row: Poly = open(group, &sealed.secret)?;
     (row.degree() == group.f() && row.commitment() == promised).then_some(row)
 }
 
-/// The key that opens what is sealed for us.
+/// Returns the key that decrypts the secrets sent to us.
 fn opener(group: &Group) -> SecretKey {
     group.chance("open", &[]).r#gen()
 }

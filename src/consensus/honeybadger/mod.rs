@@ -1,9 +1,9 @@
-//! The `honeybadger` engine: agreement that assumes nothing about time.
+//! The `honeybadger` engine: asynchronous BFT consensus, which makes no timing assumptions.
 //!
-//! Source: Miller et al., The Honey Badger of BFT Protocols (2016), as the crate hbbft has it.
-//! In: items, messages, one timer. Out: emissions, journal records, messages.
-//! Holds: what it says follows from its journal; no type of the crate shows outside this module.
-//! Elsewhere: `docs/internals/honeybadger.md` tells how the parts fit.
+//! It wraps the hbbft crate's implementation of Miller et al., "The Honey Badger of BFT Protocols"
+//! (2016), and adds retransmission, crash recovery and key generation. Every protocol message that
+//! it sends can be reproduced from its journal. No type of the crate is visible outside this
+//! module. See `docs/internals/honeybadger.md`.
 
 mod backing;
 mod epoch;
@@ -29,13 +29,14 @@ use super::{
 };
 use crate::machine::Time;
 
-/// Participants, at most: what a dealer shows for more fits no contribution.
+/// The maximum number of participants. With more, a dealing would not fit in a contribution.
 const PARTICIPANTS_MAX: usize = crate::blocks::genesis::HONEYBADGER_MEMBERS_MAX;
 
-/// The highest bound that [`subsets_of`] takes; a contribution has to fit one message.
+/// The largest `bytes_max` that [`subsets_of`] accepts, because a contribution must fit in one
+/// message.
 pub const CONTRIBUTION_BYTES_MAX: usize = 512 << 10;
 
-/// The registry's entry.
+/// This engine's entry in the registry.
 pub static PLUGIN: EnginePlugin = EnginePlugin {
     name: "honeybadger",
     about: "all members agree, whatever the network delays",
@@ -47,20 +48,26 @@ pub static PLUGIN: EnginePlugin = EnginePlugin {
     make: |setup| make(setup, Rule::Gate(None)),
 };
 
-/// [`subsets_of`] contributions of at most [`PAYLOAD_BYTES_MAX`].
+/// Calls [`subsets_of`] with a limit of [`PAYLOAD_BYTES_MAX`].
 ///
-/// Errors: [`MakeError`].
+/// # Errors
+///
+/// The same as for [`subsets_of`].
 pub fn subsets(setup: EngineSetup) -> Result<Box<dyn Engine>, MakeError> {
     subsets_of(setup, PAYLOAD_BYTES_MAX)
 }
 
-/// An engine that emits at every place what n − f or more participants contributed to it.
+/// Creates an engine that emits, at each place, the contributions of at least n − f participants
+/// (an asynchronous common subset).
 ///
-/// Each correct host submits a contribution of at most `bytes_max` for a place that is
-/// [open](open_place); the first counts. What is emitted is an encoded `Vec<(MemberId, Bytes)>`,
-/// ascending. A proposer whose contribution is too long or unreadable stands there with no bytes.
+/// Each correct host must submit a contribution of at most `bytes_max` bytes for every place that
+/// is [open](open_place). Only its first one counts. The emitted payload is an encoded
+/// `Vec<(MemberId, Bytes)>`, sorted by member. A contribution that is too long or unreadable
+/// appears as empty.
 ///
-/// Errors: [`MakeError`].
+/// # Errors
+///
+/// Returns a [`MakeError`] if `bytes_max` is too large or the setup is invalid.
 pub fn subsets_of(setup: EngineSetup, bytes_max: usize) -> Result<Box<dyn Engine>, MakeError> {
     if bytes_max > CONTRIBUTION_BYTES_MAX {
         return Err(needs("contributions of at most 512 KiB"));
@@ -68,8 +75,8 @@ pub fn subsets_of(setup: EngineSetup, bytes_max: usize) -> Result<Box<dyn Engine
     make(setup, Rule::Subsets { bytes_max })
 }
 
-/// The place that `message` works on, as its sender claims. None where it makes keys, or where
-/// one who has proposed nothing only asks whether it lags.
+/// Returns the place that the sender of `message` claims to be working on. Returns `None` for key
+/// generation, and for a sender that has proposed nothing and only asks whether it lags.
 pub fn open_place(message: &[u8]) -> Option<u64> {
     let (head, body) = wire::split(message)?;
     let is_idle = wire::bytes_of(&Body::Ask(Want::Backings)) == body;
@@ -95,9 +102,9 @@ fn needs(what: &'static str) -> MakeError {
     MakeError::Missing { name, what }
 }
 
-/// See the module's head.
+/// Adapts the protocol to the [`Engine`] trait.
 struct HoneyBadger {
-    /// None for one that only watches, which its host carries along.
+    /// `None` if this engine only watches, in which case its host learns the results from others.
     sequence: Option<Sequence>,
     ignored: u64,
 }

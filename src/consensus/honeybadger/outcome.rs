@@ -1,9 +1,9 @@
-//! How a slot ends without stranding anybody.
+//! Ends a slot without leaving a slow participant behind, like the READY round of Bracha's
+//! broadcast.
 //!
-//! Source: the ready round of Bracha's broadcast. In: `Done`, `Past` and `Part` of the others.
-//! Out: the outcome for a participant whose own epoch has not ended; leave to go on.
-//! Holds: nobody leaves a slot before f + 1 correct participants durably hold its outcome, which
-//! is enough for all others to take it from them. Elsewhere: what an outcome means (`rule`).
+//! A participant leaves a slot only after f + 1 correct participants have durably stored its
+//! outcome. Any other participant can then fetch the outcome from them, even if its own epoch never
+//! finishes.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,13 @@ use bytes::Bytes;
 use super::group::Index;
 use crate::crypto::{Digest, Domain};
 
-/// Contributions with their proposers.
+/// Contributions and their proposers.
 pub(super) type Parts = Vec<(Index, Bytes)>;
-/// The same by their digests: the contributions together may be too long for a message.
+/// The digests of contributions, which are sent because the contributions may not fit in one
+/// message.
 pub(super) type Names = Vec<(Index, Digest)>;
 
-/// The contributions of a slot that count; none where it has to be tried again.
+/// The agreed contributions of a slot. It is empty if the slot must be retried.
 #[derive(Clone, Default)]
 pub(super) struct Outcome {
     pub(super) parts: Parts,
@@ -31,7 +32,7 @@ impl Outcome {
         Self { parts, names }
     }
 
-    /// None while a part is missing.
+    /// Builds the outcome from the parts in `held`. Returns `None` if one is missing.
     pub(super) fn assemble(names: &Names, held: &BTreeMap<Digest, Bytes>) -> Option<Self> {
         let part = |(by, name): &(Index, Digest)| Some((*by, held.get(name)?.clone()));
         Some(Self {
@@ -45,18 +46,19 @@ pub(super) fn name_of(part: &[u8]) -> Digest {
     Digest::of(Domain::Batch, part)
 }
 
-/// What the others say of the end of one slot.
+/// The other participants' reports that a slot has ended.
 #[derive(Default)]
 pub(super) struct Tally {
-    /// None for `Past`.
+    /// The digests in each participant's `Done`, or `None` if it sent `Past`.
     said: BTreeMap<Index, Option<Names>>,
-    /// What f + 1 say, and so a correct one.
+    /// The outcome reported by f + 1 participants, and therefore by a correct one.
     vouched: Option<Names>,
     parts: BTreeMap<Digest, Bytes>,
 }
 
 impl Tally {
-    /// Counts `Done`, or `Past` for no names; true where this makes the names known.
+    /// Counts a `Done`, or a `Past` if `names` is `None`. Returns true if this report establishes
+    /// the outcome's digests.
     pub(super) fn count(&mut self, from: Index, names: Option<Names>, f: usize) -> bool {
         let said = self.said.entry(from).or_default();
         if said.is_some() || names.is_none() {
@@ -71,7 +73,7 @@ impl Tally {
         is_news
     }
 
-    /// Keeps `part` if it belongs to the outcome.
+    /// Stores `part` if it belongs to the outcome, and returns whether it was new.
     pub(super) fn take(&mut self, part: Bytes) -> bool {
         let name = name_of(&part);
         let mut names = self.vouched.iter().flatten();
@@ -86,8 +88,8 @@ impl Tally {
         Outcome::assemble(self.vouched.as_ref()?, &self.parts)
     }
 
-    /// Whether one who holds the outcome makes 2f + 1. `Past` counts, since the first correct
-    /// participant to leave has heard it from no correct one.
+    /// Returns whether the reports plus our own make 2f + 1. Counting `Past` is safe, because the
+    /// first correct participant to leave cannot have received it from a correct one.
     pub(super) fn lets_leave(&self, f: usize) -> bool {
         self.said.len() >= 2 * f
     }

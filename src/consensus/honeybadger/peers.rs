@@ -1,8 +1,7 @@
-//! What is kept for each of the others: messages that came early, and when it was last answered.
+//! Per-peer buffers for early messages, and rate limits for expensive responses.
 //!
-//! In: messages and questions. Out: the same, when their time has come.
-//! Holds: a participant fills only its own room, and cannot have long answers at any rate it likes.
-//! Elsewhere: asking again for what was dropped here (`sequence`).
+//! Each peer has its own buffer, so it cannot evict another peer's messages. Dropped messages are
+//! requested again later.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,10 +12,10 @@ use super::keys::KeyMessage;
 use super::wire::{BUNDLE_BYTES, FRAME_BYTES, Slot, Want};
 use crate::machine::{Span, Time};
 
-/// A question that comes again within this time is not answered.
+/// The minimum interval between responses to the same request.
 const ANSWER_PAUSE: Span = Span::from_ms(100);
 
-/// See the module's head.
+/// The buffered messages and rate limiter state of each peer.
 #[derive(Default)]
 pub(super) struct Peers(BTreeMap<Index, Peer>);
 
@@ -29,10 +28,11 @@ struct Peer {
 }
 
 impl Peers {
-    /// Keeps `message` for later. There is room for the shards of one epoch; the oldest go first.
+    /// Buffers `message` for a later slot. The buffer holds about one epoch's shards, and evicts
+    /// the oldest messages first.
     pub(super) fn defer(&mut self, group: &Group, from: Index, slot: Slot, message: &[u8]) {
         let peer = self.0.entry(from).or_default();
-        // A copy, since a part of a buffer would hold all of it.
+        // Copy the bytes, because a slice would keep its whole receive buffer alive.
         let message = Bytes::copy_from_slice(message);
         peer.early_bytes += message.len() + FRAME_BYTES;
         peer.early.push_back((slot, message));
@@ -43,7 +43,7 @@ impl Peers {
         }
     }
 
-    /// Takes out the messages for `slot`, and forgets those before it.
+    /// Removes and returns the messages for `slot`, and discards those for earlier slots.
     pub(super) fn due(&mut self, slot: Slot) -> Vec<(Index, Bytes)> {
         let mut due = Vec::new();
         for (from, peer) in &mut self.0 {
@@ -60,13 +60,14 @@ impl Peers {
         due
     }
 
-    /// Whether to answer: after a pause, or at once where the asker has got further.
+    /// Returns whether to respond to a request, which we do after a pause or if the peer has made
+    /// progress.
     pub(super) fn admit(&mut self, from: Index, slot: Slot, want: Want, now: Time) -> bool {
         let answered = &mut self.0.entry(from).or_default().answered;
         take_turn(answered, (slot, want == Want::Parts), now)
     }
 
-    /// The same for questions about keys; what is no question always passes.
+    /// Like `admit`, but for key generation. Messages that are not requests always pass.
     pub(super) fn admit_on_keys(&mut self, from: Index, message: &KeyMessage, now: Time) -> bool {
         let answered = &mut self.0.entry(from).or_default().answered_on_keys;
         match message {

@@ -1,8 +1,6 @@
-//! From items to contributions, and from an outcome to an emission.
+//! Converts submitted items into contributions, and agreed outcomes into emissions.
 //!
-//! In: what the host submits, outcomes. Out: what to propose, what to emit, conflicts.
-//! Holds: an emission follows from the outcome alone, so it is the same everywhere.
-//! Elsewhere: how a batch is agreed (`epoch`), what the gate may propose (`backing`).
+//! An emission depends only on the outcome, so it is the same at every participant.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,14 +12,14 @@ use super::outcome::{Outcome, name_of};
 use super::wire;
 use crate::consensus::{EngineOutput, Item, ItemJudge, Mark, PAYLOAD_BYTES_MAX, RECENT_PLACES_MAX};
 
-/// Places above the last emission for which a contribution to a subset is taken.
+/// How many places above the last emission accept a contribution in subset mode.
 const PLACES_AHEAD_MAX: u64 = 16;
 
-/// What is made of a batch.
+/// How an agreed batch is turned into an emission.
 pub(super) enum Rule {
-    /// Its best candidate.
+    /// As a group engine: emit the batch's best candidate.
     Gate(Option<ItemJudge>),
-    /// All of it, at the next place.
+    /// As a committee engine: emit the whole batch at the next place.
     Subsets { bytes_max: usize },
 }
 
@@ -44,12 +42,13 @@ impl Rule {
         }
     }
 
-    /// The highest place has no slot above it.
+    /// Returns whether `item` is within the limits. The highest place is excluded, because no slot
+    /// could follow it.
     pub(super) fn fits(&self, item: &Item) -> bool {
         item.payload.len() <= self.payload_bytes_max() && item.place < u64::MAX
     }
 
-    /// Whether another participant may show `item`.
+    /// Returns whether `item` is acceptable from another participant.
     pub(super) fn accepts(&self, item: &Item) -> bool {
         let Self::Gate(judge) = self else {
             return false;
@@ -58,15 +57,15 @@ impl Rule {
     }
 }
 
-/// What was submitted and what was emitted.
+/// The pending submissions and recent emissions.
 pub(super) struct Items {
-    /// One above the last emission.
+    /// The place directly above the last emission.
     pub(super) next: u64,
-    /// Our contributions to subsets.
+    /// In subset mode, our pending contributions.
     waiting: BTreeMap<u64, Bytes>,
-    /// The gate's items.
+    /// As a group engine, the backed items.
     pub(super) backings: Backings,
-    /// The gate's last emissions, to notice a rival that comes late.
+    /// As a group engine, the latest emissions, to detect a conflicting item that arrives late.
     recent: VecDeque<Item>,
 }
 
@@ -84,7 +83,8 @@ impl Items {
         }
     }
 
-    /// Whether `item` is of use; the evidence where the gate emitted another at its place.
+    /// Records a submitted item and returns whether it was useful. Returns the evidence as an error
+    /// if a different item was emitted at its place.
     pub(super) fn submit(
         &mut self,
         group: &Group,
@@ -109,7 +109,7 @@ impl Items {
         }
     }
 
-    /// What to propose now.
+    /// Returns the contribution to propose now, if there is one.
     pub(super) fn contribution(&self, group: &Group) -> Option<Bytes> {
         match group.rule {
             Rule::Gate(_) => Some(wire::bytes_of(&self.backings.candidate(group, self.next)?)),
@@ -117,7 +117,7 @@ impl Items {
         }
     }
 
-    /// Moves above `outcome`, and gives the item to emit.
+    /// Advances past `outcome` and returns the item to emit.
     pub(super) fn emit(&mut self, group: &Group, outcome: &Outcome) -> Option<Item> {
         let item = match group.rule {
             Rule::Gate(_) => {

@@ -1,8 +1,9 @@
-//! One participant's way through the slots: propose, decide, wait for the others, emit.
+//! Drives one participant through the slots: propose, decide, wait for the others, and emit.
 //!
-//! In: the engine's inputs. Out: its outputs. Holds: what an epoch took in is saved before what it
-//! said leaves; an outcome is saved before `Done`; with nothing open, no timer runs.
-//! Elsewhere: the agreement (`epoch`), its end (`outcome`), what is emitted (`rule`).
+//! Invariants:
+//! - An epoch's inputs are journalled before the messages that they caused are sent.
+//! - An outcome is journalled before `Done` is sent.
+//! - No timer runs while there is nothing to decide.
 
 use std::collections::BTreeMap;
 
@@ -22,17 +23,19 @@ use crate::consensus::{
 };
 use crate::machine::{Span, Time};
 
-/// The one timer: asks for what links may have lost. No decision depends on it.
+/// The timer that requests retransmissions. No decision depends on it.
 const ASK: u64 = 0;
-/// Its first span in a slot, and again after news; else it doubles, up to the second.
+/// The timer's initial interval, which is restored on progress. Otherwise it doubles up to the
+/// maximum.
 const ASK_AFTER_MIN: Span = Span::from_ms(200);
 const ASK_AFTER_MAX: Span = Span::from_ms(1600);
-/// Outcomes that are kept for those who lag, beside that of the keys; the host carries the rest.
+/// The number of past outcomes retained for participants that lag, in addition to that of key
+/// generation. The host helps those that lag further.
 const OUTCOMES_MAX: usize = 4;
 
 type Out = Vec<EngineOutput>;
 
-/// See the module's head.
+/// The protocol state of one participant.
 pub(super) struct Sequence {
     pub(super) group: Group,
     items: Items,
@@ -40,24 +43,24 @@ pub(super) struct Sequence {
     peers: Peers,
     open: Open,
     outcomes: BTreeMap<Slot, Outcome>,
-    /// What the journal holds of slots that are not yet done again.
+    /// The journalled progress of slots that have not been replayed yet.
     saved: BTreeMap<Slot, SavedSlot>,
-    /// The slot from which on the view is dead, and the evidence.
+    /// After a fork, the first slot that must not run, and the evidence.
     dead: Option<(Slot, Bytes)>,
     is_started: bool,
 }
 
-/// The slot that is worked on.
+/// The current slot.
 struct Open {
     slot: Slot,
     journal: Journal,
     epoch: Option<Epoch>,
-    /// How many of the epoch's messages have left.
+    /// How many of the epoch's messages have been sent.
     sent_count: usize,
     tally: Tally,
-    /// The outcome was taken from the others, so they may be further still.
+    /// Whether we fetched the outcome from others, which suggests that they are further ahead.
     is_behind: bool,
-    /// The timer's next span, while it runs.
+    /// The timer's next interval, or `None` if it is not running.
     ask_after: Option<Span>,
 }
 
@@ -90,7 +93,7 @@ impl Sequence {
         }
     }
 
-    /// Whether `input` was of use.
+    /// Processes an input, and returns false if it was ignored.
     pub(super) fn handle(&mut self, now: Time, input: EngineInput, out: &mut Out) -> bool {
         if !std::mem::replace(&mut self.is_started, true) {
             self.start(now, out);
@@ -114,7 +117,7 @@ impl Sequence {
     }
 
     fn start(&mut self, now: Time, out: &mut Out) {
-        // At the first start in a view, all that the host submits extends its mark.
+        // On the first start in a view, everything that the host submits extends its last emission.
         let (next, bases) = (self.items.next, &mut self.items.backings.bases);
         if self.group.rule.is_gate() && bases.is_empty() {
             bases.insert(next);
@@ -209,7 +212,8 @@ impl Sequence {
             assert_eq!(self.open.sent_count, epoch.said.len(), "all of it is saved");
             out.extend(wire::bundles(epoch.said_to(to)).map(send));
         }
-        // Ever higher slots are never paused. Of two in different slots, one catches up first.
+        // Send backings only for our own slot, because a peer could evade the rate limit by naming
+        // ever higher slots. If we are in different slots, one of us catches up first.
         if want == Want::Backings && slot == self.open.slot && slot != Slot::KEYS {
             let ours = self.items.backings.ours(&self.group);
             out.extend(ours.cloned().map(Body::Backs).map(send));
@@ -221,7 +225,7 @@ impl Sequence {
         } else if (1..self.items.next).contains(&slot.place) {
             out.push(send(Body::Past));
         } else if slot > self.open.slot && self.open.ask_after.is_none() && !self.is_dead() {
-            // We missed a whole slot, and the asker may need us in a later one.
+            // We missed a whole slot, and the peer may need us in a later one.
             self.ask(to, out);
         }
     }
@@ -236,7 +240,7 @@ impl Sequence {
         out.push(self.group.send(Some(peer), open.slot, &Body::Ask(want)));
     }
 
-    /// Asks all others, if anything is open.
+    /// Requests retransmissions from all peers if anything is undecided.
     fn ask_again(&mut self, out: &mut Out) -> bool {
         let Some(after) = self.open.ask_after else {
             return false;
@@ -250,7 +254,7 @@ impl Sequence {
         true
     }
 
-    /// Does all that can be done now.
+    /// Makes as much progress as possible.
     fn advance(&mut self, now: Time, out: &mut Out) {
         while !self.is_dead() {
             let items = &mut self.items;
@@ -266,7 +270,7 @@ impl Sequence {
         }
     }
 
-    /// Lets out what the epoch has said, after what made it say so.
+    /// Sends the epoch's new messages, after journalling the inputs that caused them.
     fn speak(&mut self, out: &mut Out) {
         let (group, open) = (&self.group, &mut self.open);
         let Some(epoch) = &mut open.epoch else {
@@ -282,7 +286,7 @@ impl Sequence {
         out.extend(culprits.map(|who| group.fault(who, EngineFaultKind::BadMessage)));
     }
 
-    /// Takes the outcome from our epoch, or else from the others.
+    /// Takes the outcome from our own epoch or, failing that, from the other participants.
     fn decide(&mut self, out: &mut Out) {
         let (group, open) = (&self.group, &mut self.open);
         let slot = open.slot;
@@ -305,17 +309,19 @@ impl Sequence {
         self.announce(outcome, out);
     }
 
-    /// Saves `outcome`, and says `Done`.
+    /// Journals `outcome` and broadcasts `Done`.
     fn announce(&mut self, outcome: Outcome, out: &mut Out) {
         let slot = self.open.slot;
         let has_candidate = self.group.rule.is_gate() && slot != Slot::KEYS;
         let candidate = has_candidate.then(|| Candidate::of(&outcome)).flatten();
         let place = candidate.as_ref().map_or(slot.place, |it| it.item.place);
-        // It is needed until the emission after its own: then f + 1 correct ones have left.
+        // Keep the record until the following emission, by which time f + 1 correct participants
+        // have left this slot.
         let above = place.saturating_add(1);
         let mut journal = Journal::new(self.group.chain, slot, above);
         if let Some(candidate) = candidate {
-            // Before `Done`: so f + 1 correct ones stay out of later slots, however they get there.
+            // Journal a conflict before `Done`, so that f + 1 correct participants refuse to run
+            // later slots, however they reach them.
             if let Some(rival) = candidate.rival() {
                 self.die(above, backing::conflict(&candidate.item, rival), out);
             }
@@ -332,7 +338,8 @@ impl Sequence {
         self.outcomes.insert(slot, outcome);
     }
 
-    /// Acts on the outcome and enters the next slot, once enough others hold it.
+    /// Applies the outcome and enters the next slot, once enough other participants have the
+    /// outcome.
     fn leave(&mut self, out: &mut Out) -> bool {
         let (slot, is_behind) = (self.open.slot, self.open.is_behind);
         let was_closed = self.saved.get(&slot).is_some_and(|saved| saved.is_closed);
@@ -340,7 +347,7 @@ impl Sequence {
         let Some(outcome) = self.outcomes.get(&slot).filter(|_| may_leave) else {
             return false;
         };
-        // Unencrypted, a batch holds nothing of use only with more than f faults.
+        // Without encryption, a batch can be empty only if more than f participants are faulty.
         let is_void = outcome.parts.is_empty();
         if is_void && (slot.is_retry || slot == Slot::KEYS) {
             return false;
@@ -387,7 +394,7 @@ impl Sequence {
         }
     }
 
-    /// Begins the slot's epoch, as the journal has it if it was begun before.
+    /// Starts the slot's epoch, replaying it from the journal if it was started before a restart.
     fn propose(&mut self, out: &mut Out) -> bool {
         let (group, open) = (&self.group, &mut self.open);
         let slot = open.slot;
@@ -430,7 +437,7 @@ impl Sequence {
         }
     }
 
-    /// Nothing from `place` on is worked on any more; the others are still answered.
+    /// Stops all work from `place` onwards. Requests from other participants are still served.
     fn die(&mut self, place: u64, evidence: Bytes, out: &mut Out) {
         let slot = Slot::at(place);
         if matches!(self.dead, Some((from, _)) if from <= slot) {

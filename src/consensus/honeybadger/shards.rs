@@ -1,11 +1,9 @@
-//! Keeps from the crate the shards with which one participant would decode what others cannot.
+//! Filters erasure-coded shards that would let one participant decode a value that others cannot.
 //!
-//! In: messages of a broadcast. Out: whether the crate may see them.
-//! Holds: the shards that pass under one root lie on one codeword; a correct proposer's all pass.
-//! Elsewhere: their number and size (`epoch`).
-//!
-//! The crate works out only the shards that it lacks before it checks the root. So a root over a
-//! codeword with one shard replaced would convince just those who were given that shard.
+//! The crate reconstructs only the shards that it lacks before it checks the Merkle root. A root
+//! over a codeword with one altered shard would therefore convince exactly those participants that
+//! received that shard. This filter passes only shards that lie on one codeword per root. A correct
+//! proposer's shards always pass.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +14,13 @@ use super::group::{Group, Index};
 
 type Shard = Option<Box<[u8]>>;
 
-/// See the module's head.
+/// The shards seen in one epoch.
 pub(super) struct Shards {
     me: Index,
-    /// None where f is 0: then any shards are a codeword.
+    /// `None` if f is 0, because any set of shards is then a codeword.
     code: Option<ReedSolomon>,
-    /// By proposer and root: too few shards to fix a codeword, or all of it.
+    /// For each proposer and root, either too few shards to determine a codeword, or the whole
+    /// codeword.
     words: BTreeMap<(Index, [u8; 32]), Vec<Shard>>,
 }
 
@@ -34,7 +33,7 @@ impl Shards {
         }
     }
 
-    /// Whether `message` passes.
+    /// Returns whether `message` may be passed to the crate.
     pub(super) fn admit(&mut self, proposer: Index, from: Index, message: &Message) -> bool {
         let (proof, at) = match message {
             Message::Value(proof) => (proof, usize::from(self.me)),

@@ -1,9 +1,8 @@
-//! What a message of hbbft is about, read before the crate sees it.
+//! Classifies an untrusted hbbft message before the crate decodes it.
 //!
-//! Source: the serde form of hbbft 0.1.1's `honey_badger::MessageContent`.
-//! In: bytes of anybody. Out: a topic, on which a correct participant says one thing.
-//! Holds: no shard is copied and no point of a curve is read here.
-//! Elsewhere: what becomes of a message (`epoch`).
+//! A correct participant sends one message per *topic*, which lets `epoch` detect duplicates and
+//! equivocation. The types here mirror the serde format of `honey_badger::MessageContent` in hbbft
+//! 0.1.1, but parsing them neither copies shards nor decodes curve points.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -11,18 +10,18 @@ use serde::{Deserialize, Serialize};
 use super::group::Index;
 use super::wire;
 
-/// The height of a Merkle tree over the most participants.
+/// The height of a Merkle tree for the maximum number of participants.
 const PATH_MAX: usize = super::PARTICIPANTS_MAX.ilog2() as usize;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Topic {
     pub(super) proposer: Index,
     pub(super) kind: Kind,
-    /// Of the binary agreement; 0 outside it.
+    /// The round of binary agreement, or 0 for other messages.
     pub(super) round: u64,
 }
 
-/// In the words of the paper and the crate.
+/// The message types, named as in the paper and the crate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Value,
@@ -37,7 +36,7 @@ pub(super) enum Kind {
 }
 
 impl Topic {
-    /// None for what no correct participant says.
+    /// Returns the topic of `message`, or `None` if no correct participant would send it.
     pub(super) fn of(message: &[u8], shard_bytes_max: usize) -> Option<Self> {
         let fits = |proof: &Proof| {
             (1..=shard_bytes_max).contains(&proof.shard.len()) && proof.path.len() <= PATH_MAX
@@ -68,10 +67,10 @@ impl Topic {
     }
 }
 
-/// `message`, or if it is a `Term` the same for round 0.
+/// Rewrites a `Term` message to round 0, and returns any other message unchanged.
 ///
-/// The crate puts a `Term` aside until it reaches its round, which it may never do without the
-/// sender, or skip. A value that is decided may be counted in any round.
+/// The crate queues a `Term` until it reaches that round, which it may skip or never reach without
+/// the sender. A decided value can safely be counted in any round.
 pub(super) fn with_early_term(message: Bytes) -> Bytes {
     if message.len() < wire::FRAME_BYTES
         && let Some(Message::Subset(proposer, Step::Agreement(_, term @ Vote::Term(_)))) =

@@ -1,7 +1,5 @@
-//! What participants say to each other: a head of fixed length, then a body.
-//!
-//! In: bytes of anybody. Out: values, and back. Holds: no message is above [`MESSAGE_BYTES_MAX`].
-//! Elsewhere: the messages of hbbft inside (`topic`).
+//! The engine's wire format: a fixed-size header followed by a body, in at most
+//! [`MESSAGE_BYTES_MAX`] bytes.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -13,25 +11,26 @@ use super::outcome::Names;
 use crate::blocks::codec;
 use crate::crypto::Digest;
 
-/// Pieces are gathered into a message or a record until they have so many bytes.
+/// Small messages and journal entries are batched until they reach this size.
 pub(super) const BUNDLE_BYTES: usize = 64 << 10;
-/// A bundle that is not yet full, the longest piece, and room for their frames.
+/// The maximum message size: an almost full bundle, the largest piece, and their framing.
 pub(super) const MESSAGE_BYTES_MAX: usize = CONTRIBUTION_BYTES_MAX + 2 * BUNDLE_BYTES;
-/// What a piece is taken to cost beside its own bytes, in a bundle or in memory.
+/// The assumed overhead of one piece, in a bundle or in memory.
 pub(super) const FRAME_BYTES: usize = 64;
 const HEAD_BYTES: usize = 17;
 
-/// One agreement. They follow each other in the order of this type.
+/// Identifies one agreement. Slots run in the order of this type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Slot {
-    /// One above the emission before it.
+    /// The place directly above the previous emission.
     pub(super) place: u64,
-    /// The first attempt at this place agreed on something that cannot be decrypted.
+    /// Whether this is the second attempt, after the first agreed on something that could not be
+    /// decrypted.
     pub(super) is_retry: bool,
 }
 
 impl Slot {
-    /// Agrees on the dealers of the keys.
+    /// The slot that agrees on the dealings for the keys.
     pub(super) const KEYS: Self = Self::at(0);
 
     pub(super) const fn at(place: u64) -> Self {
@@ -42,35 +41,35 @@ impl Slot {
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Head {
-    /// The start of the chain's name: keeps out what a correct member said in another view.
+    /// A prefix of the chain id, which filters out a correct member's messages from other views.
     pub(super) chain: [u8; 8],
     pub(super) slot: Slot,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Body {
-    /// What the host of a gate submitted.
+    /// An item that the sender's host submitted to its group engine.
     Backs(Backing),
-    /// Messages of hbbft.
+    /// A bundle of hbbft messages.
     Says(Vec<Bytes>),
-    /// The sender durably holds the outcome of these contributions.
+    /// The sender has durably stored the outcome with these contributions.
     Done(Names),
-    /// The sender is beyond the slot, and does not hold its outcome.
+    /// The sender has moved past the slot and no longer has its outcome.
     Past,
-    /// The sender still has the slot open.
+    /// The sender is still working on the slot and requests data.
     Ask(Want),
     /// One contribution of the outcome.
     Part(Bytes),
-    /// A step in making keys.
+    /// A key generation message.
     Keys(KeyMessage),
 }
 
-/// What is asked for, beside `Done` or `Past`.
+/// The data that a request asks for, in addition to `Done` or `Past`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Want {
-    /// The asker has nothing to propose yet.
+    /// The receiver's backings, because the sender has nothing to propose yet.
     Backings,
-    /// All that was said to the asker, unless it was just so many messages.
+    /// All of the epoch's messages for the sender, unless their number equals this count.
     Messages(usize),
     Parts,
 }
@@ -82,7 +81,7 @@ pub(super) fn encode(chain: &Digest, slot: Slot, body: &Body) -> Bytes {
     bytes.into()
 }
 
-/// The head of a message and the bytes of its body.
+/// Decodes a message's header, and returns it with the undecoded body.
 pub(super) fn split(message: &[u8]) -> Option<(Head, &[u8])> {
     let (head, body) = message.split_at_checked(HEAD_BYTES)?;
     Some((decode(head)?, body))
@@ -96,7 +95,7 @@ pub(super) fn bytes_of(value: &impl Serialize) -> Bytes {
     codec::encode(value).into()
 }
 
-/// `messages` in few bodies.
+/// Batches `messages` into as few bodies as the size limit allows.
 pub(super) fn bundles(mut messages: impl Iterator<Item = Bytes>) -> impl Iterator<Item = Body> {
     std::iter::from_fn(move || {
         let (mut bundle, mut bytes) = (Vec::new(), 0);

@@ -1,8 +1,7 @@
-//! The signatures that finished a round of `quorum-broadcast`, for anybody to check.
+//! The quorum of signatures that completed a round of `quorum-broadcast`.
 //!
-//! Source: `docs/internals/engines.md`. In: a journal record. Out: a verdict.
-//! Holds: only a quorum of distinct participants verifies, and only in its own view.
-//! Elsewhere: how the signatures are gathered (`quorum_broadcast`).
+//! Anyone who knows the view's participants can verify this record. Its format is described in
+//! `docs/internals/engines.md`.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -13,24 +12,26 @@ use crate::consensus::Participant;
 use crate::consensus::voting::ItemId;
 use crate::crypto::{Check, Digest, SignBytes, Signature, Verifier};
 
-/// What tells such a record from the others in a journal.
+/// The prefix that distinguishes this record from others in the journal.
 const OPENING: &[u8; 16] = b"consort/finished";
 
-/// A quorum of READYs for one item. `quorum-broadcast` journals one before each emission.
+/// A quorum of signed READYs for one item. `quorum-broadcast` journals one before each emission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FinishedRound {
     /// The item's place.
     pub place: u64,
-    /// Its digest.
+    /// The item's digest.
     pub digest: Digest,
-    /// In ascending order of members, each once.
+    /// The READY signatures, sorted by member and without duplicates.
     pub signatures: Vec<(MemberId, Signature)>,
 }
 
 impl FinishedRound {
-    /// Reads a journal record, and checks no signature.
+    /// Decodes a journal record without verifying its signatures.
     ///
-    /// Errors: [`DecodeError`] for any other record.
+    /// # Errors
+    ///
+    /// Returns a [`DecodeError`] for any other kind of record.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let Some(rest) = bytes.strip_prefix(OPENING) else {
             let reason = "not a finished round".to_owned();
@@ -39,12 +40,13 @@ impl FinishedRound {
         codec::decode(rest, codec::ENCODED_BYTES_MAX)
     }
 
-    /// The journal record.
+    /// Encodes the journal record.
     pub fn to_bytes(&self) -> Bytes {
         [&OPENING[..], &codec::encode(self)].concat().into()
     }
 
-    /// Whether a quorum signed; `chain` and `participants` are those of the engine's setup.
+    /// Returns whether a quorum of distinct participants signed. Pass the `chain` and
+    /// `participants` from the engine's setup.
     pub fn verify(
         &self,
         chain: &Digest,
@@ -71,7 +73,7 @@ impl FinishedRound {
     }
 }
 
-/// What a READY signs.
+/// Returns the bytes that a READY signs.
 pub(super) fn ready_statement(chain: &Digest, id: ItemId) -> SignBytes {
     let opened = SignBytes::of_engine(super::PLUGIN.name, chain);
     opened.u64(id.place).digest(&id.digest)

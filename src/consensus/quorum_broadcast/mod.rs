@@ -1,14 +1,13 @@
-//! The `quorum-broadcast` engine: reliable broadcast of items that carry their place.
+//! The `quorum-broadcast` engine: Bracha's reliable broadcast (1987) of the committee's blocks.
 //!
-//! Source: Bracha, Asynchronous Byzantine agreement protocols (1987). The committee's certificate
-//! is the first of its three rounds; ECHO and a signed READY follow.
-//! In: items, ECHO, READY. Out: the same votes, a [`FinishedRound`] before each emission.
-//! Holds: a participant echoes only what its host submitted, which is one chain; two quorums share
-//! a correct participant, so all that is emitted anywhere lies on one chain.
-//! Elsewhere: payloads, conflicts and the timer (`voting`).
+//! The committee's certificate takes the place of Bracha's first round. Each participant sends ECHO
+//! for the items that its host submits, sends a signed READY after a quorum of ECHOs or f + 1
+//! READYs, and emits after a quorum of READYs. It journals that quorum as a [`FinishedRound`]. A
+//! correct host submits only one chain and any two quorums share a correct participant, so all
+//! emissions lie on one chain.
 //!
-//! No vote is saved. A host keeps to its chain across restarts, and only one item of a place can
-//! have a quorum of echoes, so a participant that forgot its votes cannot contradict them.
+//! Votes are not journalled. A host stays on its chain across restarts, and only one item per place
+//! can have a quorum of ECHOs, so a participant that forgets its votes cannot contradict them.
 
 mod finished;
 
@@ -26,7 +25,7 @@ use super::{
 use crate::crypto::{Digest, SecretKey, Signature, Verifier};
 use crate::machine::Time;
 
-/// The registry's entry.
+/// This engine's entry in the registry.
 pub(super) static PLUGIN: EnginePlugin = EnginePlugin {
     name: "quorum-broadcast",
     about: "a quorum of all members echoes a block, and a quorum signs that it saw that",
@@ -38,16 +37,16 @@ pub(super) static PLUGIN: EnginePlugin = EnginePlugin {
     make: |setup| Ok(Box::new(QuorumBroadcast::new(setup)?)),
 };
 
-/// See the module's head.
+/// The state of the `quorum-broadcast` engine.
 struct QuorumBroadcast {
     voting: Voting,
     chain: Digest,
     secret: Option<SecretKey>,
     verifier: Verifier,
     echoes: Tally,
-    /// Each signature was checked.
+    /// READYs whose signatures have been verified.
     readies: Tally<Signature>,
-    /// Rounds that the journal held at the start, and that are not emitted yet.
+    /// Finished rounds that were loaded from the journal and have not been emitted again.
     recalled: BTreeSet<ItemId>,
 }
 
@@ -96,7 +95,7 @@ impl QuorumBroadcast {
                 Err(what) => self.voting.blame(from, what, out),
             }
         } else if vote.is_repeat {
-            // The sender waits at a place of which nothing is said here any more.
+            // The sender is stuck at a place that we have closed, so send it our latest result.
             self.voting.show_conflict(from, out);
             let emitted = self.voting.emitted();
             if let Some(signature) = self.signature(emitted) {
@@ -129,8 +128,8 @@ impl QuorumBroadcast {
             return;
         }
         let sizes = self.voting.sizes();
-        // One correct READY proves a quorum of echoes. So f + 1 are enough, and a READY may stand
-        // in for its sender's ECHO.
+        // One READY from a correct participant proves that a quorum echoed. So f + 1 READYs are
+        // enough, and a READY also counts as its sender's ECHO.
         if let Some(me) = self.voting.me
             && !self.readies.has(me, id)
             && (self.readies.count(id) > sizes.f
@@ -162,7 +161,8 @@ impl QuorumBroadcast {
         self.readies.close(id.place);
     }
 
-    /// Says the newest vote of each round again: what it finishes covers all below.
+    /// Retransmits our newest ECHO and READY. Older ones are unnecessary, because an emission
+    /// covers all lower places.
     fn repeat(&self, out: &mut Out) {
         if let Some(id) = self.voting.open().next() {
             self.voting.tell_all(&Vote::repeat(id, Round::Echo), out);
@@ -248,7 +248,8 @@ impl Engine for QuorumBroadcast {
 struct Vote {
     id: ItemId,
     round: Round,
-    /// The sender has waited in vain. Only such a vote is answered, and no answer is one.
+    /// Set on a retransmission. Only retransmissions get a reply, and replies never set it, so
+    /// there are no loops.
     is_repeat: bool,
 }
 
@@ -272,9 +273,9 @@ impl Vote {
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 enum Round {
-    /// The sender's host holds the item. Nobody passes it on, so the link's word is enough.
+    /// The sender's host has the item. ECHOs are never relayed, so they need no signature.
     Echo,
-    /// The sender knows that a quorum echoed it.
+    /// The sender knows that a quorum echoed the item.
     Ready(Signature),
 }
 

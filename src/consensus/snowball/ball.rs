@@ -1,9 +1,8 @@
-//! The rule of one participant at one place, and its parameters.
+//! The decision rule for one participant at one place, and its parameters.
 //!
-//! Source: Buchwald et al., Frosty (2024), the rule named Snowflake+ there.
-//! In: what most of a sample said. Out: a preference, and whether it is decided.
-//! Holds: more than half of a sample turn the preference; alpha of it, beta times in a row, decide.
-//! Elsewhere: messages (`sampling`), the same rule without them (`experiment`).
+//! This is Snowflake+ from Buchwald et al., "Frosty" (2024). A participant changes its preference
+//! when more than half of a sample prefers another item. It decides after `beta` consecutive rounds
+//! in which at least `alpha` responses match its preference.
 
 use std::ops::RangeInclusive;
 
@@ -15,7 +14,7 @@ use crate::committee::Sizes;
 const K_MAX: usize = 256;
 const BETA_MAX: usize = 64;
 
-/// See the module's head.
+/// A participant's current preference, and the number of consecutive rounds that confirmed it.
 #[derive(Clone, Copy)]
 pub(super) struct Ball<T> {
     pub(super) preference: Option<T>,
@@ -30,11 +29,11 @@ impl<T: Copy + Eq> Ball<T> {
         }
     }
 
-    /// Takes a round: what had most votes, and how many.
+    /// Records a round, given the item with the most votes and its vote count.
     pub(super) fn record(&mut self, leader: Option<(T, usize)>, parameters: Parameters) {
         let (leader, votes) = leader.map_or((None, 0), |(it, votes)| (Some(it), votes));
-        // A participant without an item at this place may be on either branch; a bare majority
-        // must not draw it off the one that it vouched for elsewhere.
+        // A participant without an item at this place may be on either branch. Require `alpha`, so
+        // that a bare majority cannot pull it off the branch that it supported at other places.
         let enough = match self.preference {
             Some(_) => parameters.k / 2 + 1,
             None => parameters.alpha,
@@ -54,14 +53,14 @@ impl<T: Copy + Eq> Ball<T> {
     }
 }
 
-/// What a genesis document may choose, whatever the number of members.
+/// The parameters that a genesis document can set. They are independent of the group size.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Parameters {
-    /// Members in a sample.
+    /// The sample size.
     pub(super) k: usize,
-    /// Equal answers that win a round; more than half of `k`.
+    /// The number of matching responses that wins a round. It is more than half of `k`.
     pub(super) alpha: usize,
-    /// Rounds in a row that decide.
+    /// The number of consecutive winning rounds needed to decide.
     pub(super) beta: usize,
 }
 
@@ -72,7 +71,7 @@ impl Parameters {
         beta: 15,
     };
 
-    /// Errors: a sentence that names the parameter and what it may be.
+    /// Parses the parameters. An error names the invalid parameter and its allowed values.
     pub(super) fn parse(pairs: &[(&str, &str)]) -> Result<Self, String> {
         let mut names = pairs.iter().map(|(name, _)| *name);
         if let Some(name) = names.find(|name| !["k", "alpha", "beta"].contains(name)) {
@@ -96,12 +95,12 @@ impl Parameters {
         })
     }
 
-    /// Whether a sample would be everybody who is sure to answer.
+    /// Returns whether n − f ≤ k, in which case everyone is asked instead of a sample.
     pub(super) fn asks_all(self, members: usize) -> bool {
         members - Sizes::of(members.max(1)).f <= self.k
     }
 
-    /// Draws `k` different ones of `pool`, by moving them to its front.
+    /// Draws `k` distinct elements of `pool` by shuffling them to its front.
     pub(super) fn draw<'a, T>(self, pool: &'a mut [T], rng: &mut ChaCha12Rng) -> &'a [T] {
         for at in 0..self.k {
             pool.swap(at, rng.random_range(at..pool.len()));

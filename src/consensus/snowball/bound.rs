@@ -1,33 +1,33 @@
-//! How likely it is that two correct members decide differently at a place.
+//! Computes an upper bound on the probability that two correct members decide differently at a
+//! place.
 //!
-//! Source: `docs/internals/engines.md`, 'The bound'. In: parameters, a number of members.
-//! Out: bits. Holds: it only adds, subtracts, multiplies and divides, which IEEE 754 fixes to the
-//! last bit, so every platform finds the same number.
-//! Elsewhere: the rule (`ball`), how often it errs in fact (`experiment`).
+//! `docs/internals/engines.md` derives the formula. The code uses only addition, subtraction,
+//! multiplication and division, whose results IEEE 754 specifies exactly, so every platform
+//! computes the same bound.
 
 use std::ops::RangeInclusive;
 
 use super::ball::Parameters;
 
-/// Rounds of one contest that the bound covers.
+/// The number of rounds per contest that the bound covers.
 pub(super) const ROUNDS_COVERED: u32 = 128;
-/// No more is claimed: the assumptions fail more often than that.
+/// The strongest bound that we claim, because the assumptions fail more often than that.
 const ERROR_BITS_MAX: u32 = 64;
-/// Far more than all rounding can take off a chance.
+/// A safety factor that is far larger than any accumulated rounding error.
 const MARGIN: f64 = 1.000_001;
 
-/// How many of `members` may lie.
+/// Returns how many Byzantine members the bound tolerates.
 pub(super) fn liars_max(members: usize) -> usize {
     members / 10
 }
 
-/// The chance is at most one in two to this power; 0 promises nothing.
+/// Returns b such that the error probability is at most `2^-b`. A result of 0 guarantees nothing.
 pub(super) fn error_bits(parameters: Parameters, members: usize) -> u32 {
     if parameters.asks_all(members) {
         return ERROR_BITS_MAX;
     }
     let correct = members - liars_max(members);
-    // Every threshold gives a true bound, so it is enough to try some.
+    // Every threshold yields a valid bound, so trying a subset is safe.
     let thresholds = (correct / 2 + 1..=correct).step_by(members.div_ceil(100));
     let chances = thresholds.map(|threshold| chance(parameters, members, threshold));
     let least = chances.fold(1.0, f64::min) * MARGIN;
@@ -35,7 +35,7 @@ pub(super) fn error_bits(parameters: Parameters, members: usize) -> u32 {
     (1..=ERROR_BITS_MAX).rfind(holds).unwrap_or(0)
 }
 
-/// The bound if an item is said to have won once `threshold` correct members prefer it.
+/// Returns the bound if an item counts as having won once `threshold` correct members prefer it.
 fn chance(parameters: Parameters, members: usize, threshold: usize) -> f64 {
     let Parameters { k, alpha, beta } = parameters;
     let liars = liars_max(members);
@@ -47,7 +47,8 @@ fn chance(parameters: Parameters, members: usize, threshold: usize) -> f64 {
     f64::from(ROUNDS_COVERED) * (2.0 * correct as f64 * decides_early + win_is_lost)
 }
 
-/// The chance of `least` or more of the `marked` among `drawn` different ones of `all`.
+/// Returns the probability that a sample of `drawn` out of `all` contains at least `least` of the
+/// `marked`.
 fn hypergeometric(all: usize, marked: usize, drawn: usize, least: usize) -> f64 {
     let possible = drawn.saturating_sub(all - marked)..=drawn.min(marked);
     tail(possible, least, |i| {
@@ -55,15 +56,15 @@ fn hypergeometric(all: usize, marked: usize, drawn: usize, least: usize) -> f64 
     })
 }
 
-/// The chance of `least` or more successes in `trials`.
+/// Returns the probability of at least `least` successes in `trials`.
 fn binomial(trials: usize, chance: f64, least: usize) -> f64 {
     tail(0..=trials, least, |i| {
         (trials - i) as f64 * chance / ((i + 1) as f64 * (1.0 - chance))
     })
 }
 
-/// The chance of `least` or more, where `i + 1` is `ratio(i)` times as likely as `i` and the
-/// ratios fall. It goes outwards from the likeliest value, so that nothing overflows.
+/// Returns P(X ≥ `least`), given the decreasing function `ratio(i)` = P(i + 1) / P(i). It sums
+/// outwards from the mode to avoid overflow.
 fn tail(possible: RangeInclusive<usize>, least: usize, ratio: impl Fn(usize) -> f64) -> f64 {
     let (low, high) = possible.into_inner();
     let mode = (low..high).find(|i| ratio(*i) < 1.0).unwrap_or(high);

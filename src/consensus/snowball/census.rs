@@ -1,10 +1,9 @@
-//! Snowball where the sample is everybody: k is n, alpha a quorum, and one round decides.
+//! Snowball for small groups, in which everyone votes and a single quorum decides.
 //!
-//! Source: Ben-Or, Another advantage of free choice (1983), for the rule of a turn.
-//! In: items and votes; nobody needs to ask, since all are asked. Out: votes, emissions.
-//! Holds: a participant turns only to an item that has a correct voter in every quorum of the
-//! round before, so no later round knows an item that contradicts what that one decided.
-//! Elsewhere: larger memberships (`sampling`).
+//! If two items compete for a place, participants vote in numbered rounds, following Ben-Or,
+//! "Another advantage of free choice" (1983). A participant enters the next round only with a
+//! *safe* item: one that has a correct voter in every quorum of the previous round. A later round
+//! therefore cannot contradict a decision made in an earlier one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,18 +14,19 @@ use super::bound::liars_max;
 use crate::consensus::voting::{Event, ItemId, Out, Tally, Voting};
 use crate::consensus::{EngineFaultKind, EngineInput, RECENT_PLACES_MAX};
 
-/// A contest that so many turns do not settle stays open.
+/// The maximum number of rounds in a contest. After that it stays undecided.
 const TURNS_MAX: u32 = 32;
-/// Votes in one message.
+/// The maximum number of votes in one message.
 const VOTES_MAX: usize = RECENT_PLACES_MAX + TURNS_MAX as usize + 1;
 
-/// See the module's head.
+/// The voting state when all participants are asked.
 pub(super) struct Census {
-    /// By the number of the turn.
+    /// The votes of each round, by round number.
     rounds: BTreeMap<u32, Tally>,
-    /// What others emitted. They vote no more, so this counts in every round.
+    /// The items that others have emitted. Those participants no longer vote, so this counts in
+    /// every round.
     emissions: Tally,
-    /// Our votes at contested places, all of them saved.
+    /// Our own votes at contested places, all of which are journalled.
     turns: Vec<Turn>,
 }
 
@@ -81,7 +81,8 @@ impl Census {
         self.tallies().map(Tally::held_bytes).sum()
     }
 
-    /// After a restart the host submits only its newest item, which may lie above the contest.
+    /// Journals our round 0 vote at a contested place. After a restart the host submits only its
+    /// newest item, which may be above that place.
     fn save_first_vote(&mut self, voting: &Voting, out: &mut Out) {
         let contested = voting.contested().filter(|place| voting.is_open(*place));
         let Some(id) = contested.and_then(|place| voting.submitted_at(place)) else {
@@ -137,8 +138,8 @@ impl Census {
         }
     }
 
-    /// Goes on to the next round of a contest. It is done at a timeout, by when all have likely
-    /// heard the same votes and found the lowest conflict.
+    /// Tries to enter the next round of a contest. This runs on a timeout, when all participants
+    /// have probably seen the same votes and the lowest conflict.
     fn turn(&mut self, voting: &mut Voting, out: &mut Out) {
         let (round, sizes) = (self.round(), voting.sizes());
         let tally = &self.rounds[&round];
@@ -153,7 +154,8 @@ impl Census {
                 && voting.payload(*id).is_some()
                 && tally.count_with(&self.emissions, *id) > sizes.n - sizes.q + liars_max(sizes.n)
         });
-        // Where both are safe they take turns, lest liars keep up one that only some see as safe.
+        // If both items are safe, alternate between them. Otherwise faulty members could sustain
+        // one that only some participants consider safe.
         let chosen = if round % 2 == 0 {
             safe.next()
         } else {
@@ -180,7 +182,7 @@ impl Census {
         }
     }
 
-    /// Emits the highest item that has won, or asks for it.
+    /// Emits the highest item that has a quorum, or requests its payload.
     fn decide_any(&mut self, voting: &mut Voting, out: &mut Out) {
         for id in self.items(voting).into_iter().rev() {
             self.decide(voting, id, out);
@@ -213,7 +215,7 @@ impl Census {
         self.turns.last().map_or(0, |turn| turn.number)
     }
 
-    /// What has a vote at an open place.
+    /// Returns the items that have a vote at an undecided place.
     fn items(&self, voting: &Voting) -> BTreeSet<ItemId> {
         let all = self.tallies().flat_map(Tally::items);
         all.filter(|id| voting.is_open(id.place)).collect()
@@ -228,11 +230,12 @@ fn is_waiting(voting: &Voting) -> bool {
     super::target(voting).is_some()
 }
 
-/// The one message.
+/// A participant's votes and its latest emission.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Votes {
     pub(super) turns: Vec<Turn>,
     pub(super) emitted: Option<ItemId>,
-    /// The sender has waited in vain. Only such a message is answered, and no answer is one.
+    /// Set on a retransmission. Only retransmissions get a reply, and replies never set it, so
+    /// there are no loops.
     pub(super) is_repeat: bool,
 }

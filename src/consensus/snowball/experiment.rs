@@ -1,9 +1,7 @@
-//! Counts how often the rule errs, to hold the bound against.
+//! A Monte Carlo measurement of Snowball's error rate, for comparison with the computed bound.
 //!
-//! In: parameters, members, liars, a split, a seed. Out: decisions, and the wrong ones among them.
-//! Holds: the rule and the samples are the engine's; members go through rounds in step, and a liar
-//! tells each asker what it prefers already.
-//! Elsewhere: whole engines over links that lose messages (`conformance`).
+//! It uses the engine's decision rule and sampling, but no network. Members run their rounds in
+//! lockstep, and a liar tries to sustain the split by always confirming the asker's preference.
 
 use rand::SeedableRng as _;
 use rand::rngs::ChaCha12Rng;
@@ -12,39 +10,41 @@ use super::ball::{Ball, Parameters};
 use super::bound::{ROUNDS_COVERED, error_bits};
 use crate::committee::MEMBERS_MAX;
 
-/// Contests between two blocks at one place.
+/// The setup of a series of contests between two blocks at one place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Experiment {
-    /// All members, liars too.
+    /// The number of members, including liars.
     pub members: usize,
-    /// The bound holds for a tenth of the members.
+    /// The number of Byzantine members. The bound applies up to a tenth of the members.
     pub liars: usize,
-    /// The share of the correct members that begin with the second block; 0 is no fork.
+    /// The percentage of correct members that initially prefer the second block. 0 means no fork.
     pub split_percent: u32,
-    /// Contests are run until correct members had to decide so often.
+    /// Contests are repeated until correct members have attempted this many decisions.
     pub decisions: u64,
-    /// Where all chance comes from.
+    /// The seed for all randomness.
     pub seed: u64,
 }
 
-/// What an [`Experiment`] found.
+/// The results of an [`Experiment`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// Decisions of correct members.
+    /// The number of decisions made by correct members.
     pub decisions: u64,
-    /// Those for the block that fewer of their contest decided.
+    /// The number of those decisions that were for the minority block of their contest.
     pub wrong: u64,
-    /// Correct members that had not decided within the rounds that the bound covers.
+    /// The number of correct members that did not decide within the rounds that the bound covers.
     pub undecided: u64,
-    /// Rounds of the longest contest.
+    /// The number of rounds in the longest contest.
     pub rounds_max: u32,
-    /// What the engine states for these parameters and members.
+    /// The bound that the engine states for these parameters and this group size.
     pub error_bits: u32,
 }
 
-/// Runs `experiment` with k, alpha and beta as a genesis document gives them.
+/// Runs `experiment` with the parameters `k`, `alpha` and `beta`, written as in a genesis document.
 ///
-/// Errors: a sentence that names what is out of range, and the range.
+/// # Errors
+///
+/// Returns a message that names the invalid value and its allowed range.
 pub fn experiment(parameters: &[(&str, &str)], experiment: Experiment) -> Result<Outcome, String> {
     let (parameters, members) = (Parameters::parse(parameters)?, experiment.members);
     if parameters.asks_all(members) || members > MEMBERS_MAX {
@@ -82,7 +82,8 @@ pub fn experiment(parameters: &[(&str, &str)], experiment: Experiment) -> Result
     Ok(outcome)
 }
 
-/// The correct members at the end of one contest, and its rounds. True is the second block.
+/// Runs one contest, and returns the correct members' final states and the number of rounds. `true`
+/// represents the second block.
 fn contest(
     parameters: Parameters,
     experiment: Experiment,
@@ -95,7 +96,7 @@ fn contest(
     let mut rounds = 0;
     while rounds < ROUNDS_COVERED && balls.iter().any(is_open) {
         rounds += 1;
-        // None is a liar.
+        // `None` represents a liar.
         let mut answers: Vec<_> = balls.iter().map(|ball| ball.preference).collect();
         answers.resize(experiment.members, None);
         for ball in balls.iter_mut().filter(|ball| is_open(ball)) {

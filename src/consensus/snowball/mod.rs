@@ -1,11 +1,9 @@
-//! The `snowball` engine: ask a few members again and again, and side with most of them.
+//! The `snowball` engine: probabilistic consensus by repeatedly polling random samples of members.
 //!
-//! Source: `docs/internals/engines.md`, which derives the bound.
-//! In: items, and the parameters k, alpha and beta. Out: emissions that are wrong with a bounded
-//! chance. Holds: a participant vouches for what its host submitted, or for the one item that it
-//! turned to at a contested place; a turn is saved before anybody hears of it.
-//! Elsewhere: a membership so small that all are asked (`census`), a larger one (`sampling`), the
-//! rule (`ball`), the chance (`bound`); payloads, conflicts and the timer (`voting`).
+//! A participant supports the items that its host submitted. At a contested place it may switch to
+//! the competing item, and it journals that switch before telling anyone. Small groups ask everyone
+//! (`census`) and larger ones use samples (`sampling`). `docs/internals/engines.md` derives the
+//! bound on the probability of a wrong emission.
 
 mod ball;
 mod bound;
@@ -27,7 +25,7 @@ use super::{
 use crate::blocks::codec;
 use crate::machine::Time;
 
-/// The registry's entry.
+/// This engine's entry in the registry.
 pub(super) static PLUGIN: EnginePlugin = EnginePlugin {
     name: "snowball",
     about: "members ask samples of each other until a block wins; final but for a chance",
@@ -39,14 +37,14 @@ pub(super) static PLUGIN: EnginePlugin = EnginePlugin {
     make: |setup| Ok(Box::new(Snowball::new(&setup)?)),
 };
 
-/// See the module's head.
+/// The state of the `snowball` engine.
 struct Snowball {
     voting: Voting,
     parameters: Parameters,
     seed: [u8; 32],
-    /// What the journal held, until there is a mode to take it.
+    /// The votes loaded from the journal, held here until the mode is chosen.
     recalled: Vec<Turn>,
-    /// Chosen at the first input, when the parameters stand.
+    /// Chosen at the first input, once the parameters are final.
     mode: Option<Mode>,
 }
 
@@ -133,7 +131,7 @@ fn finality(parameters: Parameters, members: usize) -> Finality {
     Finality::Probabilistic { error_bits }
 }
 
-/// The place to settle next: the contested one, else the newest.
+/// Returns the place to decide next: the contested one if there is one, and otherwise the newest.
 fn target(voting: &Voting) -> Option<u64> {
     match voting.contested() {
         Some(place) => voting.is_open(place).then_some(place),
@@ -146,7 +144,8 @@ enum Mode {
     Sampling(Box<Sampling>),
 }
 
-/// What a participant vouches for after so many turns; turn 0 is what its host submitted.
+/// The item that a participant supports after `number` rounds or switches. Number 0 is the item
+/// that its host submitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Turn {
     number: u32,
@@ -154,7 +153,8 @@ struct Turn {
 }
 
 impl Turn {
-    /// Fewer than any conflict has, which tells the two kinds of record apart.
+    /// The encoded size. Every conflict record is larger, which distinguishes the two in the
+    /// journal.
     const BYTES: usize = 44;
 
     fn save(self, out: &mut Out) {

@@ -1,9 +1,8 @@
-//! Snowball among many: queries to samples, one place at a time.
+//! Snowball for large groups, which polls random samples about one place at a time.
 //!
-//! In: items, queries, answers. Out: queries, answers, emissions.
-//! Holds: only a member of the sample is counted, once, and only for an item that was judged; at
-//! most f members are left out of samples for their silence.
-//! Elsewhere: what a round does to the preference (`ball`), small memberships (`census`).
+//! Invariants:
+//! - Only members of the current sample are counted, each once, and only for a validated item.
+//! - At most f unresponsive members are left out of samples.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,21 +17,23 @@ use crate::consensus::EngineInput;
 use crate::consensus::voting::{Event, ItemId, Out, Voting};
 use crate::crypto::Digest;
 
-/// Timeouts of one round after which a member that has not answered is taken to be silent.
+/// The number of timeouts in a round after which a member that has not responded counts as silent.
 const TRIES_MAX: usize = 4;
 
-/// See the module's head.
+/// The polling state when samples are used.
 pub(super) struct Sampling {
     parameters: Parameters,
     rng: ChaCha12Rng,
-    /// Whom samples are drawn from, this participant too.
+    /// The participants from which samples are drawn, including this one.
     pool: Vec<usize>,
-    /// The rest. One comes back when it is heard, or as the oldest of more than f.
+    /// The participants left out as silent. One returns when it sends a message, or as the oldest
+    /// if there are more than f.
     silent: VecDeque<usize>,
     round: Option<Round>,
-    /// Of each asker the last query, if it is for a place that the host has not reached.
+    /// Each asker's latest query, if it is for a place that our host has not reached.
     held: BTreeMap<usize, Query>,
-    /// The last one. After [`ROUNDS_COVERED`] of them this participant only answers.
+    /// Our latest switch of preference. After [`ROUNDS_COVERED`] switches we only respond to
+    /// queries.
     turn: Option<Turn>,
 }
 
@@ -80,7 +81,8 @@ impl Sampling {
         }
         match poll {
             Poll::Ask(query) => self.answer_or_hold(voting, from, query, out),
-            // Who lacks the item by now says so, lest a whole branch be left out as silent.
+            // Respond even without an item, or every member on another branch would be left out as
+            // silent.
             Poll::AskAgain(query) => self.answer(voting, from, query, out),
             Poll::Answer(query, digest) => {
                 let id = digest.map(|digest| ItemId::new(query.place, digest));
@@ -112,7 +114,7 @@ impl Sampling {
         voting.tell(asker, &Poll::Answer(query, digest), out);
     }
 
-    /// What this participant says of `place`.
+    /// Returns the item that this participant supports at `place`.
     fn vouched(&self, voting: &Voting, place: u64) -> Option<ItemId> {
         let turned = self.turn.map(|turn| turn.id);
         match turned.filter(|id| voting.submitted_at(id.place) != Some(*id)) {
@@ -123,7 +125,8 @@ impl Sampling {
         }
     }
 
-    /// A round that is not won ends only here, so that a split which lasts costs little.
+    /// Handles a timeout. A round without a winner ends only here, so that a lasting split
+    /// generates little traffic.
     fn time_out(&mut self, voting: &mut Voting, out: &mut Out) {
         let Some(round) = &self.round else { return };
         if !round.waiting.is_empty() && voting.timeouts() < TRIES_MAX {
@@ -139,7 +142,7 @@ impl Sampling {
         self.end_round(voting, out);
     }
 
-    /// Begins and ends rounds until one has to wait, or nothing is open.
+    /// Runs rounds until one has to wait for responses or no place is undecided.
     fn advance(&mut self, voting: &mut Voting, out: &mut Out) {
         while let Some(place) = target(voting)
             && self.turn.is_none_or(|turn| turn.number < ROUNDS_COVERED)
@@ -203,7 +206,7 @@ impl Sampling {
     }
 }
 
-/// One sample that is being asked.
+/// A poll of one sample.
 struct Round {
     query: Query,
     ball: Ball<ItemId>,
@@ -220,7 +223,7 @@ impl Round {
         }
     }
 
-    /// The judged item with most votes.
+    /// Returns the validated item with the most votes, and its vote count.
     fn leader(&self, voting: &Voting) -> Option<(ItemId, usize)> {
         let all = self.votes.iter().map(|(id, votes)| (*id, *votes));
         let judged = all.filter(|(id, _)| voting.payload(*id).is_some());
@@ -231,11 +234,11 @@ impl Round {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Query {
     pub(super) place: u64,
-    /// Tells an answer from one to an earlier round.
+    /// Distinguishes responses to this round from those to earlier rounds.
     pub(super) nonce: u64,
 }
 
-/// The messages.
+/// A query or response in a poll.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Poll {
     Ask(Query),

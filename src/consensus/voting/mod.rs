@@ -1,9 +1,11 @@
-//! What the engines that vote on digests share: participants, items, conflicts and a timer.
+//! Shared machinery for the engines that vote on digests (`quorum-broadcast` and `snowball`).
 //!
-//! In: the inputs of an engine. Out: [`Event`]s for its rule; items for those who ask; the fault
-//! of a dead view. Holds: an item of another participant is held only if the host's judge takes
-//! it; nothing is emitted above the lowest place at which two items were seen.
-//! Elsewhere: who votes for what, and what is enough (`quorum_broadcast`, `snowball`).
+//! It stores payloads, fetches missing ones, detects and spreads conflicts, and runs the
+//! retransmission timer. Each engine adds its own voting rule, which reacts to [`Event`]s.
+//!
+//! Invariants:
+//! - An item from another participant is stored only if the host's validator accepts it.
+//! - Nothing is emitted above the lowest place at which two items were seen.
 
 mod tally;
 
@@ -23,37 +25,39 @@ use crate::committee::{MemberId, Sizes};
 use crate::crypto::Digest;
 use crate::machine::{Span, To};
 
-/// The one timer.
+/// The id of the retransmission timer.
 const TIMER: u64 = 0;
-/// How long an open place waits before anything is said again. It doubles each time.
+/// The initial retransmission timeout. It doubles on each expiry.
 const PATIENCE: Span = Span::from_ms(200);
 const DOUBLINGS_MAX: usize = 4;
-/// A conflict is passed to so many next participants, and beyond them at distances that double.
+/// A conflict is forwarded to this many following participants, and beyond them at distances that
+/// are powers of two.
 const NEIGHBOURS: usize = 8;
 
 pub(super) type Out = Vec<EngineOutput>;
 
-/// See the module's head. A *voter* is an index into the participants.
+/// The state common to the voting engines. A *voter* is an index into `participants`.
 pub(super) struct Voting {
     pub(super) participants: Vec<Participant>,
-    /// None watches, and sends nothing.
+    /// `None` if this engine only watches and sends nothing.
     pub(super) me: Option<usize>,
     pub(super) judge: Option<ItemJudge>,
     pub(super) ignored: u64,
     emitted: ItemId,
-    /// What the host submitted: one chain. Above [`RECENT_PLACES_MAX`] the lowest goes.
+    /// The latest [`RECENT_PLACES_MAX`] items that the host submitted. They lie on one chain.
     submitted: BTreeMap<ItemId, Bytes>,
-    /// What others showed, under the same bound.
+    /// The items received from other participants, with the same limit.
     shown: BTreeMap<ItemId, Bytes>,
-    /// The lowest one.
+    /// The conflict at the lowest place.
     conflict: Option<Conflict>,
     is_armed: bool,
-    /// Since the last progress.
+    /// The number of timeouts since the last progress.
     timeouts: usize,
 }
 
 impl Voting {
-    /// Reads the setup. `recall` is offered each record, and says whether it is the engine's own.
+    /// Creates the state from `setup`. `recall` sees each journal record and returns true if the
+    /// engine consumed it. All other records must be conflicts.
     pub(super) fn new(
         setup: &EngineSetup,
         mut recall: impl FnMut(&[u8]) -> bool,
@@ -84,7 +88,8 @@ impl Voting {
         Ok(voting)
     }
 
-    /// Does with `input` what all engines do, and gives what is left for the rule.
+    /// Handles the common part of `input`, and returns an event for the engine's rule if there is
+    /// one.
     pub(super) fn take<V>(&mut self, input: EngineInput, out: &mut Out) -> Option<Event<V>>
     where
         V: Serialize + DeserializeOwned,
@@ -116,7 +121,7 @@ impl Voting {
         }
     }
 
-    /// None for a stranger, and for a participant without a key.
+    /// Returns a member's voter index, or `None` if it is not a participant or has no key.
     pub(super) fn voter(&self, member: MemberId) -> Option<usize> {
         let found = self.participants.binary_search_by_key(&member, |p| p.id);
         found.ok().filter(|at| self.participants[*at].key.is_some())
@@ -134,17 +139,17 @@ impl Voting {
         self.timeouts
     }
 
-    /// The lowest place at which two items were seen.
+    /// Returns the lowest place at which two items were seen.
     pub(super) fn contested(&self) -> Option<u64> {
         self.conflict.as_ref().map(|conflict| conflict.place)
     }
 
-    /// Whether `place` lies above a conflict.
+    /// Returns whether `place` is above a conflict.
     pub(super) fn is_dead(&self, place: u64) -> bool {
         self.contested().is_some_and(|contested| place > contested)
     }
 
-    /// Whether something may still be emitted at `place`.
+    /// Returns whether an item can still be emitted at `place`.
     pub(super) fn is_open(&self, place: u64) -> bool {
         place > self.emitted.place && !self.is_dead(place)
     }
@@ -153,20 +158,20 @@ impl Voting {
         at(&self.submitted, place).next()
     }
 
-    /// What the host submitted at open places, the newest first.
+    /// Iterates over the host's items at undecided places, newest first.
     pub(super) fn open(&self) -> impl Iterator<Item = ItemId> {
         let newest_first = self.submitted.keys().rev().copied();
         let above = newest_first.take_while(|id| id.place > self.emitted.place);
         above.filter(|id| !self.is_dead(id.place))
     }
 
-    /// The payload of an item that is held, so one that was judged.
+    /// Returns the payload of a stored item. Stored items have been validated.
     pub(super) fn payload(&self, id: ItemId) -> Option<&Bytes> {
         let held = self.submitted.get(&id).or_else(|| self.shown.get(&id));
         held.or_else(|| Some(self.rivals().find(|(rival, _)| *rival == id)?.1))
     }
 
-    /// Emits an item that is held, at an open place.
+    /// Emits a stored item at an undecided place.
     pub(super) fn emit(&mut self, id: ItemId, out: &mut Out) {
         assert!(self.is_open(id.place), "an emission is at an open place");
         let payload = self.payload(id).expect("only what is held is emitted");
@@ -184,7 +189,7 @@ impl Voting {
         self.send(To::Members, &Message::Vote(vote), out);
     }
 
-    /// Asks one of `voters` for an item, another one after each timeout.
+    /// Requests an item from one of `voters`, choosing a different one after each timeout.
     pub(super) fn fetch(&self, id: ItemId, voters: impl Iterator<Item = usize>, out: &mut Out) {
         let others: Vec<_> = voters.filter(|voter| Some(*voter) != self.me).collect();
         if let Some(turn) = self.timeouts.checked_rem(others.len()) {
@@ -192,7 +197,7 @@ impl Voting {
         }
     }
 
-    /// Asks `voter` to show what it voted for, if that would prove a conflict.
+    /// Requests the item that `voter` voted for, if it would prove a conflict.
     pub(super) fn challenge(&self, voter: usize, id: ItemId, out: &mut Out) {
         let is_known = id == self.emitted || self.payload(id).is_some();
         if !is_known && !self.is_dead(id.place) && self.rival_of(id).is_some() {
@@ -200,7 +205,7 @@ impl Voting {
         }
     }
 
-    /// Shows `voter` both items of the conflict, if there is one.
+    /// Sends `voter` both items of the conflict, if there is one.
     pub(super) fn show_conflict(&self, voter: usize, out: &mut Out) {
         for (id, payload) in self.rivals() {
             let show = Message::<()>::Show(id, payload.clone());
@@ -217,7 +222,7 @@ impl Voting {
         }));
     }
 
-    /// Has the timer run, unless it does. A watcher has nothing to say again.
+    /// Arms the timer unless it is running. A watcher needs no timer, because it sends nothing.
     pub(super) fn arm(&mut self, out: &mut Out) {
         if !self.is_armed && self.me.is_some() {
             self.is_armed = true;
@@ -228,7 +233,7 @@ impl Voting {
         }
     }
 
-    /// Notes progress: the timer stops, and the next wait is the shortest.
+    /// Cancels the timer and resets the backoff after progress.
     pub(super) fn reset_timer(&mut self, out: &mut Out) {
         self.timeouts = 0;
         if std::mem::take(&mut self.is_armed) {
@@ -305,7 +310,7 @@ impl Voting {
         }
     }
 
-    /// Another item that is known at the place of `id`.
+    /// Returns a different known item at the same place as `id`.
     fn rival_of(&self, id: ItemId) -> Option<ItemId> {
         let held = at(&self.submitted, id.place).chain(at(&self.shown, id.place));
         let rivals = self.rivals().map(|(rival, _)| rival);
@@ -313,7 +318,7 @@ impl Voting {
         known.find(|other| other.place == id.place && *other != id)
     }
 
-    /// The items of the conflict, but for one whose payload only the host holds.
+    /// Iterates over the items of the conflict, omitting one whose payload only the host has.
     fn rivals(&self) -> impl Iterator<Item = (ItemId, &Bytes)> {
         let both = self.conflict.iter().flat_map(|c| {
             [
@@ -347,7 +352,7 @@ fn at(items: &BTreeMap<ItemId, Bytes>, place: u64) -> impl Iterator<Item = ItemI
         .take_while(move |id| id.place == place)
 }
 
-/// Makes room first, so that what just came is there for the rule to use.
+/// Inserts an item. Eviction happens first, so that the new item is always available to the rule.
 fn keep(items: &mut BTreeMap<ItemId, Bytes>, id: ItemId, payload: Bytes) {
     if items.len() == RECENT_PLACES_MAX {
         items.pop_first();
@@ -355,7 +360,7 @@ fn keep(items: &mut BTreeMap<ItemId, Bytes>, id: ItemId, payload: Bytes) {
     items.insert(id, payload);
 }
 
-/// An item without its payload: what a vote names.
+/// Identifies an item in votes, without its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct ItemId {
     pub(super) place: u64,
@@ -377,24 +382,24 @@ impl ItemId {
     }
 }
 
-/// What an engine's rule is told.
+/// An event for an engine's voting rule.
 pub(super) enum Event<V> {
     /// The host submitted its first item at a place.
     Submitted(ItemId),
-    /// An item or a conflict may be known that was not before.
+    /// A new item or conflict may have become known.
     Learned,
-    /// Another voter said this.
+    /// A vote from the given voter.
     Vote(usize, V),
-    /// The timer ran out.
+    /// The retransmission timer expired.
     Timeout,
 }
 
-/// What participants send to each other.
+/// A message between participants.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Message<V> {
-    /// For the engine's rule.
+    /// A vote, which is passed to the engine's rule.
     Vote(V),
-    /// Asks for an item.
+    /// A request for an item's payload.
     Want(ItemId),
     /// An item with its payload.
     Show(ItemId, Bytes),

@@ -1,8 +1,7 @@
-//! The votes of one round, at all open places.
+//! Counts the votes of one round at all undecided places.
 //!
-//! In: votes. Out: who voted for an item. Holds: a voter counts once at a place, and at
-//! [`RECENT_PLACES_MAX`] places; beyond that its lowest vote goes, and nobody else's.
-//! Elsewhere: how many votes are enough (each engine).
+//! A voter counts once per place, and at no more than [`RECENT_PLACES_MAX`] places. Beyond that its
+//! own lowest vote is evicted, so one voter cannot displace the votes of others.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +9,7 @@ use super::ItemId;
 use crate::consensus::RECENT_PLACES_MAX;
 use crate::crypto::Digest;
 
-/// Votes that each carry a `T`.
+/// Votes indexed by item and by voter. Each vote carries a `T`, such as a signature.
 pub(crate) struct Tally<T = ()> {
     by_item: BTreeMap<ItemId, BTreeMap<usize, T>>,
     by_voter: BTreeMap<usize, BTreeMap<u64, Digest>>,
@@ -26,7 +25,8 @@ impl<T> Default for Tally<T> {
 }
 
 impl<T> Tally<T> {
-    /// Counts a vote. False where the voter voted otherwise at that place: the first stays.
+    /// Counts a vote. Returns false, and keeps the earlier vote, if the voter chose a different
+    /// item at that place.
     pub(crate) fn add(&mut self, voter: usize, id: ItemId, carried: T) -> bool {
         let votes = self.by_voter.entry(voter).or_default();
         if *votes.entry(id.place).or_insert(id.digest) != id.digest {
@@ -59,12 +59,12 @@ impl<T> Tally<T> {
         self.by_item.get(&id).map_or(0, BTreeMap::len)
     }
 
-    /// How many voted for `id` here or in `other`.
+    /// Returns the number of distinct voters for `id` in this tally and `other`.
     pub(crate) fn count_with<U>(&self, other: &Tally<U>, id: ItemId) -> usize {
         self.count(id) + other.voters(id).filter(|v| !self.has(*v, id)).count()
     }
 
-    /// In ascending order of voters.
+    /// Iterates over the votes for `id` in order of voter.
     pub(crate) fn votes(&self, id: ItemId) -> impl Iterator<Item = (&usize, &T)> {
         self.by_item.get(&id).into_iter().flatten()
     }
@@ -73,12 +73,12 @@ impl<T> Tally<T> {
         self.votes(id).map(|(voter, _)| *voter)
     }
 
-    /// What has a vote, the highest first.
+    /// Iterates over the items that have votes, highest place first.
     pub(crate) fn items(&self) -> impl Iterator<Item = ItemId> {
         self.by_item.keys().rev().copied()
     }
 
-    /// Forgets the votes at `place` and below.
+    /// Discards the votes at `place` and below.
     pub(crate) fn close(&mut self, place: u64) {
         self.by_item.retain(|id, _| id.place > place);
         for votes in self.by_voter.values_mut() {
