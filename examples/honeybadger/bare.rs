@@ -1,4 +1,5 @@
-//! The crate as it comes: one stack for all epochs, keys of a dealer, no journal.
+//! The baseline: the unwrapped hbbft crate, with one instance for all epochs, keys from a trusted
+//! dealer, and no journal.
 
 use std::collections::VecDeque;
 
@@ -16,12 +17,13 @@ use crate::{MEMBERS, PAYLOAD_BYTES, PAYLOADS, pack, payloads, processor_seconds}
 
 type Stack = SenderQueue<QueueingHoneyBadger<Bytes, usize, Vec<Bytes>>>;
 
-/// Processor-seconds with each payload a transaction of the crate.
+/// Returns the CPU seconds used if each payload is a separate hbbft transaction.
 pub(crate) fn queued(batch: usize) -> f64 {
     run(batch, |payloads| payloads)
 }
 
-/// Processor-seconds with the contributions that the engine gets.
+/// Returns the CPU seconds used if payloads are packed into the same contributions that the engine
+/// gets.
 pub(crate) fn packed(batch: usize) -> f64 {
     run(MEMBERS, |payloads| pack(&payloads, batch).collect())
 }

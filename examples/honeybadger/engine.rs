@@ -1,4 +1,4 @@
-//! The engine, as a host drives it.
+//! Runs the `honeybadger` engine with a minimal host.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -15,7 +15,7 @@ use consortium::machine::{Time, To};
 
 use crate::{MEMBERS, PAYLOAD_BYTES, PAYLOADS, pack, payloads, processor_seconds};
 
-/// Processor-seconds to order all payloads.
+/// Returns the CPU seconds used to order all payloads.
 pub(crate) fn run(batch: usize) -> f64 {
     let mut hosts = Hosts {
         engines: (0..MEMBERS).map(engine).collect(),
@@ -103,7 +103,7 @@ impl Hosts {
                     codec::decode(&agreed.item.payload, usize::MAX).expect("it is a subset");
                 self.ordered_bytes += subset.iter().map(|(_, part)| part.len()).sum::<usize>();
             }
-            // Nothing is lost here, so nothing has to be asked for again.
+            // No message is lost here, so retransmission timers can be ignored.
             EngineOutput::Arm { .. } | EngineOutput::Cancel(_) => {}
             EngineOutput::Fault(fault) => panic!("all members are correct: {fault:?}"),
         }

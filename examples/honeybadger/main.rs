@@ -1,11 +1,12 @@
-//! What the engine `honeybadger` costs beside the bare crate hbbft.
+//! Measures the overhead of the `honeybadger` engine compared with the bare hbbft crate.
 //!
 //! `cargo run --release --example honeybadger`
 //!
-//! Four members in one process order payloads of 256 bytes without encryption. Each member has
-//! payloads of its own; messages go through the same codec and arrive in the order of sending.
-//! The processor time of all threads counts, but not that for making keys. The engine writes its
-//! journal to a file and does not wait for the disk. Runs take turns, and medians are shown.
+//! Four members in one process order 256-byte payloads without encryption. Each member has its own
+//! payloads. In both variants, messages use the same codec and arrive in the order in which they
+//! were sent. The CPU time of all threads is counted, except for key generation. The engine writes
+//! its journal to a file without syncing it. The variants run alternately, and the medians are
+//! reported.
 
 mod bare;
 mod engine;
@@ -15,7 +16,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 const MEMBERS: usize = 4;
 const PAYLOAD_BYTES: usize = 256;
-/// Payloads of one run, of all members together.
+/// The total number of payloads in one run.
 const PAYLOADS: usize = 16_000;
 const BATCHES: [usize; 2] = [1000, 8000];
 const RUNS: usize = 9;
@@ -43,14 +44,14 @@ fn main() {
     println!("bare: payloads wait in the crate's queue; packed: one piece per member and batch");
 }
 
-/// The payloads of `member`, all different.
+/// Returns the distinct payloads of `member`.
 fn payloads(member: usize) -> Vec<Bytes> {
     let numbers = (member as u64..PAYLOADS as u64).step_by(MEMBERS);
     let payload = |number: u64| number.to_le_bytes().repeat(PAYLOAD_BYTES / 8).into();
     numbers.map(payload).collect()
 }
 
-/// A member's `payloads` as one contribution for each batch.
+/// Packs a member's `payloads` into one contribution per batch.
 fn pack(payloads: &[Bytes], batch: usize) -> impl Iterator<Item = Bytes> {
     let pieces = payloads.chunks(batch / MEMBERS);
     pieces.map(|piece| piece.concat().into())

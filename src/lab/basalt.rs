@@ -1,26 +1,27 @@
-//! `lab basalt`: BASALT and Brahms while faulty members send ten times what correct ones do.
+//! `lab basalt`: compares BASALT and Brahms while faulty members send ten times as much as correct
+//! ones.
 //!
-//! Source: BASALT (Auvolat et al., 2023) and its simulator, basalt-sim. Out: figures and a chart.
-//! Elsewhere: the faulty members (`brahms`), the machines (`membership`).
+//! The reference figures come from basalt-sim, the simulator of the BASALT paper (Auvolat et al.,
+//! 2023).
 
 use super::brahms::{Attack, Pushes, large, with_tickets};
 use super::{Bench, Chart, Experiment, Target};
 use crate::membership::basalt;
 use crate::membership::brahms::pushes_for;
 
-/// In the order of their numbers.
+/// The experiments of `lab basalt`.
 pub(crate) static EXPERIMENTS: &[Experiment] = &[Experiment {
     number: 18,
     title: "BASALT and Brahms under a flood, and a world of 100,000",
     run: flood,
 }];
 
-/// How many times more a faulty member sends.
+/// How many times as much a faulty member sends as a correct one.
 const FLOOD: usize = 10;
 const FAULTY_PERCENT: usize = 30;
 const VIEW: usize = 50;
 
-/// Members on `basalt`, of which some flood.
+/// Returns a flooding attack on a group that runs `basalt`.
 fn flooded(members: usize) -> Attack<'static> {
     Attack {
         make: basalt::make,
@@ -45,7 +46,7 @@ fn flood(bench: &mut Bench<'_>) {
         ..brahms
     };
     let near = Target::AtMost(1.15 * FAULTY_PERCENT as f64);
-    // The long run of BASALT is a whole life of a slot.
+    // BASALT runs for longer, to cover the whole lifetime of a slot.
     let worlds = [
         ("BASALT", flooded(n), 320, ["0", "41 in round 54"], near),
         ("Brahms, tickets", brahms, 20, ["", ""], near),

@@ -1,7 +1,6 @@
-//! Lines of measured points, as rows and as a picture.
+//! Line charts of measurements, exported as CSV rows or as SVG.
 //!
-//! In: points. Out: rows for CSV, and SVG. Holds: a point that an axis cannot show is left out of
-//! the picture and stays in the rows.
+//! A point that cannot be plotted, such as an infinite one, appears only in the rows.
 
 use plotters::prelude::*;
 
@@ -10,7 +9,7 @@ use super::figure::number;
 type DrawError = DrawingAreaErrorKind<std::io::Error>;
 
 const FONT: &str = "sans-serif";
-/// The palette of Okabe and Ito, which the colour-blind tell apart.
+/// The Okabe-Ito palette, which is distinguishable with colour blindness.
 const COLOURS: [RGBColor; 7] = [
     RGBColor(0, 114, 178),
     RGBColor(213, 94, 0),
@@ -20,15 +19,15 @@ const COLOURS: [RGBColor; 7] = [
     RGBColor(230, 159, 0),
     RGBColor(86, 180, 233),
 ];
-/// A line of more points has no dots.
+/// A line with more points than this is drawn without markers.
 const DOTS_MAX: usize = 20;
-/// Names in one row of the legend.
+/// The number of entries in one row of the legend.
 const LEGEND_COLUMNS: usize = 3;
 
-/// One picture. Its upright axis begins at zero.
+/// A line chart whose vertical axis starts at zero.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Chart {
-    /// The name of its files, without their ending: `swim-load`.
+    /// The base name of the chart's files, for example `swim-load`.
     pub(crate) name: &'static str,
     title: String,
     x: &'static str,
@@ -38,7 +37,7 @@ pub(crate) struct Chart {
 }
 
 impl Chart {
-    /// An empty chart whose axes are called `x` and `y`.
+    /// Creates an empty chart with the axis labels `x` and `y`.
     pub(crate) fn new(name: &'static str, title: &str, x: &'static str, y: &'static str) -> Self {
         Self {
             name,
@@ -50,13 +49,13 @@ impl Chart {
         }
     }
 
-    /// The same, with powers of ten evenly spaced from left to right.
+    /// Makes the horizontal axis logarithmic.
     pub(crate) fn logarithmic(mut self) -> Self {
         self.is_logarithmic = true;
         self
     }
 
-    /// Adds a point to the line of that name, which begins with its first.
+    /// Appends a point to the named line, creating the line if necessary.
     pub(crate) fn point(&mut self, line: &str, x: f64, y: f64) {
         match self.lines.iter_mut().find(|(name, _)| name == line) {
             Some((_, points)) => points.push((x, y)),
@@ -64,12 +63,12 @@ impl Chart {
         }
     }
 
-    /// The heads of [`Chart::rows`].
+    /// Returns the column headings for [`Chart::rows`].
     pub(crate) fn heads(&self) -> [&'static str; 3] {
         ["line", self.x, self.y]
     }
 
-    /// A row for each point.
+    /// Returns one row per point.
     pub(crate) fn rows(&self) -> Vec<Vec<String>> {
         let mut rows = Vec::new();
         for (name, points) in &self.lines {
@@ -79,7 +78,7 @@ impl Chart {
         rows
     }
 
-    /// The picture.
+    /// Renders the chart as SVG.
     pub(crate) fn svg(&self) -> Result<String, DrawError> {
         let mut svg = String::new();
         self.draw(SVGBackend::with_string(&mut svg, (640, 400)))?;
@@ -132,7 +131,7 @@ impl Chart {
         page.present()
     }
 
-    /// Where `points` stand in the picture.
+    /// Converts `points` to plot coordinates, dropping those that cannot be plotted.
     fn shown(&self, points: &[(f64, f64)]) -> Vec<(f64, f64)> {
         let place = |(x, y): &(f64, f64)| (if self.is_logarithmic { x.log10() } else { *x }, *y);
         let is_shown = |(x, y): &(f64, f64)| x.is_finite() && y.is_finite();

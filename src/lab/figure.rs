@@ -1,27 +1,26 @@
-//! One measured number, with what the paper has and what it should be.
+//! One measured value, with the published reference value and the expected range.
 //!
-//! In: a number and its target. Out: a row. Holds: the verdict is computed from the number before
-//! it is rounded; what is no number meets no target.
+//! The comparison uses the unrounded value, and NaN is outside every range.
 
 use std::fmt;
 
 use serde::Serialize;
 
-/// What a figure should be.
+/// The range in which a measurement is expected to lie.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Target {
-    /// It is only reported.
+    /// No expectation: the value is only reported.
     None,
-    /// This or less.
+    /// At most this value.
     AtMost(f64),
-    /// This or more.
+    /// At least this value.
     AtLeast(f64),
-    /// From the first to the second, both included.
+    /// Between these values, inclusive.
     Between(f64, f64),
 }
 
 impl Target {
-    /// Within `percent` of `value`.
+    /// Returns the range within `percent` of `value`.
     pub(crate) fn near(value: f64, percent: f64) -> Self {
         let room = value.abs() * percent / 100.0;
         Self::Between(value - room, value + room)
@@ -48,25 +47,25 @@ impl fmt::Display for Target {
     }
 }
 
-/// A row of the laboratory's table.
+/// A row in the table of results.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct Figure {
-    /// The number of its experiment.
+    /// The number of the experiment.
     pub(crate) experiment: u32,
-    /// What was measured, in which unit and at which size.
+    /// What was measured, with its unit and the group size.
     pub(crate) figure: String,
-    /// What was found.
+    /// The measured value.
     pub(crate) ours: f64,
-    /// What the paper or another implementation has.
+    /// The value from the paper or from another implementation.
     pub(crate) paper: String,
-    /// What it should be.
+    /// The expected range, as text.
     pub(crate) target: String,
-    /// None without a target.
+    /// Whether the value is in that range, or `None` if there is no target.
     pub(crate) met: Option<bool>,
 }
 
 impl Figure {
-    /// The heads of [`Figure::cells`].
+    /// The column headings for [`Figure::cells`].
     pub(crate) const HEADS: [&str; 6] =
         ["experiment", "figure", "ours", "paper", "target", "verdict"];
 
@@ -81,7 +80,7 @@ impl Figure {
         }
     }
 
-    /// Its row in a table or in CSV.
+    /// Returns the cells of this row for a table or CSV.
     pub(crate) fn cells(&self) -> Vec<String> {
         let verdict = self.met.map(|is_met| if is_met { "met" } else { "MISSED" });
         vec![
@@ -95,7 +94,8 @@ impl Figure {
     }
 }
 
-/// Four significant digits, and all before the point; no zeros at the end of decimals.
+/// Formats `value` with four significant digits, keeping all integer digits and dropping trailing
+/// zeros after the decimal point.
 pub(super) fn number(value: f64) -> String {
     let decimals = (3.0 - value.abs().log10().floor()).clamp(0.0, 9.0) as usize;
     let text = format!("{value:.decimals$}");

@@ -1,7 +1,6 @@
-//! The members of a world: their keys, and the one list that all of them share.
+//! The keys of a simulated group, and the member list that all of its overlays share.
 //!
-//! In: a size, a scheme and a seed. Out: what each overlay is made from.
-//! Holds: member `i` has place `i` in the directory.
+//! Member `i` has index `i` in the directory.
 
 use std::sync::Arc;
 
@@ -10,16 +9,16 @@ use crate::crypto::{Digest, Domain, SecretKey, Verifier};
 use crate::membership::OverlaySetup;
 use crate::membership::directory::{Directory, Place};
 
-/// How members sign.
+/// The signature scheme of a simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scheme {
-    /// A keyed hash that costs next to nothing.
+    /// A keyed hash, which is much cheaper than a real signature.
     Simulated,
-    /// As real members do.
+    /// Real signatures, as in production.
     Ed25519,
 }
 
-/// Members in the order of their ids; a clone shares them.
+/// The members of a simulation, sorted by id. Cloning is cheap.
 #[derive(Clone, Debug)]
 pub(crate) struct Group {
     secrets: Arc<[SecretKey]>,
@@ -29,7 +28,7 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// So many members, whose keys follow from `seed`.
+    /// Creates a group of the given size whose keys are derived from `seed`.
     pub(crate) fn new(members: usize, scheme: Scheme, seed: u64) -> Self {
         let chain = digest([seed, u64::MAX, 0]);
         let secret = |i: usize| {
@@ -54,18 +53,18 @@ impl Group {
         }
     }
 
-    /// The list of all.
+    /// Returns the shared member list.
     pub(crate) fn directory(&self) -> &Arc<Directory> {
         &self.directory
     }
 
-    /// The id of member `i`.
+    /// Returns the id of member `i`.
     pub(crate) fn id(&self, i: usize) -> MemberId {
         self.directory.id(i as Place)
     }
 
-    /// What the overlay of member `i` is made from; a later `life` has other chance and higher
-    /// counters.
+    /// Returns the overlay setup for member `i`. A higher `life` models a restart, with a new
+    /// random seed and higher counters.
     pub(crate) fn setup(&self, i: usize, life: u64) -> OverlaySetup {
         let word = self.chain.0.first_chunk().expect("a digest has 32 bytes");
         OverlaySetup {

@@ -1,9 +1,9 @@
-//! The laboratory: the overlays that members run, in worlds as large as those of their papers.
+//! The laboratory, which reproduces the experiments of the overlays' papers at their original
+//! scale.
 //!
-//! In: experiments and a seed. Out: figures beside the papers' and their targets, and charts.
-//! Holds: the machines are the node's; all but times and memory follows from the seed; a figure
-//! that misses its target is reported like any other.
-//! Elsewhere: flags and printing (`cli`), whole ledgers under faults (`sim`).
+//! It runs the production overlay code without a ledger, in a simulated network, and reports each
+//! measurement next to the published one. All results except CPU time and memory are determined by
+//! the seed. To simulate whole ledgers under faults, see `sim`.
 
 pub(crate) mod basalt;
 pub(crate) mod brahms;
@@ -20,41 +20,42 @@ pub(crate) use self::figure::{Figure, Target};
 pub(crate) use self::group::{Group, Scheme};
 pub(crate) use self::world::{Links, World};
 
-/// Steps of progress that each experiment counts for.
+/// The number of progress steps per experiment.
 pub(crate) const STEPS: u64 = 1_000;
 
 /// One experiment with an overlay.
 #[derive(Debug)]
 pub(crate) struct Experiment {
-    /// What `--experiment` calls it; no two overlays share one.
+    /// The number that `--experiment` selects. It is unique across all overlays.
     pub(crate) number: u32,
-    /// What it measures, in a few words.
+    /// A short description of what it measures.
     pub(crate) title: &'static str,
-    /// Runs it.
+    /// Runs the experiment and records its results.
     pub(crate) run: fn(&mut Bench<'_>),
 }
 
-/// How much of the papers' experiments is run.
+/// Limits that scale the experiments down, and their seed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Options {
-    /// Where all chance comes from.
+    /// The seed for all randomness.
     pub(crate) seed: u64,
-    /// No world has more members.
+    /// The maximum group size.
     pub(crate) members_max: usize,
-    /// No figure is of more trials or seeds.
+    /// The maximum number of trials or seeds per measurement.
     pub(crate) trials_max: u64,
 }
 
-/// What experiments found.
+/// The results of a run of experiments.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
-    /// In the order in which they were measured.
+    /// The measurements, in the order in which they were taken.
     pub(crate) figures: Vec<Figure>,
-    /// Each has a name of its own.
+    /// The charts, which have unique names.
     pub(crate) charts: Vec<Chart>,
 }
 
-/// Runs `experiments` in turn; `progress` is told how many of [`STEPS`] for each are done.
+/// Runs `experiments` in order. `progress` receives the total of completed steps, [`STEPS`] per
+/// experiment.
 pub(crate) fn run(
     experiments: &[&Experiment],
     options: Options,
@@ -76,7 +77,7 @@ pub(crate) fn run(
     bench.findings
 }
 
-/// Where an experiment learns how large it may be, and leaves what it finds.
+/// The context of a running experiment, which supplies its limits and collects its results.
 pub(crate) struct Bench<'a> {
     options: Options,
     experiment: u32,
@@ -86,66 +87,66 @@ pub(crate) struct Bench<'a> {
 }
 
 impl Bench<'_> {
-    /// The seed of one trial; other trials and other runs have others.
+    /// Returns the seed for one trial, derived from the run's seed.
     pub(crate) fn seed(&self, trial: u64) -> u64 {
         self.options.seed.wrapping_mul(1 << 32 | 1) ^ trial
     }
 
-    /// The size of a world that has `full` members at full size.
+    /// Caps the group size `full` at the configured maximum.
     pub(crate) fn members(&self, full: usize) -> usize {
         full.min(self.options.members_max)
     }
 
-    /// [`Bench::members`] of each of `full`, which rise; no size comes twice.
+    /// Applies [`Bench::members`] to ascending sizes and removes duplicates.
     pub(crate) fn sizes(&self, full: &[usize]) -> Vec<usize> {
         let mut sizes: Vec<_> = full.iter().map(|full| self.members(*full)).collect();
         sizes.dedup();
         sizes
     }
 
-    /// The trials of a figure that has `full` of them at full size.
+    /// Caps the number of trials `full` at the configured maximum.
     pub(crate) fn trials(&self, full: u64) -> u64 {
         full.min(self.options.trials_max)
     }
 
-    /// Reports a figure. `what` names the size that was run; `paper` is what the paper or another
-    /// implementation has, and may be empty.
+    /// Records a measurement. `what` should include the group size that was run. `paper` is the
+    /// published value, and may be empty.
     pub(crate) fn figure(&mut self, what: impl Into<String>, ours: f64, paper: &str, to: Target) {
         let figure = Figure::new(self.experiment, what.into(), ours, paper, to);
         self.findings.figures.push(figure);
     }
 
-    /// Leaves a chart.
+    /// Records a chart.
     pub(crate) fn chart(&mut self, chart: Chart) {
         self.findings.charts.push(chart);
     }
 
-    /// Says that `done` of `total` parts of this experiment are done.
+    /// Reports that `done` of `total` parts of the current experiment are complete.
     pub(crate) fn progress(&mut self, done: u64, total: u64) {
         let steps = done.min(total) * STEPS / total.max(1);
         (self.progress)(self.steps_before + steps);
     }
 }
 
-/// The mean of `values`; of none it is no number, which meets no target.
+/// Returns the mean of `values`, or NaN if there are none.
 pub(crate) fn mean(values: &[f64]) -> f64 {
     values.iter().sum::<f64>() / values.len() as f64
 }
 
-/// The least of `values` that `share` of them do not exceed; it sorts them.
+/// Sorts `values` and returns their `share` quantile by the nearest-rank method.
 pub(crate) fn quantile(values: &mut [f64], share: f64) -> f64 {
     values.sort_by(f64::total_cmp);
     let rank = (values.len() as f64 * share).ceil() as usize;
     values.get(rank.max(1) - 1).copied().unwrap_or(f64::NAN)
 }
 
-/// The processor time that this thread has used, in seconds.
+/// Returns the CPU time that this thread has used, in seconds.
 pub(crate) fn processor_seconds() -> f64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
-/// The most memory that this process ever held, in MiB; no number where the system does not tell.
+/// Returns this process's peak resident memory in MiB, or NaN if the system does not report it.
 pub(crate) fn peak_mib() -> f64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));

@@ -1,11 +1,13 @@
-//! Overlays under virtual time, joined by links that delay, lose and can be cut.
+//! A deterministic discrete-event simulation of overlays, over links with delay, loss and
+//! partitions.
 //!
-//! In: machines, inputs, faults. Out: each step of a machine, to whoever watches.
-//! Holds: the same seed gives the same steps; a timer that is armed again runs out once; nothing
-//! of a member's earlier life runs out in a later one. Elsewhere: keys (`group`).
+//! The simulation does not send the overlays any member lists or link states. Each experiment does
+//! that itself, because telling every member about every link would take quadratic time.
 //!
-//! The world tells no machine of lists or links: an experiment does, since telling everybody of
-//! everybody takes the square of the members.
+//! Invariants:
+//! - The same seed produces the same steps.
+//! - A timer that is armed again fires only once.
+//! - Timers that were armed before a crash never fire after a restart.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -20,22 +22,22 @@ use crate::machine::{Span, Time};
 use crate::membership::directory::{Directory, Place};
 use crate::membership::{DATAGRAM_BYTES_MAX, Overlay, OverlayInput, OverlayOutput};
 
-/// What happens to a message on its way.
+/// The network's delay and loss.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Links {
-    /// The least and the most time that it takes. Each datagram draws its own; a link has one
-    /// for good, so what it carries stays in order.
+    /// The minimum and maximum delay. Each datagram gets a random delay, while each link has a
+    /// fixed one, so that it preserves order.
     pub(crate) delay: (Span, Span),
-    /// The share that is lost of what may travel as a datagram.
+    /// The fraction of datagrams that are lost.
     pub(crate) datagram_loss: f64,
-    /// The share that is lost of the rest.
+    /// The fraction of other messages that are lost.
     pub(crate) link_loss: f64,
-    /// Whether nothing gets from the first member to the second.
+    /// Returns whether all messages from the first member to the second are dropped.
     pub(crate) is_cut: fn(usize, usize) -> bool,
 }
 
 impl Links {
-    /// A local network that loses nothing.
+    /// A local network without loss.
     pub(crate) const LOCAL: Self = Self {
         delay: (Span(400), Span(600)),
         datagram_loss: 0.0,
@@ -44,28 +46,29 @@ impl Links {
     };
 }
 
-/// One input that a machine took.
+/// The result of one input to an overlay, as shown to an experiment.
 #[derive(Debug)]
 pub(crate) struct Step<'a, O> {
-    /// When.
+    /// The simulated time of the step.
     pub(crate) now: Time,
-    /// Which member's.
+    /// The index of the member.
     pub(crate) member: usize,
-    /// The machine after it.
+    /// The member's overlay after the step.
     pub(crate) machine: &'a O,
-    /// What it wants done.
+    /// The actions that the overlay requested.
     pub(crate) outputs: &'a [OverlayOutput],
 }
 
-/// A machine for each member of a group, and what is under way between them.
+/// One overlay per member, and the messages and timers in flight.
 pub(crate) struct World<O> {
-    /// It holds for what is sent from now on.
+    /// The network conditions. A change applies to messages sent afterwards.
     pub(crate) links: Links,
     directory: Arc<Directory>,
     members: Vec<Member<O>>,
     now: Time,
     agenda: Agenda,
-    /// Until when a member's messages wait, in both directions.
+    /// For each stalled member, the time until which its incoming and outgoing messages are
+    /// delayed.
     held: BTreeMap<usize, Time>,
     outputs: Vec<OverlayOutput>,
     seed: u64,
@@ -78,10 +81,10 @@ struct Member<O> {
     timers: Timers,
 }
 
-/// For each timer that runs, the serial of the event that is meant; 0 for the others.
+/// For each timer, the serial number of its pending event, or 0 if it is not running.
 #[derive(Default)]
 struct Timers {
-    /// Those with low numbers stand beside the machine: a large world waits mostly for memory.
+    /// Low timer ids are stored inline, because large simulations are dominated by cache misses.
     low: [u64; 4],
     high: BTreeMap<u64, u64>,
 }
@@ -105,7 +108,7 @@ impl Timers {
 }
 
 impl<O: Overlay> World<O> {
-    /// A world at time zero whose machines `make` makes, by the number of their member.
+    /// Creates a simulation at time zero. `make` creates the overlay for each member index.
     pub(crate) fn new(group: &Group, links: Links, seed: u64, make: impl Fn(usize) -> O) -> Self {
         let directory = Arc::clone(group.directory());
         let member = |i| Member {
@@ -126,22 +129,22 @@ impl<O: Overlay> World<O> {
         }
     }
 
-    /// The virtual time.
+    /// Returns the simulated time.
     pub(crate) fn now(&self) -> Time {
         self.now
     }
 
-    /// The machine of a member.
+    /// Returns a member's overlay.
     pub(crate) fn machine(&self, member: usize) -> &O {
         &self.members[member].machine
     }
 
-    /// The world's chance, for experiments to draw from.
+    /// Returns the simulation's random number generator, for use by experiments.
     pub(crate) fn rng(&mut self) -> &mut Xoshiro256PlusPlus {
         &mut self.rng
     }
 
-    /// Lets `act` at a member's machine now, and carries out what that wants; gives its outputs.
+    /// Calls `act` on a member's overlay, performs the resulting actions and returns them.
     pub(crate) fn act(
         &mut self,
         member: usize,
@@ -157,18 +160,18 @@ impl<O: Overlay> World<O> {
         &self.outputs
     }
 
-    /// Gives a member an input now; gives its outputs, which are carried out.
+    /// Passes an input to a member, performs the resulting actions and returns them.
     pub(crate) fn tell(&mut self, member: usize, input: OverlayInput) -> &[OverlayOutput] {
         self.act(member, |machine, now, out| machine.handle(now, input, out))
     }
 
-    /// The member takes no more steps; what is sent to it is lost.
+    /// Crashes a member. Its timers stop, and messages to it are lost.
     pub(crate) fn crash(&mut self, member: usize) {
         self.members[member].is_up = false;
         self.members[member].timers = Timers::default();
     }
 
-    /// The member begins another life with `machine`.
+    /// Restarts a member with a new overlay.
     #[cfg(test)]
     pub(crate) fn restart(&mut self, member: usize, machine: O) {
         self.members[member] = Member {
@@ -178,12 +181,12 @@ impl<O: Overlay> World<O> {
         };
     }
 
-    /// What the member sends and receives waits until `until`, while its timers run.
+    /// Delays a member's incoming and outgoing messages until `until`. Its timers keep running.
     pub(crate) fn hold(&mut self, member: usize, until: Time) {
         self.held.insert(member, until);
     }
 
-    /// Takes every step that is due up to `until`, and shows each to `watch`.
+    /// Processes all events up to `until`, and calls `watch` after each step.
     pub(crate) fn run_until(&mut self, until: Time, mut watch: impl FnMut(Step<'_, O>)) {
         while let Some((at, serial, member, event)) = self.agenda.pop(until) {
             self.now = at;
@@ -200,7 +203,7 @@ impl<O: Overlay> World<O> {
         self.now = self.now.max(until);
     }
 
-    /// What a due event is to its member; nothing where it is void or has to wait.
+    /// Converts a due event into an input. Returns `None` if the event is stale, lost or postponed.
     fn input(&mut self, member: usize, serial: u64, event: Event) -> Option<OverlayInput> {
         match event {
             Event::Timer(timer) => {
@@ -272,13 +275,13 @@ enum Event {
     Timer(u64),
 }
 
-/// Events by their time, and among equal times in the order in which they were made.
+/// The event queue, ordered by time and then by insertion.
 ///
-/// Only the present slice of time is kept in order, so that the heap stays small however many
-/// timers run.
+/// Only the current time slice is kept in a heap, so that the heap stays small however many timers
+/// are running.
 #[derive(Default)]
 struct Agenda {
-    /// Those up to `slice`.
+    /// The events up to and including `slice`.
     soon: BinaryHeap<Due>,
     later: BTreeMap<u64, Vec<Due>>,
     slice: u64,
@@ -287,14 +290,14 @@ struct Agenda {
     serial: u64,
 }
 
-/// When an event is due, its serial, and its index in the events of the agenda.
+/// An event's time, serial number and index in `events`.
 type Due = Reverse<(Time, u64, usize)>;
 
-/// Microseconds of a slice of the agenda.
+/// The length of a time slice.
 const SLICE_US: u64 = 1 << 14;
 
 impl Agenda {
-    /// Gives the serial of the event.
+    /// Schedules an event and returns its serial number.
     fn push(&mut self, at: Time, member: usize, event: Event) -> u64 {
         let index = self.free.pop().unwrap_or_else(|| {
             self.events.push(None);
@@ -310,7 +313,8 @@ impl Agenda {
         self.serial
     }
 
-    /// The next event, unless it is due after `until`: its time, its serial and its member.
+    /// Removes the next event unless it is due after `until`, and returns it with its time, serial
+    /// number and member.
     fn pop(&mut self, until: Time) -> Option<(Time, u64, usize, Event)> {
         if self.soon.is_empty() {
             let (slice, entries) = self.later.pop_first()?;

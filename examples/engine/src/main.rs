@@ -1,9 +1,9 @@
-//! The whole command line with one engine more: `echo` lets a block pass once a quorum holds it.
+//! An example of a custom group engine, packaged with the full `consortium` command line.
 //!
-//! Source: `docs/use/write-an-engine.md`. In: items, and which items the others hold.
-//! Out: items that a quorum holds. Holds: all emissions lie on one chain, since two quorums share
-//! a correct member and a correct host submits one chain only. Hosts promise that across restarts,
-//! so there is nothing to journal. Where no block has a quorum, the chain stops.
+//! The `echo` engine emits a block once a quorum of members report that they have it. Any two
+//! quorums share a correct member, and a correct host submits only one chain, so all emissions lie
+//! on one chain. Hosts guarantee that across restarts too, so the engine needs no journal. If no
+//! block reaches a quorum, the chain stops. See `docs/use/write-an-engine.md`.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -33,25 +33,26 @@ fn main() -> ExitCode {
     consortium::cli::main(std::env::args_os())
 }
 
-/// Open places that are kept of each member; the lowest goes, since a higher one covers it.
+/// The number of undecided places stored per member. The lowest is evicted, because a higher place
+/// covers it.
 const OPEN_MAX: usize = 64;
 const MESSAGE_BYTES_MAX: usize = 64;
-/// Links lose messages, so a member asks again while it has something open.
+/// Messages can be lost, so a member retransmits while it has an undecided item.
 const ASK_LATER: EngineOutput = EngineOutput::Arm {
     timer: 0,
     after: Span::from_ms(100),
 };
 
-/// A place, the digest that the sender holds there, and whether it wants an answer.
+/// A place, the digest that the sender has for it, and whether the sender wants a reply.
 type Message = (u64, Digest, bool);
 
 struct Echo {
     me: Option<MemberId>,
     quorum: usize,
     emitted: Mark,
-    /// What the host submitted above that.
+    /// The items that the host submitted above `emitted`.
     open: BTreeMap<u64, Item>,
-    /// What each participant holds above it.
+    /// The digests that each participant has reported above `emitted`.
     held: BTreeMap<MemberId, BTreeMap<u64, Digest>>,
     ignored: u64,
 }
@@ -104,7 +105,7 @@ impl Echo {
         }
     }
 
-    /// Names the newest item here.
+    /// Builds a message that announces our newest item.
     fn tell(&self, to: To<MemberId>, asks: bool) -> EngineOutput {
         let message: Message = match self.open.last_key_value() {
             Some((place, item)) => (*place, item.digest, asks),

@@ -1,8 +1,9 @@
-//! Workers share out jobs by a list of members that they agree on. There is no ledger.
+//! An example of `SharedList`: workers divide jobs using an agreed membership list, without a
+//! ledger.
 //!
-//! Source: `docs/use/write-an-engine.md`; rendezvous hashing. In: the choice of an engine.
-//! Out: who does which job, as workers come and go. Holds: workers with one list give each job to
-//! one of them without a word about jobs. Elsewhere: links and disks (`network`).
+//! Jobs are assigned by rendezvous hashing, so workers that have the same list agree on who runs
+//! each job without any further messages. The optional argument selects the engine. See
+//! `docs/use/write-an-engine.md`.
 
 mod network;
 
@@ -64,7 +65,8 @@ fn setup(name: &str, engine: &str) -> Result<SharedListSetup> {
     })
 }
 
-/// Prints the changes from place `from` on, and what each worker takes on by its own list.
+/// Prints the changes from position `from` onwards, and the jobs that each worker derives from its
+/// own list. Returns the next position.
 fn show(network: &Network, from: u64) -> Result<u64> {
     let roster = network.list("ada").roster();
     println!("\nheight {}", roster.list().height());
@@ -82,7 +84,7 @@ fn show(network: &Network, from: u64) -> Result<u64> {
     Ok(roster.next_place())
 }
 
-/// A job goes to the member that scores highest for it, so few move when the list changes.
+/// Returns the jobs for which `name` has the highest score. Few jobs move when the list changes.
 fn jobs_of(name: &str, list: &List) -> Vec<&'static str> {
     let is_own = |job: &&str| {
         let score = |member: &&Listed| sha256(&[member.identity.as_bytes(), job.as_bytes()]);
@@ -96,7 +98,8 @@ fn listed(name: &str) -> Listed {
     Listed::new(name, key(name).public())
 }
 
-/// Keys and seeds follow from names so that every run is the same; a real program draws them.
+/// Derives a key from a name, so that every run is the same. A real program must use random keys
+/// and seeds.
 fn key(name: &str) -> SecretKey {
     SecretKey::from_seed(sha256(&[name.as_bytes()]).0)
 }

@@ -1,6 +1,6 @@
-//! What a program brings to a shared list: links, disks and a clock, here all in memory.
+//! In-memory versions of the network, disks and clock that a shared list needs from its program.
 //!
-//! In: workers. Out: their lists. Holds: outputs are carried out in order; a message takes a tick.
+//! Outputs are performed in order, and each message takes one tick.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ const TICKS_MAX: usize = 6_000;
 pub(crate) struct Network {
     running: BTreeMap<MemberId, SharedList>,
     disks: BTreeMap<MemberId, Vec<JournalRecord>>,
-    /// From whom, to whom, what.
+    /// The messages in flight, as sender, receiver and bytes.
     pub(crate) under_way: Vec<(MemberId, MemberId, Vec<u8>)>,
     now: Time,
 }
@@ -49,7 +49,7 @@ impl Network {
         Ok(())
     }
 
-    /// Lets time pass until all who run have the list of `height`.
+    /// Runs until every running worker has the list at `height`.
     pub(crate) fn run_to(&mut self, height: Height) -> Result<()> {
         for _ in 0..TICKS_MAX {
             let mut lists = self.running.values();

@@ -1,9 +1,8 @@
-//! A world of samplers of which some lie, and what they achieve.
+//! Simulates Byzantine attacks on peer sampling and measures their effect.
 //!
-//! Source: Brahms (Bortnikov et al., 2009), sections 6 and 7; BASALT (Auvolat et al., 2023).
-//! In: an overlay, its parameters, an attack. Out: shares of faulty members, and who is isolated.
-//! Holds: faulty members know each other, answer every pull with faulty members only, answer
-//! probes, and sign as themselves. Elsewhere: the experiments (`brahms`, `basalt`).
+//! The attacks follow sections 6 and 7 of the Brahms paper (Bortnikov et al., 2009) and the BASALT
+//! paper (Auvolat et al., 2023). Faulty members collude, respond to every pull with faulty ids
+//! only, and respond to probes. They cannot forge signatures.
 
 use std::sync::Arc;
 
@@ -22,62 +21,62 @@ use crate::membership::{
     Overlay as _, OverlayInput, OverlayParameter, OverlayReport, OverlaySetup,
 };
 
-/// What faulty members push in each round.
+/// What each faulty member pushes in a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pushes {
-    /// Those of their tickets, and so many more without one.
+    /// The pushes that its tickets allow, plus this many without a valid ticket.
     Tickets(usize),
-    /// So many to random correct members, each with one bit of work. That costs nothing, so this
-    /// number stands for their computing power.
+    /// This many pushes to random correct members, each with a trivial one-bit proof of work. The
+    /// number models the attacker's computing power.
     Work(usize),
-    /// So many views to random correct members.
+    /// This many views, to random correct members.
     Views(usize),
 }
 
-/// Who takes part, and how.
+/// The parameters of an attack.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Attack<'a> {
-    /// Makes the overlay of a correct member.
+    /// Creates the overlay of a correct member.
     pub(crate) make: fn(&OverlaySetup) -> Plumtree,
-    /// Its parameters but `view`.
+    /// The overlay's parameters other than `view`.
     pub(crate) parameters: &'a [(&'a str, u64)],
-    /// The size of a view.
+    /// The view size.
     pub(crate) view: usize,
-    /// Members in all.
+    /// The total number of members.
     pub(crate) members: usize,
-    /// How many of a hundred are faulty.
+    /// The percentage of members that are faulty.
     pub(crate) faulty_percent: usize,
-    /// What those push.
+    /// What the faulty members push.
     pub(crate) pushes: Pushes,
-    /// Correct members that join late, each of which gets as many faulty pushes as it may without
-    /// seeing a flood, less one.
+    /// The number of correct members that join late and are targeted. Each gets one faulty push
+    /// fewer than the most that does not count as a flood.
     pub(crate) victims: usize,
 }
 
-/// An attack under way.
+/// An attack in progress.
 pub(crate) struct Siege {
-    /// Its members.
+    /// The simulated network.
     pub(crate) network: Network,
     correct: Vec<usize>,
     is_faulty: Vec<bool>,
     victims: usize,
 }
 
-/// How the correct members stand.
+/// How far the attack has affected the correct members.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Census {
-    /// Percent of their views that is faulty.
+    /// The percentage of faulty entries in their views.
     pub(crate) in_views: f64,
-    /// Percent of their samples.
+    /// The percentage of faulty entries in their samples.
     pub(crate) in_samples: f64,
-    /// Those that no view joins to another correct member, in either direction.
+    /// The number that no view connects to another correct member, in either direction.
     pub(crate) out_of_views: usize,
-    /// Those of them that no sample joins to one either.
+    /// The number of those that no sample connects to one either.
     pub(crate) isolated: usize,
 }
 
 impl Attack<'_> {
-    /// Starts everybody but the victims.
+    /// Starts all members except the victims.
     pub(crate) fn begin(&self, seed: u64) -> Siege {
         let group = Group::new(self.members, Scheme::Simulated, seed);
         let mut faulty: Vec<_> = (0..self.members).collect();
@@ -127,12 +126,12 @@ impl Attack<'_> {
 }
 
 impl Siege {
-    /// Lets so many rounds pass.
+    /// Runs the given number of rounds.
     pub(crate) fn run(&mut self, rounds: u64) {
         self.network.run(Span::from_ms(1_000 * rounds));
     }
 
-    /// The victims start, and everybody can reach them.
+    /// Starts the victims and makes them reachable by everyone.
     pub(crate) fn admit_victims(&mut self) {
         for victim in &self.correct[..self.victims] {
             self.network.start(*victim);
@@ -143,7 +142,7 @@ impl Siege {
         }
     }
 
-    /// How the correct members stand now.
+    /// Measures the current state of the correct members.
     pub(crate) fn census(&mut self) -> Census {
         let mut is_joined = vec![false; self.is_faulty.len()];
         let mut count = |peers_of: &mut dyn FnMut(usize) -> Vec<usize>| {
@@ -171,7 +170,7 @@ impl Siege {
     }
 }
 
-/// What all faulty members know.
+/// The knowledge that the faulty members share.
 #[derive(Debug)]
 struct Plot {
     faulty: Vec<MemberId>,
@@ -181,11 +180,11 @@ struct Plot {
     pushes: Pushes,
 }
 
-/// The mesh of a faulty member.
+/// The mesh that a faulty member runs.
 #[derive(Debug)]
 struct Liar {
     plot: Arc<Plot>,
-    /// Its place among the faulty.
+    /// This member's index among the faulty members.
     rank: usize,
 }
 
@@ -195,7 +194,8 @@ impl Liar {
         Ids::of(&(0..self.plot.view).filter_map(draw).collect::<Vec<_>>())
     }
 
-    /// So many targets: the victims whose turn it is, and for the rest anybody else.
+    /// Returns `count` targets: first the victims that it is this member's turn to attack, then
+    /// random correct members.
     fn targets(&self, count: usize, round: u64, post: &mut Post) -> Vec<MemberId> {
         let Plot {
             faulty, victims, ..

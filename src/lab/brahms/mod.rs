@@ -1,8 +1,8 @@
-//! `lab brahms`: what faulty members achieve in views and samples, and how well sizes are guessed.
+//! `lab brahms`: measures how far faulty members bias views and samples, and the accuracy of the
+//! size estimate.
 //!
-//! Source: Brahms (Bortnikov et al., 2009), sections 6 and 7. Out: figures and charts.
-//! Holds: views have twice the cube root of the members unless a figure says otherwise.
-//! Elsewhere: the faulty members (`attack`), the machine (`membership`).
+//! The experiments follow sections 6 and 7 of the paper (Bortnikov et al., 2009). Unless a result
+//! says otherwise, the view size is twice the cube root of the group size.
 
 mod attack;
 
@@ -16,7 +16,7 @@ use crate::membership::brahms::sketch::Sketch;
 use crate::membership::brahms::{make, pushes_for, size_for};
 use crate::membership::sampling::Ranker;
 
-/// In the order of their numbers.
+/// The experiments of `lab brahms`, in order.
 pub(crate) static EXPERIMENTS: &[Experiment] = &[
     Experiment {
         number: 16,
@@ -35,7 +35,7 @@ pub(crate) static EXPERIMENTS: &[Experiment] = &[
     },
 ];
 
-/// Members on `brahms` as it comes, of which some push with their tickets.
+/// Returns an attack on default `brahms` in which faulty members push only as their tickets allow.
 pub(crate) fn with_tickets(members: usize, faulty_percent: usize) -> Attack<'static> {
     Attack {
         make,
@@ -48,8 +48,8 @@ pub(crate) fn with_tickets(members: usize, faulty_percent: usize) -> Attack<'sta
     }
 }
 
-/// The percent of faulty members in views that the mean field gives: the fixed point of
-/// x = 0.45 f + 0.45 (2x - x²) + 0.1 f.
+/// Returns the percentage of faulty entries in views that mean-field analysis predicts: the fixed
+/// point of x = 0.45 f + 0.45 (2x - x²) + 0.1 f.
 fn curve(faulty_percent: usize) -> f64 {
     let (pulled, rest) = (0.45, 0.55 * faulty_percent as f64 / 100.0);
     let linear: f64 = 1.0 - 2.0 * pulled;
@@ -70,7 +70,7 @@ fn balanced(bench: &mut Bench<'_>) {
         for percent in [5, 10, 20, 30] {
             let attack = with_tickets(*n, percent);
             let mut siege = attack.begin(bench.seed(done));
-            // A sample is uniform once its member has heard of nearly everybody.
+            // A sample becomes uniform only once its member has seen almost every id.
             let rounds = 20 + (10 * n / attack.view.pow(2)) as u64;
             siege.run(rounds);
             let (census, faulty) = (siege.census(), percent as f64);
@@ -93,11 +93,11 @@ fn balanced(bench: &mut Bench<'_>) {
     bench.chart(chart);
 }
 
-/// Rounds before the newcomers come, and rounds of the attack on them.
+/// The number of rounds before the newcomers join, and the number for which they are attacked.
 const TARGETED_ROUNDS: (u64, u64) = (2, 20);
 
-/// How many newcomers of one world are isolated at its end. Without history a member never turns
-/// to its sample, so only views count.
+/// Runs one targeted attack and returns how many members are isolated at its end. Without history a
+/// member never uses its sample, so only views count.
 fn isolated(members: usize, has_history: bool, seed: u64) -> usize {
     let base = with_tickets(members, 20);
     let attack = Attack {
@@ -175,7 +175,7 @@ fn estimate(bench: &mut Bench<'_>) {
     large(bench, &Attack { view, ..attack }, 4);
 }
 
-/// Runs one large world and reports what it costs.
+/// Runs one large simulation and reports its outcome, speed and memory use.
 pub(crate) fn large(bench: &mut Bench<'_>, attack: &Attack<'_>, rounds: u64) {
     let (mut siege, began) = (attack.begin(bench.seed(0)), processor_seconds());
     for round in 0..rounds {

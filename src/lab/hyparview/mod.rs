@@ -1,9 +1,8 @@
-//! `lab hyparview`: who is reached after most members crashed, and the shape of the mesh.
+//! `lab hyparview`: measures broadcast reliability after mass crashes, and the shape of the mesh.
 //!
-//! Source: HyParView (Leitão et al., 2007), section 5. Out: figures and charts.
-//! Holds: a crash is noticed by who sends there, as in the paper; unlike there, a broadcast counts
-//! also where it was pulled, and the certified list helps out. Elsewhere: the machine
-//! (`membership`).
+//! The experiments follow section 5 of the paper (Leitão et al., 2007), in which a member detects a
+//! crash when it sends to the crashed peer. Unlike in the paper, a broadcast also counts if it was
+//! pulled, and members can find new neighbours in the certified list.
 
 use std::collections::VecDeque;
 
@@ -11,7 +10,7 @@ use super::plumtree::{BYTES, FORMING, Network, WIDE};
 use super::{Bench, Chart, Experiment, Links, Target, mean};
 use crate::machine::Span;
 
-/// In the order of their numbers.
+/// The experiments of `lab hyparview`, in order.
 pub(crate) static EXPERIMENTS: &[Experiment] = &[
     Experiment {
         number: 11,
@@ -25,7 +24,7 @@ pub(crate) static EXPERIMENTS: &[Experiment] = &[
     },
 ];
 
-/// Percent that crash; what the paper reaches then, in words and at least.
+/// The percentage of members that crash, the paper's reliability for it, and our expected minimum.
 const CRASHES: [(usize, &str, f64); 4] = [
     (10, "about 100", 99.9),
     (50, "about 100", 99.9),
@@ -85,7 +84,7 @@ fn crashes(bench: &mut Bench<'_>) {
 
 fn graph(bench: &mut Bench<'_>) {
     let (n, cycles) = (bench.members(10_000), bench.trials(50).max(FORMING));
-    // The paper's hops all take the same time.
+    // Use a constant delay, as the paper does.
     let delay = (Span::from_ms(20), Span::from_ms(20));
     let mut network = Network::formed(n, Links { delay, ..WIDE }, bench.seed(0), 0);
     for cycle in 0..cycles {
@@ -113,7 +112,8 @@ fn graph(bench: &mut Bench<'_>) {
     }
 }
 
-/// The share of the pairs of a member's neighbours that are neighbours.
+/// Returns the local clustering coefficient: the fraction of pairs of a member's neighbours that
+/// are connected.
 fn clustering(edges: &[Vec<usize>], member: usize) -> f64 {
     let around = &edges[member];
     let shared = |other: &usize| edges[*other].iter().filter(|i| around.contains(i)).count();
@@ -121,7 +121,7 @@ fn clustering(edges: &[Vec<usize>], member: usize) -> f64 {
     around.iter().map(shared).sum::<usize>() as f64 / pairs.max(1) as f64
 }
 
-/// The mean distance from `start` to the others; infinite where one is not joined to it.
+/// Returns the mean distance from `start` to the other members, or infinity if one is unreachable.
 fn mean_path(edges: &[Vec<usize>], start: usize) -> f64 {
     let mut distances = vec![f64::INFINITY; edges.len()];
     distances[start] = 0.0;

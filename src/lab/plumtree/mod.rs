@@ -1,8 +1,10 @@
-//! `lab plumtree`: copies, control messages and hops of a broadcast, also while members crash.
+//! `lab plumtree`: measures the copies, control messages and hops of a broadcast, with and without
+//! crashes.
 //!
-//! Source: Plumtree (Leitão et al., 2007), section 4; the simulations of iroh-gossip 0.101.
-//! Out: figures and charts. Holds: links take 10 to 50 ms; RMR is copies for each delivery less
-//! one, LDH the hops of the last delivery. Elsewhere: the machine (`membership`).
+//! The reference figures come from section 4 of the paper (Leitão et al., 2007) and from the
+//! simulator of iroh-gossip 0.101. Links take 10 to 50 ms. RMR (relative message redundancy) is the
+//! number of copies per delivery minus one. LDH (last delivery hop) is the longest path to a
+//! delivery.
 
 mod network;
 
@@ -10,7 +12,7 @@ pub(crate) use self::network::{Network, Spread, WIDE};
 use super::{Bench, Chart, Experiment, Target, mean};
 use crate::machine::Span;
 
-/// In the order of their numbers.
+/// The experiments of `lab plumtree`, in order.
 pub(crate) static EXPERIMENTS: &[Experiment] = &[
     Experiment {
         number: 13,
@@ -29,13 +31,14 @@ pub(crate) static EXPERIMENTS: &[Experiment] = &[
     },
 ];
 
-/// Seconds that a group has to form.
+/// The time allowed for the mesh to form, in seconds.
 pub(crate) const FORMING: u64 = 5;
-/// Bytes of a broadcast.
+/// The size of a broadcast.
 pub(crate) const BYTES: usize = 8;
 const SECOND: Span = Span::from_ms(1_000);
 
-/// `count` broadcasts `apart`, by member 0 or each by another; control messages for each.
+/// Sends `count` broadcasts at intervals of `apart`, from member 0 or from random members. Returns
+/// the mean number of control messages per broadcast.
 fn series(network: &mut Network, count: u64, apart: Span, is_one_sender: bool) -> f64 {
     let before = network.traffic.control;
     for _ in 0..count {
@@ -138,7 +141,7 @@ fn churn(bench: &mut Bench<'_>) {
     bench.chart(chart);
 }
 
-/// Who sends in a round of iroh-gossip's scenarios.
+/// Who broadcasts in a round of iroh-gossip's scenarios.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Senders {
     One,
@@ -146,10 +149,10 @@ enum Senders {
     All,
 }
 
-/// Members, and for them RMR, LDH and milliseconds.
+/// A group size, and the RMR, LDH and latency in milliseconds measured for it.
 type Measured = (usize, [f64; 3]);
 
-/// What iroh-gossip's own simulator gives.
+/// The results of iroh-gossip's own simulator.
 const IROH: [(Senders, &str, &[Measured]); 3] = [
     (
         Senders::One,

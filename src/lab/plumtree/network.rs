@@ -1,8 +1,6 @@
-//! A world of tree overlays in which every broadcast is followed and every message counted.
+//! A simulation of tree overlays that traces every broadcast and counts every message.
 //!
-//! In: machines, broadcasts, crashes. Out: who got what, when and over how many hops.
-//! Holds: as with TCP, a member learns of a crash when it sends over a link to who crashed.
-//! Elsewhere: time and links (`world`).
+//! As with TCP, a member learns of a crash when it sends over its link to the crashed peer.
 
 use std::sync::Arc;
 
@@ -15,68 +13,68 @@ use crate::machine::{Span, Time};
 use crate::membership::plumtree::{Part, Plumtree};
 use crate::membership::{Overlay as _, OverlayInput, OverlayOutput, hyparview};
 
-/// The links of iroh-gossip's simulations.
+/// The link delays of iroh-gossip's simulations.
 pub(crate) const WIDE: Links = Links {
     delay: (Span::from_ms(10), Span::from_ms(50)),
     ..Links::LOCAL
 };
 
-/// How late a member learns that a link broke, at most.
+/// The maximum delay before a member learns that a link is broken.
 const SLICE: Span = Span::from_ms(20);
 
-/// See the module's head.
+/// A simulated group of tree overlays and its traffic statistics.
 pub(crate) struct Network {
-    /// Who is in it.
+    /// The members and their keys.
     pub(crate) group: Group,
-    /// The machines.
+    /// The simulation.
     pub(crate) world: World<Plumtree>,
-    /// What they did.
+    /// The statistics collected so far.
     pub(crate) traffic: Traffic,
 }
 
-/// What the members of a network did.
+/// Statistics about the messages of all members.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
-    /// Each broadcast, in the order in which they were made.
+    /// The progress of each broadcast, in the order in which they were sent.
     pub(crate) spreads: Vec<Spread>,
-    /// Scouts, offers, grafts and prunes.
+    /// The number of scouts, offers, grafts and prunes.
     pub(crate) control: u64,
-    /// Messages of the mesh.
+    /// The number of mesh messages.
     pub(crate) mesh: u64,
-    /// Faults that were reported.
+    /// The number of faults reported.
     pub(crate) faults: u64,
-    /// Suspicions that were reported.
+    /// The number of suspicions reported.
     pub(crate) suspicions: u64,
     has_crashed: Vec<bool>,
-    /// Who sent to a crashed member, and to which.
+    /// Members that sent to a crashed peer and have yet to be told, with that peer.
     broken: Vec<(usize, MemberId)>,
 }
 
-/// How one broadcast went.
+/// The progress of one broadcast.
 #[derive(Debug)]
 pub(crate) struct Spread {
-    /// Copies that were sent to members that live.
+    /// The number of copies sent to live members.
     pub(crate) copies: u64,
-    /// Deliveries.
+    /// The number of members that delivered it.
     pub(crate) delivered: u64,
-    /// Hops of the longest way to a delivery.
+    /// The most hops that any delivery took.
     pub(crate) hops_max: u8,
     /// The time until the last delivery.
     pub(crate) took: Span,
     began: Time,
-    /// For each member the hops of the first copy for it, and whether it has the broadcast.
+    /// For each member, the hop count of its first copy and whether it has the broadcast.
     members: Vec<(u8, bool)>,
 }
 
 impl Spread {
-    /// Relative message redundancy: copies beyond one for each delivery.
+    /// Returns the relative message redundancy: the number of copies per delivery minus one.
     pub(crate) fn redundancy(&self) -> f64 {
         self.copies as f64 / self.delivered as f64 - 1.0
     }
 }
 
 impl Network {
-    /// Members that were told nothing.
+    /// Creates a network whose members have not been started.
     pub(crate) fn new(group: Group, links: Links, make: impl Fn(usize) -> Plumtree) -> Self {
         let has_crashed = vec![false; group.directory().len()];
         let seed = group.setup(0, 0).seed.first_chunk().copied();
@@ -91,7 +89,8 @@ impl Network {
         }
     }
 
-    /// So many members on `hyparview` that joined at once, `cycles` seconds ago.
+    /// Creates a `hyparview` network in which all members join at once, and runs it for `cycles`
+    /// seconds.
     pub(crate) fn formed(members: usize, links: Links, seed: u64, cycles: u64) -> Self {
         let group = Group::new(members, Scheme::Simulated, seed);
         let mut network = Self::new(group.clone(), links, |i| {
@@ -102,13 +101,13 @@ impl Network {
         network
     }
 
-    /// Gives a member the list of all, whom it then takes for reached.
+    /// Starts a member by giving it the list. It assumes that all members are reachable.
     pub(crate) fn start(&mut self, member: usize) {
         let list = Arc::clone(self.group.directory());
         self.act(member, |machine, now, out| machine.share(now, list, out));
     }
 
-    /// Lets `act` at a member's machine now.
+    /// Calls `act` on a member's overlay and counts the resulting messages.
     pub(crate) fn act(
         &mut self,
         member: usize,
@@ -119,12 +118,13 @@ impl Network {
         self.traffic.count(&self.group, now, member, outputs);
     }
 
-    /// Gives a member an input now.
+    /// Passes an input to a member.
     pub(crate) fn tell(&mut self, member: usize, input: OverlayInput) {
         self.act(member, |machine, now, out| machine.handle(now, input, out));
     }
 
-    /// Has `sender` broadcast so many bytes, of which the last eight number the broadcast.
+    /// Makes `sender` broadcast a payload of `bytes` bytes. The last eight contain the broadcast's
+    /// index.
     pub(crate) fn broadcast(&mut self, sender: usize, bytes: usize) {
         let mut content = vec![0; bytes.saturating_sub(8)];
         content.extend((self.traffic.spreads.len() as u64).to_le_bytes());
@@ -141,7 +141,7 @@ impl Network {
         self.tell(sender, OverlayInput::Broadcast(Bytes::from(content)));
     }
 
-    /// Lets so much time pass.
+    /// Runs the simulation for `span`.
     pub(crate) fn run(&mut self, span: Span) {
         let end = self.world.now() + span;
         while self.world.now() < end {
@@ -158,13 +158,13 @@ impl Network {
         }
     }
 
-    /// The members that have not crashed.
+    /// Returns the members that have not crashed.
     pub(crate) fn living(&self) -> Vec<usize> {
         let members = self.traffic.has_crashed.iter().enumerate();
         members.filter(|(_, has)| !**has).map(|(i, _)| i).collect()
     }
 
-    /// A random member that lives.
+    /// Returns a random live member.
     pub(crate) fn anybody(&mut self) -> usize {
         let living = self.living();
         *living.choose(self.world.rng()).expect("somebody lives")
@@ -176,7 +176,7 @@ impl Network {
         self.traffic.has_crashed[member] = true;
     }
 
-    /// Crashes so many at random, but never member 0.
+    /// Crashes `count` random members other than member 0.
     pub(crate) fn crash_some(&mut self, count: usize) {
         let living = self.living();
         for member in living[1..].sample(self.world.rng(), count) {
@@ -184,20 +184,22 @@ impl Network {
         }
     }
 
-    /// How many of the living lack a broadcast, summed over those from the `first` on.
+    /// Returns the number of missing deliveries at live members, for the broadcasts from index
+    /// `first` onwards.
     pub(crate) fn missed(&self, first: usize) -> usize {
         let living = self.living();
         let missed = |spread: &Spread| living.iter().filter(|i| !spread.members[**i].1).count();
         self.traffic.spreads[first..].iter().map(missed).sum()
     }
 
-    /// The share of the living that have a broadcast in percent, the mean from the `first` on.
+    /// Returns the mean percentage of live members reached by the broadcasts from index `first`
+    /// onwards.
     pub(crate) fn reached_percent(&self, first: usize) -> f64 {
         let due = self.living().len() * (self.traffic.spreads.len() - first);
         100.0 * (1.0 - self.missed(first) as f64 / due as f64)
     }
 
-    /// Payloads that came to a member which had them.
+    /// Returns the number of duplicate payloads received.
     pub(crate) fn repeated(&self) -> u64 {
         let members = 0..self.traffic.has_crashed.len();
         members
@@ -205,20 +207,20 @@ impl Network {
             .sum()
     }
 
-    /// The members that an overlay reports as its neighbours or its view.
+    /// Returns the members that an overlay reports as its neighbours or view.
     pub(crate) fn neighbours(&self, member: usize) -> Vec<usize> {
         let ids = self.world.machine(member).report().neighbours;
         ids.iter().map(|id| place(&self.group, id)).collect()
     }
 
-    /// The whole sample of a member.
+    /// Returns a member's whole sample.
     pub(crate) fn sample(&mut self, member: usize) -> Vec<usize> {
         let mut ids = Vec::new();
         self.act(member, |machine, _, _| ids = machine.sample(usize::MAX));
         ids.iter().map(|id| place(&self.group, id)).collect()
     }
 
-    /// The counter or gauge of that name of a member.
+    /// Returns the value of a member's named counter or gauge.
     #[cfg(test)]
     pub(crate) fn number(&self, member: usize, name: &str) -> u64 {
         let report = self.world.machine(member).report();
@@ -259,7 +261,7 @@ impl Traffic {
             Part::Scout | Part::Tree => self.control += 1,
             Part::Mesh | Part::Datagram => self.mesh += 1,
             Part::Payload => {
-                // An envelope ends in its content and a signature.
+                // The content is the last field before the envelope's 64-byte signature.
                 let spread = &mut self.spreads[number(&frame[..frame.len() - 64])];
                 spread.copies += 1;
                 if spread.members[to] == (0, false) {

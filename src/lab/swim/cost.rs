@@ -1,7 +1,8 @@
-//! What `swim` costs to run: time and memory of this process, which no seed repeats.
+//! Experiments 8 to 10: the CPU time and memory that `swim` uses.
 //!
-//! Out: experiments 8 to 10. Holds: a world runs on one thread, and is timed by the processor
-//! time of that thread; single steps are timed by the clock, and their median is reported.
+//! These results depend on the machine, so a seed does not reproduce them. A simulation runs on one
+//! thread and is measured by that thread's CPU time. Single steps are measured by the wall clock,
+//! and their median is reported.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -16,7 +17,7 @@ use crate::machine::Time;
 use crate::membership::swim::Swim;
 use crate::membership::{Overlay, OverlayInput, OverlayOutput};
 
-/// Experiment 8.
+/// Experiment 8: the time and memory needed to form a large group.
 pub(super) fn forming(bench: &mut Bench<'_>) {
     let (n, seed, start) = (bench.members(16_384), bench.seed(0), processor_seconds());
     let group = Group::new(n, Scheme::Ed25519, seed);
@@ -24,7 +25,7 @@ pub(super) fn forming(bench: &mut Bench<'_>) {
     let (mut has_probed, mut is_answered) = (vec![None; n], vec![false; n]);
     world.run_until(after(2), |step| {
         let first = &mut has_probed[step.member];
-        // A period begins with a probe and two timers.
+        // The start of a period outputs one probe and two timers.
         if first.is_none() && step.outputs.len() == 3 {
             *first = sent(step.outputs).map(|(to, _)| to);
         }
@@ -37,7 +38,8 @@ pub(super) fn forming(bench: &mut Bench<'_>) {
     let what = "members whose first probe had no answer";
     bench.figure(what, unanswered, "", Target::AtMost(0.0));
 
-    // Memory is what members keep beside the list, so some crash until everybody knows.
+    // Members use memory only for what the list does not say, so crash some and wait until all
+    // others have noticed.
     drop(world);
     let group = Group::new(n, Scheme::Simulated, seed);
     let mut world = super::world(&group, Links::LOCAL, seed, &[]);
@@ -65,7 +67,7 @@ pub(super) fn forming(bench: &mut Bench<'_>) {
     bench.figure(what, peak_mib(), paper, Target::AtMost(4_096.0));
 }
 
-/// The first message of `outputs`.
+/// Returns the first message in `outputs`.
 fn sent(outputs: &[OverlayOutput]) -> Option<(MemberId, Bytes)> {
     outputs.iter().find_map(|output| {
         let OverlayOutput::Send { to, bytes } = output else {
@@ -75,11 +77,11 @@ fn sent(outputs: &[OverlayOutput]) -> Option<(MemberId, Bytes)> {
     })
 }
 
-/// Members that hand each other their messages at once, each step under a stopwatch.
+/// Members that exchange messages directly, so that each step can be timed.
 struct Stopwatch {
     group: Group,
     machines: Vec<Swim>,
-    /// The timer of a period.
+    /// The id of the period timer.
     timer: u64,
     now: Time,
     out: Vec<OverlayOutput>,
@@ -106,7 +108,7 @@ impl Stopwatch {
         }
     }
 
-    /// Nanoseconds of one step, and the message that it sends.
+    /// Runs one step, and returns its duration in nanoseconds and the first message that it sent.
     fn step(&mut self, member: usize, input: OverlayInput) -> (f64, Option<(MemberId, Bytes)>) {
         self.out.clear();
         let start = Instant::now();
@@ -114,7 +116,8 @@ impl Stopwatch {
         (start.elapsed().as_nanos() as f64, sent(&self.out))
     }
 
-    /// A probe of member 0: nanoseconds to begin the period, to answer, and to take the answer.
+    /// Makes member 0 probe, and returns the nanoseconds taken to start the period, to send the ack
+    /// and to process it.
     fn probe(&mut self) -> [f64; 3] {
         self.now = self.now + PERIOD;
         let (begin, ping) = self.step(0, OverlayInput::Timer(self.timer));
@@ -129,7 +132,8 @@ impl Stopwatch {
         ]
     }
 
-    /// Every other member changes its tags and tells member 0; gives the nanoseconds of that.
+    /// Makes every other member send member 0 a change of tags, and returns the nanoseconds taken
+    /// to process each.
     fn fill_queue(&mut self) -> Vec<f64> {
         let n = self.machines.len();
         let tell = |i: usize| {
@@ -142,7 +146,7 @@ impl Stopwatch {
     }
 }
 
-/// Experiment 9.
+/// Experiment 9: the CPU time of single steps.
 pub(super) fn steps(bench: &mut Bench<'_>) {
     let title = "One step of a member";
     let mut chart = Chart::new("swim-steps", title, "members", "nanoseconds").logarithmic();
@@ -151,7 +155,7 @@ pub(super) fn steps(bench: &mut Bench<'_>) {
         let mut watch = Stopwatch::new(n, Scheme::Simulated, bench.seed(0));
         let quiet: Vec<_> = (0..probes).map(|_| watch.probe()).collect();
         let mut news = watch.fill_queue();
-        // So few that the queue is still full at the end.
+        // Limit the probes so that the queue is still full at the end.
         let full: Vec<_> = (0..probes.min(n as u64)).map(|_| watch.probe()).collect();
         let median = |probes: &[[f64; 3]], step: usize| {
             quantile(&mut probes.iter().map(|p| p[step]).collect::<Vec<_>>(), 0.5)
@@ -191,7 +195,7 @@ pub(super) fn steps(bench: &mut Bench<'_>) {
     );
 }
 
-/// Experiment 10.
+/// Experiment 10: the speed of the simulation.
 pub(super) fn speed(bench: &mut Bench<'_>) {
     let (n, seed) = (bench.members(16_384), bench.seed(0));
     let rate = |scheme, has_news| 20.0 * n as f64 / seconds(n, 20, scheme, has_news, seed);
@@ -219,7 +223,7 @@ pub(super) fn speed(bench: &mut Bench<'_>) {
     bench.figure(what, seconds, "", Target::AtMost(60.0));
 }
 
-/// The processor time of so many periods.
+/// Returns the CPU time needed to simulate `periods` periods.
 fn seconds(n: usize, periods: u64, scheme: Scheme, has_news: bool, seed: u64) -> f64 {
     let mut world = world(&Group::new(n, scheme, seed), Links::LOCAL, seed, &[]);
     let start = processor_seconds();

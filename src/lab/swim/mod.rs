@@ -1,9 +1,9 @@
-//! The experiments with `swim`.
+//! `lab swim`: experiments with the `swim` overlay.
 //!
-//! Source: SWIM (Das, Gupta and Motivala, 2002), section 5; Lifeguard (Dadgar, Phillips and Currey,
-//! 2018); the Go library `backbone81/membership`, whose figures are of an i9-14900K.
-//! Elsewhere: the paper's own (`paper`), slow members and networks (`slow`), what it costs to run
-//! (`cost`), what they found (`docs/internals/swim.md`).
+//! The reference figures come from section 5 of the SWIM paper (Das, Gupta and Motivala, 2002),
+//! from Lifeguard (Dadgar, Phillips and Currey, 2018), and from the Go library
+//! `backbone81/membership`, which was measured on an i9-14900K. `docs/internals/swim.md` lists the
+//! results.
 
 mod cost;
 mod paper;
@@ -17,7 +17,7 @@ use crate::machine::{Span, Time};
 use crate::membership::swim::Swim;
 use crate::membership::{Notice, Overlay, OverlayOutput, Tags};
 
-/// What `lab swim` runs.
+/// The experiments of `lab swim`, in order.
 #[rustfmt::skip]
 pub(crate) static EXPERIMENTS: &[Experiment] = &[
     Experiment { number: 1, title: "messages of a member in a period", run: paper::load },
@@ -32,13 +32,13 @@ pub(crate) static EXPERIMENTS: &[Experiment] = &[
     Experiment { number: 10, title: "how fast worlds run", run: cost::speed },
 ];
 
-/// Names and values; of two with one name the later holds.
+/// Parameter names and values. If a name is repeated, the last value wins.
 type Parameters<'a> = &'a [(&'a str, u64)];
 
-/// The default period.
+/// The default protocol period.
 const PERIOD: Span = Span::from_ms(1_000);
 
-/// Leaves out Lifeguard's three parts, and our last call.
+/// Disables Lifeguard's three extensions and our last call.
 const PLAIN: Parameters<'_> = &[
     ("slowdown", 1),
     ("confirmations", 0),
@@ -46,8 +46,8 @@ const PLAIN: Parameters<'_> = &[
     ("last_call", 0),
 ];
 
-/// Leaves out all that the paper does not have. Its period is twice ours, which changes no figure
-/// that is counted in periods.
+/// Disables everything that is not in the SWIM paper. The paper's period is twice ours, which does
+/// not affect results that are measured in periods.
 const PAPER: Parameters<'_> = &[
     ("indirect", 1),
     ("link_probe", 0),
@@ -59,7 +59,7 @@ const PAPER: Parameters<'_> = &[
     ("last_call", 0),
 ];
 
-/// The machine of member `i` in one of its lives; it has no list yet.
+/// Creates the overlay of member `i`, without a list. `life` distinguishes restarts.
 fn machine(group: &Group, i: usize, life: u64, parameters: Parameters<'_>) -> Swim {
     let mut swim = Swim::new(&group.setup(i, life));
     for (name, value) in parameters {
@@ -68,7 +68,7 @@ fn machine(group: &Group, i: usize, life: u64, parameters: Parameters<'_>) -> Sw
     swim
 }
 
-/// A world in which everybody has the list of all.
+/// Creates a simulation in which every member has the full list.
 fn world(group: &Group, links: Links, seed: u64, parameters: Parameters<'_>) -> World<Swim> {
     let mut world = World::new(group, links, seed, |i| machine(group, i, seed, parameters));
     for i in 0..group.directory().len() {
@@ -78,7 +78,7 @@ fn world(group: &Group, links: Links, seed: u64, parameters: Parameters<'_>) -> 
     world
 }
 
-/// When so many periods are over.
+/// Returns the time at which this many periods have passed.
 fn after(periods: u64) -> Time {
     Time(periods * PERIOD.0)
 }
@@ -87,7 +87,7 @@ fn periods(span: Span) -> f64 {
     span.0 as f64 / PERIOD.0 as f64
 }
 
-/// Gives a member the tag `zone`.
+/// Returns a notice that sets the tag `zone`.
 fn tag(zone: &str) -> Notice {
     let tags = Tags::try_from(BTreeMap::from([("zone".to_owned(), zone.to_owned())]));
     Notice::Tags(tags.expect("the zones of experiments are short words"))
@@ -98,7 +98,7 @@ fn sends(outputs: &[OverlayOutput]) -> usize {
     outputs.iter().filter(is_send).count()
 }
 
-/// The members that `outputs` call dead.
+/// Iterates over the members that `outputs` declare dead.
 fn verdicts<'a>(group: &'a Group, outputs: &'a [OverlayOutput]) -> impl Iterator<Item = usize> {
     outputs.iter().filter_map(|output| {
         let OverlayOutput::Suspect(id) = output else {
@@ -108,7 +108,7 @@ fn verdicts<'a>(group: &'a Group, outputs: &'a [OverlayOutput]) -> impl Iterator
     })
 }
 
-/// A counter or a gauge of a member.
+/// Returns the value of a member's named counter or gauge.
 fn number(swim: &Swim, name: &str) -> u64 {
     let report = swim.report();
     let mut all = report.counters.iter().chain(&report.gauges);

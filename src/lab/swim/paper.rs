@@ -1,6 +1,5 @@
-//! The figures of the SWIM paper, at its sizes and far above them.
-//!
-//! Source: SWIM, figures 2 to 4. Out: experiments 1 to 5.
+//! Experiments 1 to 5, which reproduce figures 2 to 4 of the SWIM paper at its group sizes and at
+//! much larger ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::f64::consts::E;
@@ -13,7 +12,7 @@ use crate::machine::Time;
 use crate::membership::directory::Place;
 use crate::membership::{Overlay, OverlayInput, OverlayOutput};
 
-/// Experiment 1.
+/// Experiment 1: the message load per member.
 pub(super) fn load(bench: &mut Bench<'_>) {
     let title = "Load does not grow with the group";
     let mut chart = Chart::new("swim-load", title, "members", "messages a period").logarithmic();
@@ -37,7 +36,7 @@ pub(super) fn load(bench: &mut Bench<'_>) {
     bench.chart(chart);
 }
 
-/// What each member sent in each of 40 periods.
+/// Returns the number of messages that each member sent in each of 40 periods.
 fn sent_in_periods(n: usize, seed: u64, parameters: Parameters<'_>) -> Vec<f64> {
     let group = Group::new(n, Scheme::Simulated, seed);
     let mut world = world(&group, Links::LOCAL, seed, parameters);
@@ -51,7 +50,7 @@ fn sent_in_periods(n: usize, seed: u64, parameters: Parameters<'_>) -> Vec<f64> 
     sent
 }
 
-/// Experiment 2.
+/// Experiment 2: the time until a crash is first detected.
 pub(super) fn detection(bench: &mut Bench<'_>) {
     let (title, limit) = (
         "The period in which a crash is first detected",
@@ -70,10 +69,11 @@ pub(super) fn detection(bench: &mut Bench<'_>) {
             let all = sizes.len() as u64 * trials;
             bench.progress(done * trials + trials.min(times.len() as u64), all);
         }
-        // A probe fails a period after it was sent; the paper counts the period of sending.
+        // A probe fails one period after it was sent, but the paper counts the period of sending.
         let mut found: Vec<_> = times.iter().map(|time| time.floor()).collect();
         let target = match n < 1_000 {
-            true => Target::AtMost(limit * 1.02), // taking turns beats chance in a small group
+            // round-robin beats random choice in a small group
+            true => Target::AtMost(limit * 1.02),
             false => Target::near(limit, 2.0),
         };
         let what = format!(
@@ -93,10 +93,10 @@ pub(super) fn detection(bench: &mut Bench<'_>) {
     bench.chart(chart);
 }
 
-/// Crashes one member in a hundred; gives the periods until somebody accuses each.
+/// Crashes 1% of the members, and returns the number of periods until each is first accused.
 fn first_suspicions(group: &Group, seed: u64) -> Vec<f64> {
     let n = group.directory().len();
-    // What spreads afterwards changes nothing about the first to notice, and costs most.
+    // Disable gossip, which dominates the cost and does not affect the first detection.
     let quiet = [PAPER, &[("retransmit", 0)]].concat();
     let mut world = world(group, Links::LOCAL, seed, &quiet);
     let mut all: Vec<_> = (0..n).collect();
@@ -127,7 +127,7 @@ fn first_suspicions(group: &Group, seed: u64) -> Vec<f64> {
     times
 }
 
-/// Experiment 3.
+/// Experiment 3: the time for an update to reach all members.
 pub(super) fn infection(bench: &mut Bench<'_>) {
     let title = "News spreads in the logarithm of the group";
     let mut chart = Chart::new("swim-infection", title, "members", "periods").logarithmic();
@@ -156,7 +156,8 @@ pub(super) fn infection(bench: &mut Bench<'_>) {
     bench.chart(chart);
 }
 
-/// A member changes its tags; gives the periods until each other has them, which may be never.
+/// Changes one member's tags, and returns the number of periods until each other member learns of
+/// it (infinity if it never does).
 pub(super) fn receipts(group: &Group, seed: u64, parameters: Parameters<'_>) -> Vec<f64> {
     let (n, source) = (group.directory().len(), group.id(0));
     let mut world = world(group, Links::LOCAL, seed, parameters);
@@ -176,7 +177,7 @@ pub(super) fn receipts(group: &Group, seed: u64, parameters: Parameters<'_>) -> 
     times.split_off(1)
 }
 
-/// Experiment 4.
+/// Experiment 4: the duration of a suspicion.
 pub(super) fn suspicion(bench: &mut Bench<'_>) {
     let mut chart = Chart::new(
         "swim-suspicion",
@@ -192,7 +193,7 @@ pub(super) fn suspicion(bench: &mut Bench<'_>) {
         chart.point("ours", n as f64, lasted);
     }
     bench.chart(chart);
-    // Of four members, those who live are all the accusers there are.
+    // With four members, the number of live members fixes the number of accusers.
     let least = 10.0 * 5_f64.ln();
     let parameters = [("suspicion", 10), ("slowdown", 1), ("last_call", 0)];
     for accusers in 1..=3 {
@@ -204,7 +205,8 @@ pub(super) fn suspicion(bench: &mut Bench<'_>) {
     }
 }
 
-/// How many periods member 0 suspects the last member, where only the first `living` run.
+/// Returns for how many periods member 0 suspects the last member, if only the first `living`
+/// members are running.
 fn first_trial(n: usize, living: usize, seed: u64, parameters: Parameters<'_>) -> f64 {
     let group = Group::new(n, Scheme::Simulated, seed);
     let mut world = world(&group, Links::LOCAL, seed, parameters);
@@ -221,11 +223,11 @@ fn first_trial(n: usize, living: usize, seed: u64, parameters: Parameters<'_>) -
     lasted
 }
 
-/// Members that join in the paper's figure 4, and periods that it shows.
+/// The numbers of members and periods in figure 4 of the paper.
 const JOINERS: usize = 17;
 const JOIN_PERIODS: usize = 87;
 
-/// Experiment 5.
+/// Experiment 5: false failure detections under message loss.
 pub(super) fn loss(bench: &mut Bench<'_>) {
     let n = bench.members(JOINERS);
     let title = "Members join while a tenth of all messages is lost";
@@ -263,8 +265,9 @@ pub(super) fn loss(bench: &mut Bench<'_>) {
     bench.chart(chart);
 }
 
-/// One member joins in every second period, and links lose as much as datagrams do. Whom anybody
-/// calls dead is out for good, as in the paper. Gives the size of the group after each period.
+/// Adds one member every second period, with equal loss on links and datagrams, and returns the
+/// group size after each period. As in the paper, a member is removed permanently once anyone
+/// declares it dead.
 pub(super) fn joins(n: usize, seed: u64, parameters: Parameters<'_>, loss: f64) -> Vec<usize> {
     let group = Group::new(n, Scheme::Simulated, seed);
     let links = Links {

@@ -1,12 +1,12 @@
-//! Members that are slow, and a network that becomes so.
-//!
-//! Source: Lifeguard, its experiment with repeated anomalies. Out: experiments 6 and 7.
+//! Experiments 6 and 7: slow members, as in Lifeguard's experiment with repeated anomalies, and a
+//! network whose latency changes.
 
 use super::{PLAIN, Parameters, after, number, periods, sends, verdicts, world};
 use crate::lab::{Bench, Chart, Group, Links, Scheme, Target, quantile};
 use crate::machine::{Span, Time};
 
-/// What is compared: no part of Lifeguard, each alone, all three, and our last call besides.
+/// The configurations compared: plain SWIM, each Lifeguard extension alone, all three, and all
+/// three with our last call.
 #[rustfmt::skip]
 const VARIANTS: [(&str, Parameters<'_>); 6] = [
     ("SWIM", PLAIN),
@@ -16,22 +16,22 @@ const VARIANTS: [(&str, Parameters<'_>); 6] = [
     ("Lifeguard", &[("last_call", 0)]),
     ("our defaults", &[]),
 ];
-/// How long a slow member's messages wait at a time.
+/// The durations for which a slow member's messages are delayed.
 const STALLS_MS: [u64; 3] = [512, 8_192, 32_768];
-/// How long they flow between two stalls.
+/// The time between two stalls.
 const FLOW: Span = Span::from_ms(16);
 
-/// What happened in worlds with slow members.
+/// The totals over several simulations with slow members.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Tally {
-    /// Verdicts against healthy members.
+    /// How often a healthy member was declared dead.
     pub(super) wrong: u64,
-    /// Those of them that healthy members gave.
+    /// How many of those declarations came from healthy members.
     pub(super) wrong_of_healthy: u64,
     messages: u64,
 }
 
-/// Experiment 6.
+/// Experiment 6: false positives caused by slow members.
 pub(super) fn members(bench: &mut Bench<'_>) {
     let n = bench.members(128);
     let group = Group::new(n, Scheme::Simulated, bench.seed(0));
@@ -58,7 +58,7 @@ pub(super) fn members(bench: &mut Bench<'_>) {
     bench.chart(chart);
     let (plain, lifeguard, all) = (found[0], found[4], found[5]);
     for (name, tally) in [("Lifeguard has", lifeguard), ("our defaults have", all)] {
-        // None counts as one.
+        // Treat zero as one, to avoid dividing by it.
         let fewer = plain.wrong_of_healthy as f64 / tally.wrong_of_healthy.max(1) as f64;
         let what = format!("{name} so many times fewer of the healthy, at least");
         bench.figure(what, fewer, "50 to 100", Target::AtLeast(100.0));
@@ -79,8 +79,8 @@ pub(super) fn members(bench: &mut Bench<'_>) {
     bench.figure("our defaults: the same", all, "unchanged", most);
 }
 
-/// For 120 periods the messages of the first `slow` members wait, again and again, while their
-/// timers run.
+/// Runs for 120 periods while repeatedly stalling the messages of the first `slow` members. Their
+/// timers keep running.
 pub(super) fn stalls(
     group: &Group,
     seed: u64,
@@ -102,7 +102,7 @@ pub(super) fn stalls(
     }
 }
 
-/// The periods from a crash until anybody calls the member dead.
+/// Returns the number of periods from a crash until the first member declares it dead.
 fn first_verdict(group: &Group, seed: u64, parameters: Parameters<'_>) -> f64 {
     let mut world = world(group, Links::LOCAL, seed, parameters);
     world.crash(0);
@@ -117,7 +117,7 @@ fn first_verdict(group: &Group, seed: u64, parameters: Parameters<'_>) -> f64 {
     first
 }
 
-/// Experiment 7.
+/// Experiment 7: how the probe timeout adapts to the round-trip time.
 pub(super) fn network(bench: &mut Bench<'_>) {
     let n = bench.members(16);
     let group = Group::new(n, Scheme::Simulated, bench.seed(0));
