@@ -283,7 +283,7 @@ fn what_cannot_work_is_refused_with_what_can() {
     place.done(&words("init --names alice --dir l"));
     for (overlay, says) in [
         ("swam", "full-gossip"),
-        ("swim:perod_ms=1", "available: "),
+        ("swim:perod_ms=1", "known: period_ms"),
         ("swim:period_ms=0", "period_ms must be from"),
         ("swim:period_ms", "NAME=VALUE"),
         ("full-gossip:a=1", "it has no parameters"),

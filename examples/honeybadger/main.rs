@@ -32,7 +32,7 @@ fn main() {
         figures.sort_by(f64::total_cmp);
         figures[RUNS / 2]
     };
-    println!("payloads per processor-second, of all members together");
+    println!("payloads per CPU second, summed over all members");
     println!("batch   engine     bare   packed   engine/bare   engine/packed");
     for (at, batch) in BATCHES.into_iter().enumerate() {
         let [engine, bare, packed] = [0, 1, 2].map(|way| median(&|run| run[at][way]));
@@ -40,7 +40,7 @@ fn main() {
         println!("{batch:5} {engine:8.0} {bare:8.0} {packed:8.0} {to_bare:13.2} {to_packed:15.2}");
     }
     let ratio = median(&|run| run[1][0] / run[0][0]);
-    println!("engine, batches of 8000 to batches of 1000: {ratio:.2}");
+    println!("engine throughput with batches of 8000, relative to 1000: {ratio:.2}");
     println!("bare: payloads wait in the crate's queue; packed: one piece per member and batch");
 }
 

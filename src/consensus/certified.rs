@@ -185,7 +185,7 @@ impl Engine for Certified {
         Some(EngineProfile {
             needs: "fewer than a third of the committee faulty",
             gives: "each member keeps the block that it saw first, and the chain stops",
-            costs: "no step, no message",
+            costs: "no extra steps or messages",
         })
     }
 

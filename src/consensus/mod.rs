@@ -203,13 +203,13 @@ pub struct EngineSetup {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MakeError {
     /// The engine is built into the replica and can only order within the committee.
-    #[error("engine '{name}' is built into the replica and orders inside the committee only")]
+    #[error("engine '{name}' is built into the replica and can only be the committee engine")]
     BuiltIn {
         /// The engine's name.
         name: &'static str,
     },
     /// The participants are not sorted by id, or contain a duplicate.
-    #[error("participants are not in ascending order of ids, each once")]
+    #[error("participants must be sorted by id, without duplicates")]
     Participants,
     /// The setup does not meet a requirement of the engine.
     #[error("engine '{name}' needs {what}")]
@@ -220,7 +220,7 @@ pub enum MakeError {
         what: &'static str,
     },
     /// A journal record cannot be decoded.
-    #[error("record {index} of the engine's journal does not read back")]
+    #[error("cannot decode record {index} of the engine's journal")]
     Journal {
         /// The record's index in the journal.
         index: usize,
@@ -277,7 +277,7 @@ pub trait Engine: Send {
     /// Returns a message that names the invalid parameter and its allowed values.
     fn configure(&mut self, parameters: &[(&str, &str)]) -> Result<(), String> {
         match parameters.first() {
-            Some((name, _)) => Err(format!("it has no parameters, so leave '{name}' out")),
+            Some((name, _)) => Err(format!("it has no parameters, so remove '{name}'")),
             None => Ok(()),
         }
     }

@@ -92,13 +92,13 @@ pub enum EngineRegistryError {
         name: &'static str,
     },
     /// A plugin's name is empty or contains a character that is not allowed.
-    #[error("'{name}' is no name: use lower-case letters, digits and hyphens")]
+    #[error("'{name}' is not a valid engine name: use lower-case letters, digits and hyphens")]
     Name {
         /// The invalid name.
         name: &'static str,
     },
     /// No engine is registered under the requested name.
-    #[error("no engine is named '{name}'; there are: {known}")]
+    #[error("no engine is named '{name}'; available: {known}")]
     Unknown {
         /// The requested name.
         name: String,

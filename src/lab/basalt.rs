@@ -12,7 +12,7 @@ use crate::membership::brahms::pushes_for;
 /// The experiments of `lab basalt`.
 pub(crate) static EXPERIMENTS: &[Experiment] = &[Experiment {
     number: 18,
-    title: "BASALT and Brahms under a flood, and a world of 100,000",
+    title: "BASALT and Brahms under a flood, and BASALT with 100,000 members",
     run: flood,
 }];
 
@@ -33,7 +33,7 @@ fn flooded(members: usize) -> Attack<'static> {
 
 fn flood(bench: &mut Bench<'_>) {
     let n = bench.members(1_000);
-    let title = format!("{FAULTY_PERCENT} % of {n} members lie and send {FLOOD} times their share");
+    let title = format!("{FAULTY_PERCENT} % of {n} members are faulty and flood at {FLOOD}x");
     let mut chart = Chart::new("basalt-flood", &title, "round", "% faulty entries");
     let brahms = Attack {
         view: VIEW,
@@ -71,7 +71,7 @@ fn flood(bench: &mut Bench<'_>) {
             bench.progress(done * rounds + round, 6 * rounds);
         }
         let size = format!("{kind}, round {rounds}, n={n}");
-        let (what, none) = (format!("most isolated, {size}"), Target::AtMost(0.0));
+        let (what, none) = (format!("peak isolated, {size}"), Target::AtMost(0.0));
         bench.figure(what, isolated as f64, paper[0], none);
         let what = format!("% faulty in samples, {size}");
         bench.figure(what, siege.census().in_samples, paper[1], to);

@@ -51,7 +51,7 @@ impl<'a> OverlayChoice<'a> {
                 let names: Vec<_> = known.iter().map(|parameter| parameter.name).collect();
                 return Err(self.refusal(match names.is_empty() {
                     true => format!("it has no parameters, so remove {name:?}"),
-                    false => format!("unknown parameter {name:?}; available: {}", names.join(", ")),
+                    false => format!("unknown parameter {name:?}; known: {}", names.join(", ")),
                 }));
             };
             let range = &parameter.range;

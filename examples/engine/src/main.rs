@@ -19,7 +19,7 @@ use consortium::machine::{Span, Time, To};
 
 static PLUGIN: EnginePlugin = EnginePlugin {
     name: "echo",
-    about: "a block is final once a quorum of all members holds it",
+    about: "a block is final once a quorum of all members has it",
     roles: EngineRoles {
         gates_group: true,
         orders_committee: false,
@@ -172,7 +172,7 @@ impl Engine for Echo {
     fn profile(&self) -> Option<EngineProfile> {
         Some(EngineProfile {
             needs: "fewer than a third of all members faulty",
-            gives: "never two blocks at one height; it stops where neither has a quorum",
+            gives: "never two blocks at one height; the chain stops if neither has a quorum",
             costs: "one step, n² messages without signatures",
         })
     }

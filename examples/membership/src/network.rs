@@ -43,7 +43,7 @@ impl Network {
 
     pub(crate) fn propose(&mut self, name: &str, edits: &[Edit]) -> Result<()> {
         let (id, mut out) = (listed(name).id, Vec::new());
-        let list = self.running.get_mut(&id).ok_or("it does not run")?;
+        let list = self.running.get_mut(&id).ok_or("worker is down")?;
         list.propose(self.now, edits, &mut out)?;
         self.carry_out(id, out);
         Ok(())
@@ -58,7 +58,7 @@ impl Network {
             }
             self.tick()?;
         }
-        Err(format!("the list of height {height} is not agreed").into())
+        Err(format!("no list was agreed at height {height}").into())
     }
 
     pub(crate) fn tick(&mut self) -> Result<()> {

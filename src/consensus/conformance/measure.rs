@@ -55,9 +55,9 @@ pub fn measure(choice: &EngineChoice<'_>, trial: Trial) -> Result<Measured, Brok
         ..PLAIN
     };
     let measured = if loss_percent > LOSS_PERCENT_MAX {
-        Err(format!("the loss is 0 to {LOSS_PERCENT_MAX} percent"))
+        Err(format!("loss must be 0 to {LOSS_PERCENT_MAX} percent"))
     } else if !(1..=BLOCKS_MAX).contains(&trial.blocks) {
-        Err(format!("there are 1 to {BLOCKS_MAX} blocks"))
+        Err(format!("use 1 to {BLOCKS_MAX} blocks"))
     } else {
         means(subject.run(scenario)?, trial.blocks)
     };

@@ -45,11 +45,11 @@ impl Oracle {
     ) -> Result<(), String> {
         let (from, place) = (agreed.from, agreed.item.place);
         if from != last.place + 1 || place < from {
-            return Err(format!("emits {from} to {place} behind {}", last.place));
+            return Err(format!("emits {from} to {place} but was at {}", last.place));
         }
         let branch = self.scenario.branch_of(&agreed.item);
         let Some(branch) = branch.filter(|_| self.submitted.contains(&agreed.item.digest)) else {
-            return Err(format!("emits what nobody submitted at {place}"));
+            return Err(format!("emits an item that no host submitted at {place}"));
         };
         if place > TRUNK && *self.branch.get_or_insert(branch) != branch {
             return Err(format!(
@@ -68,7 +68,7 @@ impl Oracle {
             (EngineFaultKind::DeadView, _) => {
                 let place = self
                     .proved(&fault.evidence)
-                    .ok_or("a dead view without proof")?;
+                    .ok_or("reports a fork without proof")?;
                 let lowest = self.conflicts.entry(by).or_insert(place);
                 *lowest = place.min(*lowest);
                 Ok(())
@@ -80,7 +80,7 @@ impl Oracle {
     pub(super) fn memory(held_bytes: usize, participants: usize) -> Result<(), String> {
         let most = HELD_BYTES_MAX * participants.max(4);
         if held_bytes > most {
-            return Err(format!("holds {held_bytes} bytes, {most} are allowed"));
+            return Err(format!("uses {held_bytes} bytes; the limit is {most}"));
         }
         Ok(())
     }

@@ -306,12 +306,12 @@ fn the_suite_finds_each_flaw() {
         let broken = check(&plugin, 0).expect_err(what);
         assert!(broken.what.contains(what), "{broken}");
     };
-    finds(|it| flawed(it, Flaw::SaysThingsOnce), "stays at");
-    finds(|it| flawed(it, Flaw::NeverRests), "not quiet");
-    finds(|it| flawed(it, Flaw::Hoards), "holds");
-    finds(|it| flawed(it, Flaw::ForgetsItsMark), "behind");
+    finds(|it| flawed(it, Flaw::SaysThingsOnce), "stuck at");
+    finds(|it| flawed(it, Flaw::NeverRests), "still active");
+    finds(|it| flawed(it, Flaw::Hoards), "the limit is");
+    finds(|it| flawed(it, Flaw::ForgetsItsMark), "but was at");
     finds(|it| flawed(it, Flaw::BelievesAnything), "without proof");
     finds(|it| flawed(it, Flaw::Slanders), "blames a correct member");
     finds(|it| flawed(it, Flaw::AsksNobody), "of one branch");
-    finds(|it| flawed(it, Flaw::AltersPayloads), "nobody submitted");
+    finds(|it| flawed(it, Flaw::AltersPayloads), "no host submitted");
 }

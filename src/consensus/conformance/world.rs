@@ -57,7 +57,7 @@ pub(super) struct World<'a> {
 impl<'a> World<'a> {
     pub(super) fn new(subject: Subject<'a>, scenario: Scenario) -> Result<Self, String> {
         if !(1..=MEMBERS_MAX).contains(&subject.members) {
-            return Err(format!("there are 1 to {MEMBERS_MAX} members"));
+            return Err(format!("use 1 to {MEMBERS_MAX} members"));
         }
         let mut rng = ChaCha12Rng::seed_from_u64(subject.seed);
         let mut members: Vec<_> = (0..subject.members + 2)
@@ -93,16 +93,16 @@ impl<'a> World<'a> {
         while (self.now() < deadline || !self.agrees)
             && let Some((i, event)) = self.agenda.pop()
         {
-            steps.next().ok_or("runs for ever")?;
+            steps.next().ok_or("does not terminate")?;
             self.step(i, event)?;
         }
         let lags =
             |host: &&Host| host.is_correct && host.engine.is_some() && host.mark.place != place;
         match self.hosts.iter().find(lags) {
             _ if is_forked => Ok(()),
-            Some(host) => Err(format!("node {} stays at {}", host.member, host.mark.place)),
+            Some(host) => Err(format!("node {} stuck at {}", host.member, host.mark.place)),
             None if self.agenda.events.is_empty() => Ok(()),
-            None => Err("is not quiet when nothing is open".to_owned()),
+            None => Err("is still active after all items are agreed".to_owned()),
         }
     }
 

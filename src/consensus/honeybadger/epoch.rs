@@ -285,7 +285,7 @@ pub(super) struct Node(pub(super) Index);
 /// list or making it verify useless signatures.
 impl<'de> Deserialize<'de> for Node {
     fn deserialize<D: Deserializer<'de>>(_: D) -> Result<Self, D::Error> {
-        Err(serde::de::Error::custom("the chain lists the members"))
+        Err(serde::de::Error::custom("membership votes are disabled"))
     }
 }
 

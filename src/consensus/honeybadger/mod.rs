@@ -39,7 +39,7 @@ pub const CONTRIBUTION_BYTES_MAX: usize = 512 << 10;
 /// This engine's entry in the registry.
 pub static PLUGIN: EnginePlugin = EnginePlugin {
     name: "honeybadger",
-    about: "all members agree, whatever the network delays",
+    about: "asynchronous BFT consensus, which needs no bound on network delays",
     roles: EngineRoles {
         gates_group: true,
         orders_committee: true,
@@ -150,13 +150,13 @@ impl Engine for HoneyBadger {
             match *parameter {
                 ("encrypt", value @ ("true" | "false")) => encrypts = value == "true",
                 ("coin", value @ ("secret" | "public")) => is_coin_public = value == "public",
-                ("encrypt", _) => return Err("'encrypt' is true or false".into()),
-                ("coin", _) => return Err("'coin' is secret or public".into()),
-                (name, _) => return Err(format!("it has 'encrypt' and 'coin', but no '{name}'")),
+                ("encrypt", _) => return Err("'encrypt' must be true or false".into()),
+                ("coin", _) => return Err("'coin' must be secret or public".into()),
+                (name, _) => return Err(format!("unknown parameter '{name}'; use encrypt or coin")),
             }
         }
         if encrypts && is_coin_public {
-            return Err("'encrypt' needs keys that are secret, so leave 'coin=public' out".into());
+            return Err("'encrypt' requires secret keys, so remove 'coin=public'".into());
         }
         if let Some(sequence) = &mut self.sequence {
             sequence.group.encrypts = encrypts;
@@ -168,7 +168,7 @@ impl Engine for HoneyBadger {
     fn profile(&self) -> Option<EngineProfile> {
         Some(EngineProfile {
             needs: "fewer than a third of the members faulty; no bound on delays",
-            gives: "all correct members execute the same one",
+            gives: "at a fork, all correct members execute the same block",
             costs: "about 5n³ messages in 7 or more steps; for up to about 16 members",
         })
     }

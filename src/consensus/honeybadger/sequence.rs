@@ -418,7 +418,7 @@ impl Sequence {
         let mut epoch = Epoch::new(group, keys, slot, contribution);
         for (from, message) in saved.heard {
             let is_taken = epoch.hear(group, from, &message);
-            assert_eq!(is_taken, Ok(true), "what was taken in is taken in again");
+            assert_eq!(is_taken, Ok(true), "a journalled message is accepted again");
         }
         open.epoch = Some(epoch);
         true

@@ -28,7 +28,7 @@ use crate::machine::Time;
 /// This engine's entry in the registry.
 pub(super) static PLUGIN: EnginePlugin = EnginePlugin {
     name: "quorum-broadcast",
-    about: "a quorum of all members echoes a block, and a quorum signs that it saw that",
+    about: "Bracha's reliable broadcast: a quorum of members echoes a block, then a quorum signs",
     roles: EngineRoles {
         gates_group: true,
         orders_committee: false,
@@ -233,9 +233,9 @@ impl Engine for QuorumBroadcast {
 
     fn profile(&self) -> Option<EngineProfile> {
         Some(EngineProfile {
-            needs: "fewer than a third of all members faulty; nothing of time",
-            gives: "at most one of two blocks, and none where the echoes split",
-            costs: "2 steps, 2n(n-1) messages, a signature of each member",
+            needs: "fewer than a third of all members faulty; no bound on delays",
+            gives: "at a fork, at most one block is final, and none if the echoes split",
+            costs: "2 steps, 2n(n-1) messages, one signature per member",
         })
     }
 

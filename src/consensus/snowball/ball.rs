@@ -76,7 +76,7 @@ impl Parameters {
         let mut names = pairs.iter().map(|(name, _)| *name);
         if let Some(name) = names.find(|name| !["k", "alpha", "beta"].contains(name)) {
             return Err(format!(
-                "it has no parameter '{name}'; there are: k, alpha, beta"
+                "unknown parameter '{name}'; available: k, alpha, beta"
             ));
         }
         let read = |name: &str, range: RangeInclusive<usize>, default: usize| {
@@ -85,7 +85,7 @@ impl Parameters {
             };
             let (least, most) = (range.start(), range.end());
             let value = text.parse().ok().filter(|value| range.contains(value));
-            value.ok_or_else(|| format!("{name} is a number from {least} to {most}, not '{text}'"))
+            value.ok_or_else(|| format!("{name} must be from {least} to {most}, not '{text}'"))
         };
         let k = read("k", 1..=K_MAX, Self::DEFAULT.k)?;
         Ok(Self {

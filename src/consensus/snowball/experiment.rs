@@ -51,14 +51,14 @@ pub fn experiment(parameters: &[(&str, &str)], experiment: Experiment) -> Result
         let k = parameters.k;
         let least = (0..).take_while(|n| parameters.asks_all(*n)).count();
         return Err(format!(
-            "samples of {k} are drawn from {least} to {MEMBERS_MAX} members"
+            "sampling with k={k} requires from {least} to {MEMBERS_MAX} members"
         ));
     }
     if experiment.liars >= members {
-        return Err(format!("there are 0 to {} liars", members - 1));
+        return Err(format!("use 0 to {} liars", members - 1));
     }
     if experiment.split_percent > 100 {
-        return Err("the split is 0 to 100 percent".to_owned());
+        return Err("the split must be 0 to 100 percent".to_owned());
     }
     let mut rng = ChaCha12Rng::seed_from_u64(experiment.seed);
     let mut outcome = Outcome {

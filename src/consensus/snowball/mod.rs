@@ -28,7 +28,7 @@ use crate::machine::Time;
 /// This engine's entry in the registry.
 pub(super) static PLUGIN: EnginePlugin = EnginePlugin {
     name: "snowball",
-    about: "members ask samples of each other until a block wins; final but for a chance",
+    about: "members poll random samples until one block wins; finality is probabilistic",
     roles: EngineRoles {
         gates_group: true,
         orders_committee: false,
@@ -110,9 +110,9 @@ impl Engine for Snowball {
 
     fn profile(&self) -> Option<EngineProfile> {
         Some(EngineProfile {
-            needs: "at most a tenth of all members lying; timely answers where it samples",
-            gives: "the same one of two blocks at all correct members, but for a chance",
-            costs: "1 step, n(n-1) messages; from n = 1.5 k on, beta rounds of 2kn messages",
+            needs: "at most a tenth of all members Byzantine; timely responses when sampling",
+            gives: "at a fork, all correct members choose the same block with high probability",
+            costs: "1 step and n(n-1) messages; if n >= 1.5 k, beta rounds of 2kn messages",
         })
     }
 

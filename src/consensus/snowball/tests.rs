@@ -13,12 +13,12 @@ fn parameters(text: &str) -> Result<Parameters, String> {
 #[test]
 fn bad_parameters_are_refused_with_their_range() {
     for (text, told) in [
-        ("snowball:k=0", "k is a number from 1 to 256"),
+        ("snowball:k=0", "k must be from 1 to 256"),
         ("snowball:k=many", "not 'many'"),
-        ("snowball:alpha=10,k=20", "alpha is a number from 11 to 20"),
+        ("snowball:alpha=10,k=20", "alpha must be from 11 to 20"),
         ("snowball:alpha=41", "from 21 to 40"),
-        ("snowball:beta=65", "beta is a number from 1 to 64"),
-        ("snowball:gamma=1", "there are: k, alpha, beta"),
+        ("snowball:beta=65", "beta must be from 1 to 64"),
+        ("snowball:gamma=1", "available: k, alpha, beta"),
     ] {
         assert!(parameters(text).unwrap_err().contains(told), "{text}");
     }

@@ -20,17 +20,17 @@ use crate::membership::sampling::Ranker;
 pub(crate) static EXPERIMENTS: &[Experiment] = &[
     Experiment {
         number: 16,
-        title: "faulty members in views and samples, where they push to all alike",
+        title: "share of faulty members in views and samples under a balanced attack",
         run: balanced,
     },
     Experiment {
         number: 17,
-        title: "newcomers that faulty members try to isolate, with history and without",
+        title: "targeted attacks that try to isolate newcomers, with and without history",
         run: targeted,
     },
     Experiment {
         number: 19,
-        title: "the estimate of the group's size, and a world of 100,000",
+        title: "accuracy of the group size estimate, and Brahms with 100,000 members",
         run: estimate,
     },
 ];
@@ -57,7 +57,7 @@ fn curve(faulty_percent: usize) -> f64 {
 }
 
 fn balanced(bench: &mut Bench<'_>) {
-    let title = "Brahms: what faulty members gain by pushing and lying";
+    let title = "Brahms: faulty entries under a balanced attack";
     let mut chart = Chart::new(
         "brahms-balanced",
         title,
@@ -189,7 +189,7 @@ pub(crate) fn large(bench: &mut Bench<'_>, attack: &Attack<'_>, rounds: u64) {
     for (what, ours, to) in [
         ("isolated", census.isolated as f64, Target::AtMost(0.0)),
         (&faulty, census.in_views, Target::None),
-        ("member-rounds a second and core", speed, Target::None),
+        ("member-rounds per CPU second", speed, Target::None),
         ("peak memory in MiB", peak_mib(), Target::None),
     ] {
         bench.figure(format!("{what}, {size}"), ours, "", to);

@@ -72,7 +72,7 @@ fn crashes(bench: &mut Bench<'_>) {
         );
         let took = network.traffic.spreads[0].took.0 as f64 / 1e6;
         bench.figure(
-            format!("seconds that the first took, {size}"),
+            format!("seconds for the first broadcast, {size}"),
             took,
             "",
             Target::None,

@@ -63,11 +63,11 @@ fn redundancy(bench: &mut Bench<'_>) {
     let mut network = Network::formed(n, WIDE, bench.seed(0), FORMING);
     let (few, tenth) = (Target::AtMost(1.5 * n as f64), Span::from_ms(100));
     let kinds = [
-        ("the first of a sender", 1, SECOND, true, "", Target::None),
-        ("one a second", 3, SECOND, true, "29990", few),
-        ("ten a second", 20, tenth, true, "29990", few),
+        ("a sender's first one", 1, SECOND, true, "", Target::None),
+        ("one per second", 3, SECOND, true, "29990", few),
+        ("ten per second", 20, tenth, true, "29990", few),
         (
-            "each of a new sender",
+            "each from a new sender",
             3,
             tenth,
             false,
@@ -77,12 +77,12 @@ fn redundancy(bench: &mut Bench<'_>) {
     ];
     for (i, (kind, count, apart, is_one_sender, paper, to)) in (1..).zip(kinds) {
         let control = series(&mut network, count, apart, is_one_sender);
-        let what = format!("control messages of a broadcast, {kind}, n={n}");
+        let what = format!("control messages per broadcast, {kind}, n={n}");
         bench.figure(what, control, paper, to);
         bench.progress(i, 6);
     }
     let copies = mean_of(&network.traffic.spreads, |spread| spread.copies as f64);
-    let what = format!("copies of a payload, the mean of all those, n={n}");
+    let what = format!("mean copies of a payload in these broadcasts, n={n}");
     bench.figure(what, copies, "9999", Target::near(n as f64 - 1.0, 0.0));
 
     let first = network.traffic.spreads.len();
@@ -92,7 +92,7 @@ fn redundancy(bench: &mut Bench<'_>) {
     let what = format!("% reached after 30 % crashed, n={n}");
     let reached = network.reached_percent(first);
     bench.figure(what, reached, "100", Target::AtLeast(100.0));
-    let what = format!("payloads that came twice, in all of this, n={n}");
+    let what = format!("duplicate payloads in the whole experiment, n={n}");
     bench.figure(what, network.repeated() as f64, "", Target::AtMost(0.0));
 }
 
@@ -136,7 +136,7 @@ fn churn(bench: &mut Bench<'_>) {
             Target::None,
         );
     }
-    let what = format!("LDH of new senders over that of one, n={n}");
+    let what = format!("ratio of LDH with new senders to LDH with one sender, n={n}");
     bench.figure(what, means[1] / means[0], "about 2", Target::AtMost(1.2));
     bench.chart(chart);
 }
@@ -216,7 +216,7 @@ fn senders(bench: &mut Bench<'_>) {
             chart.point(&format!("iroh-gossip, {kind}"), *n as f64, *took);
         }
     }
-    let what = "deliveries that were missed, in all of this";
+    let what = "missed deliveries in the whole experiment";
     bench.figure(what, missed as f64, "iroh-gossip 0", Target::AtMost(0.0));
     bench.chart(chart);
 }

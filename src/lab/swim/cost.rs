@@ -32,10 +32,10 @@ pub(super) fn forming(bench: &mut Bench<'_>) {
         let peer = first.and_then(|target| step.machine.peer(&target));
         is_answered[step.member] |= peer.is_some_and(|peer| peer.round_trip.is_some());
     });
-    let what = format!("seconds until {n} members have real keys, the list, and have probed");
+    let what = format!("seconds for {n} members to create real keys, load the list and probe");
     bench.figure(what, processor_seconds() - start, "", Target::AtMost(10.0));
     let unanswered = is_answered.iter().filter(|is| !**is).count() as f64;
-    let what = "members whose first probe had no answer";
+    let what = "members whose first probe got no ack";
     bench.figure(what, unanswered, "", Target::AtMost(0.0));
 
     // Members use memory only for what the list does not say, so crash some and wait until all
@@ -53,7 +53,7 @@ pub(super) fn forming(bench: &mut Bench<'_>) {
         });
         bench.progress(world.now().0, after(80).0);
     }
-    let what = format!("periods until all of {n} call {crashed} crashed members dead");
+    let what = format!("periods until all {n} members declare {crashed} crashed members dead");
     bench.figure(
         what,
         super::periods(world.now() - Time(0)),
@@ -61,7 +61,7 @@ pub(super) fn forming(bench: &mut Bench<'_>) {
         Target::None,
     );
     let (what, paper) = (
-        "most MiB that this process held so far",
+        "peak memory of this process so far, in MiB",
         "backbone81: 396 at 1,024",
     );
     bench.figure(what, peak_mib(), paper, Target::AtMost(4_096.0));
@@ -148,7 +148,7 @@ impl Stopwatch {
 
 /// Experiment 9: the CPU time of single steps.
 pub(super) fn steps(bench: &mut Bench<'_>) {
-    let title = "One step of a member";
+    let title = "CPU time per step";
     let mut chart = Chart::new("swim-steps", title, "members", "nanoseconds").logarithmic();
     let (sizes, probes) = (bench.sizes(&[128, 1_024, 16_384]), bench.trials(5_000));
     for n in sizes.iter().copied() {
@@ -161,11 +161,11 @@ pub(super) fn steps(bench: &mut Bench<'_>) {
             quantile(&mut probes.iter().map(|p| p[step]).collect::<Vec<_>>(), 0.5)
         };
         for (name, nanoseconds, theirs) in [
-            ("begin a period", median(&quiet, 0), Some(77.0 + 94.0)),
-            ("answer a probe", median(&quiet, 1), Some(87.0)),
-            ("take an answer", median(&quiet, 2), Some(56.0)),
+            ("start a period", median(&quiet, 0), Some(77.0 + 94.0)),
+            ("ack a probe", median(&quiet, 1), Some(87.0)),
+            ("process an ack", median(&quiet, 2), Some(56.0)),
             (
-                "take news, answer",
+                "merge an update, ack",
                 quantile(&mut news, 0.5),
                 Some(87.0 + 157.0),
             ),
@@ -180,13 +180,13 @@ pub(super) fn steps(bench: &mut Bench<'_>) {
             }
         }
         let mut all: Vec<_> = full.into_iter().flatten().chain(news).collect();
-        let what = format!("microseconds of any step, 99th percentile, news of {n} queued");
+        let what = format!("microseconds per step, 99th percentile, {n} updates queued");
         let slowest = quantile(&mut all, 0.99) / 1e3;
         bench.figure(what, slowest, "", Target::AtMost(100.0));
     }
     bench.chart(chart);
     let mut real = Stopwatch::new(bench.members(1_024), Scheme::Ed25519, bench.seed(0));
-    let what = "ns to take news and answer, with a real signature";
+    let what = "ns to merge an update and ack, with a real signature";
     bench.figure(
         what,
         quantile(&mut real.fill_queue(), 0.5),
@@ -200,7 +200,7 @@ pub(super) fn speed(bench: &mut Bench<'_>) {
     let (n, seed) = (bench.members(16_384), bench.seed(0));
     let rate = |scheme, has_news| 20.0 * n as f64 / seconds(n, 20, scheme, has_news, seed);
     let quiet = rate(Scheme::Simulated, false);
-    let what = format!("member-periods a second, {n} members, simulated signatures");
+    let what = format!("member-periods per second, {n} members, simulated signatures");
     bench.figure(what, quiet, "backbone81: 1,100", Target::AtLeast(200_000.0));
     bench.figure(
         "the same, against the goal",
@@ -208,13 +208,13 @@ pub(super) fn speed(bench: &mut Bench<'_>) {
         "",
         Target::AtLeast(1e6),
     );
-    let what = "real signatures; a quiet group signs nothing";
+    let what = "real signatures; an idle group signs nothing";
     bench.figure(what, rate(Scheme::Ed25519, false), "", Target::None);
     bench.progress(1, 8);
-    let what = "simulated signatures, news in every fourth period";
+    let what = "simulated signatures, an update every fourth period";
     let least = Target::AtLeast(200_000.0);
     bench.figure(what, rate(Scheme::Simulated, true), "", least);
-    let what = "real signatures, news in every fourth period";
+    let what = "real signatures, an update every fourth period";
     bench.figure(what, rate(Scheme::Ed25519, true), "", Target::None);
     bench.progress(2, 8);
     let n = bench.members(100_000);

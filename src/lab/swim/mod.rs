@@ -20,16 +20,16 @@ use crate::membership::{Notice, Overlay, OverlayOutput, Tags};
 /// The experiments of `lab swim`, in order.
 #[rustfmt::skip]
 pub(crate) static EXPERIMENTS: &[Experiment] = &[
-    Experiment { number: 1, title: "messages of a member in a period", run: paper::load },
+    Experiment { number: 1, title: "messages per member and period", run: paper::load },
     Experiment { number: 2, title: "periods until a crash is detected", run: paper::detection },
-    Experiment { number: 3, title: "periods until news is everywhere", run: paper::infection },
+    Experiment { number: 3, title: "periods for an update to spread", run: paper::infection },
     Experiment { number: 4, title: "how long a suspicion lasts", run: paper::suspicion },
-    Experiment { number: 5, title: "17 members join while messages are lost", run: paper::loss },
-    Experiment { number: 6, title: "slow members, and Lifeguard's parts", run: slow::members },
-    Experiment { number: 7, title: "the timeout follows the network", run: slow::network },
-    Experiment { number: 8, title: "a large group forms", run: cost::forming },
-    Experiment { number: 9, title: "what one step of a member costs", run: cost::steps },
-    Experiment { number: 10, title: "how fast worlds run", run: cost::speed },
+    Experiment { number: 5, title: "joins under message loss", run: paper::loss },
+    Experiment { number: 6, title: "slow members and Lifeguard", run: slow::members },
+    Experiment { number: 7, title: "adaptive probe timeout", run: slow::network },
+    Experiment { number: 8, title: "forming a large group", run: cost::forming },
+    Experiment { number: 9, title: "CPU time per step", run: cost::steps },
+    Experiment { number: 10, title: "simulation speed", run: cost::speed },
 ];
 
 /// Parameter names and values. If a name is repeated, the last value wins.

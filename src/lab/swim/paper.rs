@@ -84,7 +84,7 @@ pub(super) fn detection(bench: &mut Bench<'_>) {
         chart.point("ours", n as f64, mean(&found));
         chart.point("paper: e / (e - 1)", n as f64, limit);
         let (worst, bound) = (quantile(&mut found, 1.0), 2.0 * n as f64 - 1.0);
-        bench.figure("the latest of them", worst, "2n - 1", Target::AtMost(bound));
+        bench.figure("slowest detection", worst, "2n - 1", Target::AtMost(bound));
         if done + 1 == sizes.len() as u64 {
             let what = "periods from the crash to the suspicion, mean";
             bench.figure(what, mean(&times), "", Target::None);
@@ -129,7 +129,7 @@ fn first_suspicions(group: &Group, seed: u64) -> Vec<f64> {
 
 /// Experiment 3: the time for an update to reach all members.
 pub(super) fn infection(bench: &mut Bench<'_>) {
-    let title = "News spreads in the logarithm of the group";
+    let title = "Updates spread in logarithmic time";
     let mut chart = Chart::new("swim-infection", title, "members", "periods").logarithmic();
     let sizes = bench.sizes(&[8, 16, 56, 512, 16_384, 100_000]);
     for (done, n) in (0..).zip(sizes.iter().copied()) {
@@ -144,9 +144,9 @@ pub(super) fn infection(bench: &mut Bench<'_>) {
             512 => ("backbone81: 6", "backbone81: 8"),
             _ => ("", ""),
         };
-        let what = format!("periods until half have the news, {n} members, runs: {trials}");
+        let what = format!("periods until half have the update, {n} members, runs: {trials}");
         bench.figure(what, median, of_median, Target::AtMost(median_most));
-        let what = "until the last of any run has it";
+        let what = "periods until all have it, in the slowest run";
         bench.figure(what, last, of_last, Target::AtMost(last_most));
         chart.point("half", n as f64, median);
         chart.point("the last", n as f64, last);
@@ -188,7 +188,7 @@ pub(super) fn suspicion(bench: &mut Bench<'_>) {
     for n in bench.sizes(&[8, 16, 32, 56]) {
         let lasted = first_trial(n, n - 1, bench.seed(0), PAPER);
         let exact = Target::near(3.0 * (n as f64).ln_1p(), 0.01);
-        let what = format!("periods from suspicion to verdict, {n} members");
+        let what = format!("periods from suspicion until declared dead, {n} members");
         bench.figure(what, lasted, "3 ln(n + 1)", exact);
         chart.point("ours", n as f64, lasted);
     }

@@ -35,7 +35,7 @@ pub(super) struct Tally {
 pub(super) fn members(bench: &mut Bench<'_>) {
     let n = bench.members(128);
     let group = Group::new(n, Scheme::Simulated, bench.seed(0));
-    let title = "Healthy members that are called dead";
+    let title = "Healthy members declared dead";
     let mut chart = Chart::new("swim-lifeguard", title, "slow members", "wrong verdicts");
     let mut found = Vec::new();
     for (done, (name, parameters)) in (1..).zip(VARIANTS) {
@@ -48,23 +48,23 @@ pub(super) fn members(bench: &mut Bench<'_>) {
             }
             chart.point(name, slow as f64, (tally.wrong - before) as f64);
         }
-        let what = format!("{name}: verdicts against the healthy, {n} members");
+        let what = format!("{name}: healthy members declared dead, {n} members");
         bench.figure(what, tally.wrong as f64, "", Target::None);
-        let what = "  those that healthy members gave";
+        let what = "  of which by other healthy members";
         bench.figure(what, tally.wrong_of_healthy as f64, "", Target::None);
         found.push(tally);
         bench.progress(done, VARIANTS.len() as u64 + 1);
     }
     bench.chart(chart);
     let (plain, lifeguard, all) = (found[0], found[4], found[5]);
-    for (name, tally) in [("Lifeguard has", lifeguard), ("our defaults have", all)] {
+    for (name, tally) in [("Lifeguard", lifeguard), ("our defaults", all)] {
         // Treat zero as one, to avoid dividing by it.
         let fewer = plain.wrong_of_healthy as f64 / tally.wrong_of_healthy.max(1) as f64;
-        let what = format!("{name} so many times fewer of the healthy, at least");
+        let what = format!("{name}: factor by which false positives at healthy members fall");
         bench.figure(what, fewer, "50 to 100", Target::AtLeast(100.0));
     }
     let more = 100.0 * all.messages as f64 / plain.messages as f64;
-    let what = "messages with our defaults, per cent of SWIM's";
+    let what = "messages with our defaults, as a percentage of SWIM's";
     bench.figure(what, more, "", Target::AtMost(110.0));
 
     let median = |parameters| {
@@ -73,7 +73,7 @@ pub(super) fn members(bench: &mut Bench<'_>) {
         quantile(&mut times, 0.5)
     };
     let (plain, all) = (median(PLAIN), median(&[]));
-    let what = "SWIM: periods from a crash to the first verdict, median";
+    let what = "SWIM: median periods from a crash until first declared dead";
     bench.figure(what, plain, "", Target::None);
     let most = Target::AtMost(plain * 1.05);
     bench.figure("our defaults: the same", all, "unchanged", most);
@@ -145,12 +145,12 @@ pub(super) fn network(bench: &mut Bench<'_>) {
         }
     }
     for (period, trip) in [(119, 1.0), (239, 50.0)] {
-        let what = format!("timeout in ms where round trips take {trip} ms");
+        let what = format!("timeout in ms with round trips of {trip} ms");
         let target = Target::near(trip * 1.1, 0.1);
         bench.figure(what, timeouts[period], "99th percentile + 10 %", target);
     }
     let suspicions = (0..n).map(|i| number(world.machine(i), "suspicions"));
-    let what = format!("suspicions among {n} members when they rise from 1 to 50 ms");
+    let what = format!("suspicions among {n} members when round trips rise from 1 to 50 ms");
     bench.figure(
         what,
         suspicions.sum::<u64>() as f64,
@@ -159,7 +159,7 @@ pub(super) fn network(bench: &mut Bench<'_>) {
     );
     let back = timeouts[240..].iter().position(|timeout| *timeout < 2.0);
     let back = back.map_or(f64::INFINITY, |probes| probes as f64 + 1.0);
-    let what = "probes until the timeout is back after they fall";
+    let what = "probes until the timeout recovers after round trips fall";
     bench.figure(what, back, "", Target::AtMost(200.0));
     bench.chart(chart);
 }
