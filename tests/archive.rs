@@ -392,7 +392,7 @@ fn where_a_cloud_gives_no_credentials_the_settings_are_named() {
         let output = program.wait_with_output().expect("it ends");
         let told = err(&output);
         assert_eq!(code(&output), 1, "{told}");
-        assert!(told.contains("there are no credentials"), "{told}");
+        assert!(told.contains("no credentials were found"), "{told}");
         assert!(told.contains(setting), "{told}");
     }
 }

@@ -106,7 +106,7 @@ fn members_change_their_address_and_the_rules() {
         "--dir",
         "ledger/member-0",
     ];
-    refused(&ledger, &bad, 2, "rotation_blocks is 0 or 8");
+    refused(&ledger, &bad, 2, "rotation_blocks must be 0 or 8");
     refused(
         &ledger,
         &["member", "parameters", "--dir", "ledger"],

@@ -35,13 +35,13 @@ pub enum BodyError {
     #[error("a genesis body is never proposed")]
     Genesis,
     /// A list or a field is empty, too long or malformed.
-    #[error("{field} is out of bounds")]
+    #[error("the field '{field}' has an invalid size")]
     Bounds {
         /// The name of the field.
         field: &'static str,
     },
     /// A seat, member or key appears twice.
-    #[error("{field} repeats an earlier one")]
+    #[error("the same {field} appears twice")]
     Repeated {
         /// The kind of item that is repeated.
         field: &'static str,

@@ -28,8 +28,8 @@ impl fmt::Display for Chance {
         let (bits, members) = (self.error_bits, self.members);
         write!(
             f,
-            "wrong with a chance of at most 2^-{bits} among {members} members, \
-             if the engine's assumptions hold"
+            "error probability at most 2^-{bits} among {members} members, if the engine's \
+             assumptions hold"
         )
     }
 }

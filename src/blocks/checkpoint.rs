@@ -12,7 +12,7 @@ use crate::crypto::{Check, Signature, Verified};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CheckpointError {
     /// Fewer than a quorum of seats signed.
-    #[error("{have} votes for a checkpoint, the view needs {need}")]
+    #[error("the checkpoint has {have} votes, but a quorum is {need}")]
     NoQuorum {
         /// The number of distinct signers.
         have: usize,
@@ -20,7 +20,7 @@ pub enum CheckpointError {
         need: usize,
     },
     /// The number of signatures differs from the number of signers.
-    #[error("{signers} signers with {votes} votes")]
+    #[error("the checkpoint lists {signers} signers but has {votes} votes")]
     Malformed {
         /// The number of seats in the signer bitmap.
         signers: usize,
@@ -34,7 +34,7 @@ pub enum CheckpointError {
         seat: Seat,
     },
     /// The reserved field for a threshold signature is set.
-    #[error("a checkpoint carries no compact signature")]
+    #[error("a checkpoint must not have a compact signature")]
     Compact,
 }
 
@@ -54,7 +54,7 @@ impl Checkpoint {
         let taken = votes.first()?.taken;
         assert!(
             votes.iter().all(|vote| vote.taken == taken),
-            "one checkpoint, one snapshot"
+            "all votes of a checkpoint are for the same snapshot"
         );
         (votes.len() == view.sizes().q).then(|| Self {
             height: taken.height,

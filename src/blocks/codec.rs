@@ -27,13 +27,13 @@ pub enum DecodeError {
         most: usize,
     },
     /// The input does not follow the format.
-    #[error("not in the format: {reason}")]
+    #[error("malformed encoding: {reason}")]
     Malformed {
         /// The decoder's error message.
         reason: String,
     },
     /// The input has trailing bytes, or is not the canonical encoding of its value.
-    #[error("not the canonical form of its value")]
+    #[error("the encoding is not canonical")]
     NotCanonical,
 }
 
@@ -42,7 +42,7 @@ pub enum DecodeError {
 /// No size limit is applied here. The code that builds a value must keep it within its limit.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let config = bincode::config::standard().with_fixed_int_encoding();
-    bincode::serde::encode_to_vec(value, config).expect("vocabulary types always encode")
+    bincode::serde::encode_to_vec(value, config).expect("our types can always be encoded")
 }
 
 /// Decodes a value from `bytes`, which must not be longer than `most`. The value may borrow from

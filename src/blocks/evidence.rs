@@ -82,13 +82,13 @@ pub enum EvidenceError {
     #[error("evidence: {0}")]
     Decode(#[from] DecodeError),
     /// The messages do not violate any rule.
-    #[error("nothing in it is against a rule")]
+    #[error("the messages do not violate any rule")]
     Innocent,
     /// The messages belong to another view or name a seat that the view does not have.
-    #[error("another view, or no seat of it")]
+    #[error("the messages belong to another view or to an unknown seat")]
     OtherView,
     /// A signature is invalid.
-    #[error("a signature does not hold")]
+    #[error("a signature is invalid")]
     BadSignature,
 }
 

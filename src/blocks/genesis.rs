@@ -241,19 +241,19 @@ pub enum GenesisError {
         reason: String,
     },
     /// This program does not support the document's version.
-    #[error("genesis document of format {got}, this program reads 1 to {GENESIS_VERSION}")]
+    #[error("genesis document has format {got}, but this program reads 1 to {GENESIS_VERSION}")]
     Version {
         /// The version in the document.
         got: u8,
     },
     /// A name is empty, is too long or contains control characters.
-    #[error("'{text}' is no name: 1 to {NAME_BYTES_MAX} bytes without control characters")]
+    #[error("'{text}' is not a name of 1 to {NAME_BYTES_MAX} bytes without control characters")]
     Name {
         /// The first 80 characters of the name.
         text: String,
     },
     /// A parameter is out of range.
-    #[error("parameter {field}: {why}")]
+    #[error("parameter {field}: must be {why}")]
     Parameter {
         /// The name of the parameter.
         field: &'static str,
@@ -264,13 +264,16 @@ pub enum GenesisError {
     #[error("parameter views: {0}")]
     Views(#[from] ViewRulesError),
     /// An address is too long or contains whitespace or control characters.
-    #[error("founder '{name}': its address is no text of at most {ADDRESS_BYTES_MAX} bytes")]
+    #[error(
+        "founder '{name}': its address must be at most {ADDRESS_BYTES_MAX} bytes without \
+         whitespace or control characters"
+    )]
     Address {
         /// The founder's name.
         name: String,
     },
     /// Two founders have the same address.
-    #[error("founder '{name}': its address {address} is another founder's, too")]
+    #[error("founder '{name}': its address {address} is already used by another founder")]
     AddressTwice {
         /// The name of the second founder.
         name: String,
@@ -285,7 +288,7 @@ pub enum GenesisError {
         name: String,
     },
     /// A proof of a founder's consensus key is invalid.
-    #[error("founder '{name}': the proofs of its consensus key do not hold")]
+    #[error("founder '{name}': the proofs of its consensus key are invalid")]
     BadProof {
         /// The founder's name.
         name: String,
@@ -549,7 +552,7 @@ impl Parameters {
             (
                 "clients",
                 self.clients.is_canonical(),
-                "at most 65536 keys, each once",
+                "at most 65536 keys, without duplicates",
             ),
         ];
         match rules.into_iter().find(|(_, is_good, _)| !is_good) {

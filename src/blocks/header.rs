@@ -72,10 +72,10 @@ pub enum LinkError {
         got: Height,
     },
     /// The header has a different chain ID or format version. The sender is faulty.
-    #[error("another chain or format version")]
+    #[error("the header has a different chain ID or format version")]
     OtherChain,
     /// The header has a different parent. The sender is faulty.
-    #[error("height {height} names parent {got}, the chain has {want}")]
+    #[error("block {height} has the parent {got}, but the previous block is {want}")]
     Parent {
         /// The height of the offered header.
         height: Height,
@@ -86,7 +86,7 @@ pub enum LinkError {
     },
     /// The view, timestamp, receipt log or a back link is inconsistent with the parent. The sender
     /// is faulty.
-    #[error("height {height} does not follow in {field}")]
+    #[error("the field '{field}' of block {height} is inconsistent with the previous block")]
     Step {
         /// The height of the offered header.
         height: Height,

@@ -128,16 +128,16 @@ pub enum ProofError {
     },
     /// The file differs from the canonical JSON for its content, for example because it was
     /// reformatted.
-    #[error("proof file: not the canonical form of its content")]
+    #[error("proof file: not in canonical form; it may have been edited or reformatted")]
     NotCanonical,
     /// The founders in the genesis document do not form a valid committee.
     #[error("genesis document: {0}")]
     View(#[from] ViewError),
     /// The header has a different chain ID or format version.
-    #[error("the proof is of another chain or format version")]
+    #[error("the proof belongs to another chain or format version")]
     OtherChain,
     /// The proof has too few or too many reconfiguration blocks for the header's view.
-    #[error("certified by view {view}, and its steps lead to view {shown}")]
+    #[error("the header is from view {view}, but the proof's view chain ends at view {shown}")]
     OtherView {
         /// The view of the header.
         view: ViewId,
@@ -148,7 +148,7 @@ pub enum ProofError {
     #[error(transparent)]
     ViewChain(#[from] ViewChainError),
     /// The certificate does not consist of PERSIST votes over this header.
-    #[error("the certificate is not of this header")]
+    #[error("the certificate does not match the header")]
     OtherHeader,
     /// The certificate is invalid.
     #[error("certificate: {0}")]
@@ -160,7 +160,7 @@ pub enum ProofError {
     #[error("the receipt is not in the certified log")]
     NotInLog,
     /// The receipt does not match the rest of the proof.
-    #[error("the receipt names another {field}")]
+    #[error("the receipt does not match the proof's {field}")]
     Mismatch {
         /// The name of the field that differs.
         field: &'static str,
@@ -169,7 +169,7 @@ pub enum ProofError {
     #[error("{0}")]
     Group(#[from] GroupError),
     /// The certified header has no state root.
-    #[error("the header holds no state root")]
+    #[error("the header has no state root")]
     NoState,
 }
 

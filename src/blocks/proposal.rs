@@ -36,10 +36,10 @@ pub const INLINE_BYTES_MAX: usize = 32 << 10;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposalError {
     /// The proposal has a different format version, chain ID or view.
-    #[error("another format version, chain or view")]
+    #[error("the proposal belongs to another format version, chain or view")]
     OtherChain,
     /// The proposal is for a different height.
-    #[error("a proposal for height {got}, not {want}")]
+    #[error("the proposal is for height {got}, not {want}")]
     OtherHeight {
         /// The height in the proposal.
         got: Height,
@@ -53,13 +53,13 @@ pub enum ProposalError {
         got: usize,
     },
     /// A batch appears twice.
-    #[error("batch {digest} stands twice")]
+    #[error("batch {digest} appears twice")]
     Repeated {
         /// The digest of the repeated batch.
         digest: Digest,
     },
     /// An inline batch is empty, or the inline batches together exceed [`INLINE_BYTES_MAX`].
-    #[error("inline batches of {bytes} bytes, or an empty one")]
+    #[error("the inline batches are too large ({bytes} bytes), or one of them is empty")]
     Inline {
         /// The total size of the inline batches.
         bytes: usize,
@@ -78,7 +78,7 @@ pub enum ProposalError {
     #[error("an inline batch: {0}")]
     Batch(#[from] GroupError),
     /// The control body is not allowed in this view or at this height.
-    #[error("a control body that has no place here")]
+    #[error("this control body is not allowed in this view or at this height")]
     Control,
     /// The checkpoint body is invalid.
     #[error("checkpoint: {0}")]
@@ -87,7 +87,7 @@ pub enum ProposalError {
     #[error("reconfiguration: {0}")]
     Reconfiguration(#[from] ReconfigurationError),
     /// The proposal is too far above the certificate that it carries.
-    #[error("ordered from {carried}, more than {most} heights below")]
+    #[error("the carried certificate for height {carried} is more than {most} heights old")]
     TooFarAhead {
         /// The height of the carried certificate.
         carried: Height,

@@ -146,7 +146,7 @@ pub enum ReceiptError {
         got: u8,
     },
     /// A frontier has the wrong number of nodes for its size.
-    #[error("a frontier of {size} leaves has {need} nodes, not {have}")]
+    #[error("a frontier of {size} leaves must have {need} nodes, not {have}")]
     Edge {
         /// The stated number of leaves.
         size: u64,
@@ -156,7 +156,7 @@ pub enum ReceiptError {
         need: usize,
     },
     /// The requested index or size is outside the tree.
-    #[error("{asked} is beyond a tree of {size} leaves")]
+    #[error("{asked} is out of range for a tree of {size} leaves")]
     Range {
         /// The requested index or size.
         asked: u64,
@@ -165,7 +165,7 @@ pub enum ReceiptError {
     },
     /// A required node is not stored locally, for example because the member started from a
     /// checkpoint and has not fetched it.
-    #[error("the node at level {level}, index {index} is not kept here")]
+    #[error("the node at level {level}, index {index} is not stored on this member")]
     Missing {
         /// The level of the node. Leaves are at level 0.
         level: u8,

@@ -60,7 +60,7 @@ impl NextKey {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReconfigurationError {
     /// The new view is not the successor of the current view.
-    #[error("view {got} follows, not view {want}")]
+    #[error("it starts view {got}, but the next view is {want}")]
     OtherView {
         /// The view that the block would start.
         got: ViewId,
@@ -68,13 +68,13 @@ pub enum ReconfigurationError {
         want: ViewId,
     },
     /// A seat is assigned to a member that is not in the block's member list.
-    #[error("member {member} has a seat and is not listed")]
+    #[error("member {member} has a seat but is not in the member list")]
     Unlisted {
         /// The unlisted member.
         member: MemberId,
     },
     /// There are fewer than n − f fresh keys.
-    #[error("{have} fresh keys, {need} are needed")]
+    #[error("it has {have} fresh keys, but {need} are needed")]
     TooFewFresh {
         /// The number of fresh keys.
         have: usize,
@@ -82,7 +82,7 @@ pub enum ReconfigurationError {
         need: usize,
     },
     /// Too many members of the ending committee carry over their keys.
-    #[error("{carried} members of the ending view carry keys over, at most {most} may")]
+    #[error("{carried} members of the ending view carry over their keys, but the limit is {most}")]
     TooManyCarried {
         /// The number of such members.
         carried: usize,

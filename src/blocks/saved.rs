@@ -12,12 +12,12 @@ const MARK: &[u8] = &[0xef, 0xbb, 0xbf];
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodingError {
     /// The file starts like UTF-16 but is not valid UTF-16.
-    #[error("it begins as UTF-16 and breaks off or goes on as something else; save it as UTF-8")]
+    #[error("the file starts like UTF-16 but is not valid UTF-16; save it as UTF-8")]
     BrokenUtf16,
     /// The file is not valid UTF-8.
     #[error(
-        "line {line} holds the byte {byte:#04x}, which is no UTF-8; the file has another encoding, \
-         such as Latin-1: save it as UTF-8"
+        "line {line} contains the byte {byte:#04x}, which is not valid UTF-8; the file has another \
+         encoding, such as Latin-1: save it as UTF-8"
     )]
     Other {
         /// The line of the first invalid byte, counted from 1.
@@ -96,7 +96,7 @@ pub fn lookalike(line: &str) -> Option<String> {
     line.chars().find_map(|sign| {
         let (_, plain) = LOOKALIKES.iter().find(|(signs, _)| signs.contains(sign))?;
         let code = u32::from(sign);
-        Some(format!("U+{code:04X} stands there for a plain {plain}"))
+        Some(format!("found U+{code:04X} instead of a plain {plain}"))
     })
 }
 

@@ -63,7 +63,7 @@ pub enum GroupError {
     #[error("group: {0}")]
     Decode(#[from] DecodeError),
     /// The group is empty or has more than [`GROUP_TRANSACTIONS_MAX`] transactions.
-    #[error("a group has 1 to {GROUP_TRANSACTIONS_MAX} transactions, not {count}")]
+    #[error("a group must have 1 to {GROUP_TRANSACTIONS_MAX} transactions, not {count}")]
     Count {
         /// The number of transactions.
         count: usize,
@@ -85,13 +85,13 @@ pub enum GroupError {
         most: usize,
     },
     /// Two transactions in the group have the same sequence number.
-    #[error("sequence {sequence} stands twice in the group")]
+    #[error("sequence {sequence} appears twice in the group")]
     Repeated {
         /// The repeated sequence number.
         sequence: u64,
     },
     /// The client's signature is invalid.
-    #[error("the client's signature does not hold")]
+    #[error("the client's signature is invalid")]
     BadSignature,
 }
 

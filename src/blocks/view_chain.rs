@@ -99,22 +99,22 @@ pub enum StepError {
     #[error("more than {STEPS_MAX} steps at once")]
     TooMany,
     /// The header has a different chain ID or format version.
-    #[error("its block is of another chain or format version")]
+    #[error("its block belongs to another chain or format version")]
     OtherChain,
     /// A step is missing or out of order.
-    #[error("its block is of view {got}, not of the view before")]
+    #[error("its reconfiguration block belongs to view {got}, not to the previous view")]
     OtherView {
         /// The view in the block's header.
         got: ViewId,
     },
     /// The header does not link to the block that started its view, or is not above that block.
-    #[error("its block does not name the block that opened the view before")]
+    #[error("its reconfiguration block does not link to the start of the previous view")]
     OtherOpening,
     /// The body does not match the body root in the header.
-    #[error("its body is not what its header binds")]
+    #[error("the body of its reconfiguration block does not match the header")]
     OtherBody,
     /// The certificate does not consist of PERSIST votes over this header.
-    #[error("its certificate is not of its header")]
+    #[error("the certificate of its reconfiguration block does not match the header")]
     OtherHeader,
     /// The certificate is not valid for the ending view.
     #[error("its certificate: {0}")]
@@ -126,7 +126,7 @@ pub enum StepError {
     #[error("its body: {0}")]
     Reconfiguration(#[from] ReconfigurationError),
     /// A proof of a fresh key is invalid.
-    #[error("its body: a key proof does not hold")]
+    #[error("its body: a key proof is invalid")]
     KeyProof,
 }
 
@@ -390,6 +390,6 @@ impl Group {
             };
             return Err(ViewChainError { view, why });
         }
-        unreachable!("a group that does not hold has a signature that does not")
+        unreachable!("a batch that fails verification contains an invalid signature")
     }
 }

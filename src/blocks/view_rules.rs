@@ -50,19 +50,19 @@ impl Default for ViewRules {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ViewRulesError {
     /// `rotation_blocks` is out of range.
-    #[error("rotation_blocks is 0 or {ROTATION_BLOCKS_MIN} to {VIEW_BLOCKS_MAX}, not {got}")]
+    #[error("rotation_blocks must be 0 or {ROTATION_BLOCKS_MIN} to {VIEW_BLOCKS_MAX}, not {got}")]
     Rotation {
         /// The rejected value.
         got: u32,
     },
     /// `assemble_blocks` is out of range.
-    #[error("assemble_blocks is 1 to {VIEW_BLOCKS_MAX}, not {got}")]
+    #[error("assemble_blocks must be 1 to {VIEW_BLOCKS_MAX}, not {got}")]
     Assemble {
         /// The rejected value.
         got: u32,
     },
     /// `everyone_below` is 0 or exceeds the maximum committee size.
-    #[error("everyone_below is 1 to {SEATS_MAX}, not {got}")]
+    #[error("everyone_below must be 1 to {SEATS_MAX}, not {got}")]
     Everyone {
         /// The rejected value.
         got: u32,

@@ -285,7 +285,7 @@ fn founders_who_share_an_address_found_no_ledger() {
     let refused = found(["a.example.org:7100", "a.example.org:7100"]).err();
     assert_eq!(
         refused.expect("refused").what,
-        "founder 'beta': its address a.example.org:7100 is another founder's, too"
+        "founder 'beta': its address a.example.org:7100 is already used by another founder"
     );
     assert!(found(["b.example.org:7100", "b.example.org:7101"]).is_ok());
 }

@@ -811,7 +811,7 @@ async fn a_view_that_nobody_shows_to_follow_is_not_believed() {
         (
             "of another chain",
             |world| world.views.steps[2].header.chain = Digest::ZERO,
-            "view 3: its block is of another chain",
+            "view 3: its block belongs to another chain",
         ),
     ];
     for (name, change, want) in cases {

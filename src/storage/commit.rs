@@ -92,7 +92,7 @@ impl<M: Medium> GroupCommit<M> {
         let (reader, pool, counts) = (log.reader(), log.pool(), log.counts());
         let spare = spawn("log-spare", move || prepare_spares(&pool, &wished))?;
         wish.try_send(())
-            .expect("the channel was just made for one wish");
+            .expect("the new channel has room for one wake-up");
         let writer = Writer { log, options, wish };
         let commit = spawn("log-commit", move || writer.run(&received))?;
         Ok(Self {
@@ -139,7 +139,7 @@ impl<M: Medium> GroupCommit<M> {
             Err(
                 TrySendError::Full(Job::Prune(..)) | TrySendError::Disconnected(Job::Prune(..)),
             ) => {
-                unreachable!("what comes back is what was sent")
+                unreachable!("a failed send returns the job that was sent")
             }
         }
     }

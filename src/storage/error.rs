@@ -12,7 +12,7 @@ use super::store::StoreId;
 pub enum LogError {
     /// An I/O operation failed. Unless it was a read, the log accepts no more writes until it is
     /// reopened.
-    #[error("log file {file}: {act}: {source}")]
+    #[error("log file {file}: cannot {act}: {source}")]
     Io {
         /// The name of the file.
         file: String,
@@ -57,7 +57,10 @@ pub enum LogError {
         expected: StoreId,
     },
     /// A file was written by a newer version of the program. The log was not modified.
-    #[error("log file {file:08}.log has format {found}; this program knows {known}")]
+    #[error(
+        "log file {file:08}.log has format {found}, but this program only reads up to {known}; use \
+         a newer version"
+    )]
     Newer {
         /// The number of the file.
         file: u64,
@@ -67,7 +70,7 @@ pub enum LogError {
         known: u32,
     },
     /// The record is larger than a log file. The log was not modified.
-    #[error("a record of {bytes} bytes does not fit into a log file, which holds {bytes_max}")]
+    #[error("a record of {bytes} bytes does not fit into a log file; the limit is {bytes_max}")]
     TooLarge {
         /// The size of the payload in bytes.
         bytes: usize,
@@ -94,7 +97,7 @@ pub enum LogError {
         position: Position,
     },
     /// The caller cancelled opening the log. The log was not modified.
-    #[error("ended before the log was read")]
+    #[error("cancelled while reading the log")]
     Ended,
     /// The commit thread has stopped.
     #[error("the log is closed")]

@@ -47,7 +47,7 @@ impl Follower {
             let Ok(file) = self.medium.open(&name) else {
                 continue;
             };
-            let bytes = file.size().map_err(failed(&name, "measure"))?;
+            let bytes = file.size().map_err(failed(&name, "get the size"))?;
             total += bytes;
             done += match number.cmp(&at.file) {
                 std::cmp::Ordering::Less => bytes,
@@ -99,7 +99,7 @@ impl Follower {
                     return Err(LogError::Damaged {
                         file: at.file,
                         offset: at.offset,
-                        what: "records are missing up to the end of this file",
+                        what: "records are missing at the end of this file",
                     });
                 }
                 (None, _) => return Ok(()),
@@ -117,7 +117,7 @@ impl Follower {
         let name = log_name(at.file);
         let header = read_header(&self.medium, at.file, Some(self.store))?;
         let file = self.medium.open(&name).map_err(failed(&name, "open"))?;
-        let there = file.size().map_err(failed(&name, "measure"))?;
+        let there = file.size().map_err(failed(&name, "get the size"))?;
         let size = u64::from(header.capacity);
         let salt = Salt::new(self.store, at.file);
         let head = u64::from(FRAME_HEADER_BYTES);
@@ -164,7 +164,7 @@ impl Follower {
     }
 
     fn numbers(&self) -> Result<Vec<u64>, LogError> {
-        let names = self.medium.names().map_err(failed("folder", "list"))?;
+        let names = self.medium.names().map_err(failed("directory", "list"))?;
         let mut numbers: Vec<u64> = names.iter().filter_map(|name| log_number(name)).collect();
         numbers.sort_unstable();
         Ok(numbers)

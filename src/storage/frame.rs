@@ -186,7 +186,7 @@ pub(super) fn encode(
     assert!(length < MARK_BIT, "a record is shorter than 2 GiB");
     assert!(
         durable <= offset,
-        "a frame is written behind what is durable"
+        "a frame is written at or after the durable mark"
     );
     let mut header = FrameHeader {
         length,
@@ -237,7 +237,7 @@ fn item<'a>(salt: Salt, data: &'a [u8], offset: u32) -> Item<'a> {
         return Item::Nothing;
     }
     let Some(header) = FrameHeader::decode(salt, offset, head) else {
-        return Item::Unreadable("not a record header of this place");
+        return Item::Unreadable("invalid record header");
     };
     let padded = (header.frame_bytes() - u64::from(FRAME_HEADER_BYTES)) as usize;
     if padded > body.len() {

@@ -358,10 +358,10 @@ impl<M: Medium> Log<M> {
         for number in files {
             let name = log_name(number);
             let file = self.medium.open(&name).map_err(failed(&name, "open"))?;
-            let bytes = file.size().map_err(failed(&name, "measure"))?;
+            let bytes = file.size().map_err(failed(&name, "get the size"))?;
             self.pool.recycle(&name, bytes)?;
         }
-        self.medium.sync_names().map_err(failed("folder", "sync"))
+        self.medium.sync_names().map_err(failed("directory", "sync"))
     }
 }
 

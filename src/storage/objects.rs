@@ -97,7 +97,7 @@ pub struct Listed {
 #[derive(Debug, thiserror::Error)]
 pub enum ObjectsError {
     /// The address of the archive is invalid.
-    #[error("'{address}' is no address of an archive: {what}")]
+    #[error("'{address}' is not a valid archive address: {what}")]
     Address {
         /// The address, with any secrets removed.
         address: String,
@@ -113,7 +113,7 @@ pub enum ObjectsError {
         source: std::io::Error,
     },
     /// The object does not exist.
-    #[error("{name} is not there")]
+    #[error("{name} does not exist")]
     Missing {
         /// The name of the object.
         name: String,
@@ -129,7 +129,7 @@ pub enum ObjectsError {
         most: u64,
     },
     /// The operation failed, but may succeed if it is retried later.
-    #[error("{act} {name}: {what}")]
+    #[error("cannot {act} {name}: {what}")]
     Failed {
         /// The operation that failed.
         act: &'static str,
@@ -139,7 +139,7 @@ pub enum ObjectsError {
         what: String,
     },
     /// The operation will keep failing until an operator changes the configuration or the store.
-    #[error("{act} {name}: {what}")]
+    #[error("cannot {act} {name}: {what}")]
     Refused {
         /// The operation that failed.
         act: &'static str,
@@ -201,7 +201,7 @@ impl Objects {
         }
         let is_folder = std::fs::metadata(path).map_err(failed)?.is_dir();
         if !is_folder {
-            let what = "it is a file and no folder";
+            let what = "not a directory";
             return Err(failed(std::io::Error::other(what)));
         }
         let store = LocalFileSystem::new_with_prefix(path);
@@ -355,7 +355,7 @@ impl Objects {
             return Err(ObjectsError::Failed {
                 act: "remove",
                 name: name.into(),
-                what: "it is still there".into(),
+                what: "it still exists after the deletion".into(),
             });
         }
         let Some((mut file, path)) = file.zip(path) else {
@@ -399,7 +399,7 @@ impl Objects {
         Err(ObjectsError::Failed {
             act: "write",
             name: name.into(),
-            what: format!("it was another one at each of {LOOKS_MAX} looks"),
+            what: format!("another writer changed it during each of {LOOKS_MAX} attempts"),
         })
     }
 
@@ -526,7 +526,7 @@ impl Objects {
                     next,
                 },
             }),
-            Err(_) => Err(failed(format!("no end after {} s", ACT_TIMEOUT.as_secs()))),
+            Err(_) => Err(failed(format!("timed out after {} s", ACT_TIMEOUT.as_secs()))),
         }
     }
 }

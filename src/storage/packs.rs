@@ -58,7 +58,7 @@ pub enum PackError {
         source: io::Error,
     },
     /// The caller cancelled the operation.
-    #[error("ended before it was done")]
+    #[error("cancelled before it finished")]
     Ended,
 }
 
@@ -98,8 +98,8 @@ impl<F> State<F> {
     /// Fails if an earlier sync failed.
     fn whole(&self) -> Result<(), PackError> {
         match self.is_broken {
-            true => Err(failed("packs", "go on")(io::Error::other(
-                "a sync failed before: what is durable is unknown",
+            true => Err(failed("packs", "continue")(io::Error::other(
+                "an earlier sync failed, so it is unknown which data is on disk",
             ))),
             false => Ok(()),
         }
@@ -130,7 +130,7 @@ impl Packs<Directory> {
     /// Also returns [`PackError::Ended`] if `go_on` returns `false`.
     pub fn open_while(dir: &Path, go_on: &dyn Fn() -> bool) -> Result<Self, PackError> {
         let made = Directory::create(dir);
-        let made = made.map_err(failed(&dir.display().to_string(), "make the folder"))?;
+        let made = made.map_err(failed(&dir.display().to_string(), "create the directory"))?;
         Self::open_on_while(made, go_on)
     }
 
@@ -249,7 +249,7 @@ impl<M: Medium> Packs<M> {
             synced.map_err(failed(&pack_name(*number), "sync"))?;
         }
         let synced = self.medium.sync_names();
-        synced.map_err(failed("folder", "sync"))?;
+        synced.map_err(failed("directory", "sync"))?;
         let mut state = self.state();
         for (number, end, _) in dirty {
             if state.packs.get(&number).is_some_and(|pack| pack.end == end) {
@@ -329,7 +329,7 @@ impl<M: Medium> Packs<M> {
             state.dirty.remove(number);
         }
         let synced = self.medium.sync_names();
-        synced.map_err(failed("folder", "sync"))?;
+        synced.map_err(failed("directory", "sync"))?;
         let after: u64 = state.packs.values().map(|pack| pack.end).sum();
         Ok(before.saturating_sub(after))
     }
@@ -402,7 +402,7 @@ impl<M: Medium> Packs<M> {
         self.sync_all_but(state.writing, state)?;
         let number = state.packs.last_key_value().map_or(1, |(last, _)| last + 1);
         let name = pack_name(number);
-        let file = self.medium.create(&name).map_err(failed(&name, "make"))?;
+        let file = self.medium.create(&name).map_err(failed(&name, "create"))?;
         file.write_at(0, &pack_head(number))
             .map_err(failed(&name, "write"))?;
         let pack = Pack {
@@ -441,7 +441,7 @@ impl<M: Medium> Packs<M> {
         }
         if !dirty.is_empty() {
             let synced = self.medium.sync_names();
-            synced.map_err(failed("folder", "sync"))?;
+            synced.map_err(failed("directory", "sync"))?;
         }
         state.dirty.retain(|number| Some(*number) == other);
         Ok(())
@@ -454,7 +454,7 @@ impl<M: Medium> Packs<M> {
 
 /// Builds the index from the record headers, without reading the segments.
 fn load<M: Medium>(medium: &M, go_on: &dyn Fn() -> bool) -> Result<State<M::File>, PackError> {
-    let names = medium.names().map_err(failed("folder", "list"))?;
+    let names = medium.names().map_err(failed("directory", "list"))?;
     let mut state = State {
         segments: BTreeMap::new(),
         doubtful: BTreeSet::new(),
@@ -516,7 +516,7 @@ fn settle<M: Medium>(medium: &M, state: &State<M::File>) -> Result<(), PackError
         synced.map_err(failed(&pack_name(number), "sync"))?;
     }
     let synced = medium.sync_names();
-    synced.map_err(failed("folder", "sync"))
+    synced.map_err(failed("directory", "sync"))
 }
 
 fn unsettled<F: MediumFile>(state: &State<F>) -> impl Iterator<Item = (u64, &F)> {
@@ -546,7 +546,7 @@ fn scan<F: MediumFile>(
     segments: &mut BTreeMap<Digest, Place>,
 ) -> Result<Option<u64>, PackError> {
     let name = pack_name(number);
-    let size = file.size().map_err(failed(&name, "measure"))?;
+    let size = file.size().map_err(failed(&name, "get the size"))?;
     let mut head = [0; HEAD_BYTES as usize];
     if size < HEAD_BYTES {
         return Ok(Some(HEAD_BYTES.min(size))); // A crash interrupted its creation.

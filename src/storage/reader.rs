@@ -123,7 +123,7 @@ impl<M: Medium> LogReader<M> {
             offset: position.offset,
             what,
         };
-        let size = file.size().map_err(failed(&name, "measure"))?;
+        let size = file.size().map_err(failed(&name, "get the size"))?;
         let start = u64::from(position.offset);
         if start >= size {
             return Err(LogError::NotWritten { position });
@@ -134,7 +134,7 @@ impl<M: Medium> LogReader<M> {
         let header = FrameHeader::decode(salt, position.offset, &head)
             .filter(|header| !header.is_mark)
             .filter(|header| start + header.frame_bytes() <= u64::from(FILE_BYTES_MAX))
-            .ok_or_else(|| damaged("not a record header of this place"))?;
+            .ok_or_else(|| damaged("invalid record header"))?;
         let mut payload = vec![0; header.length as usize];
         let body = start + u64::from(FRAME_HEADER_BYTES);
         read_padded(file, size, body, &mut payload).map_err(failed(&name, "read"))?;

@@ -90,7 +90,7 @@ impl Log<Directory> {
         visit: impl FnMut(Record<'_>),
     ) -> Result<(Self, Recovered), LogError> {
         let shown = dir.display().to_string();
-        let medium = Directory::create(dir).map_err(failed(&shown, "make the folder"))?;
+        let medium = Directory::create(dir).map_err(failed(&shown, "create the directory"))?;
         Self::open_from_on(reading, Arc::new(medium), (store, options), visit)
     }
 }
@@ -114,7 +114,7 @@ impl<M: Medium> Log<M> {
         mut visit: impl FnMut(Record<'_>),
     ) -> Result<(Self, Recovered), LogError> {
         let options = options.clamped();
-        let names = medium.names().map_err(failed("folder", "list"))?;
+        let names = medium.names().map_err(failed("directory", "list"))?;
         let mut records = 0;
         let mut count = |record: Record<'_>| {
             records += 1;
@@ -130,7 +130,7 @@ impl<M: Medium> Log<M> {
             None => (start(&*medium, &pool, (store, 1, 0), 0)?, None),
         };
         // A killed process may have left directory entries that are not yet durable.
-        medium.sync_names().map_err(failed("folder", "sync"))?;
+        medium.sync_names().map_err(failed("directory", "sync"))?;
         let end = Position {
             file: active.number,
             offset: active.end,
@@ -197,15 +197,15 @@ pub(super) fn read_header<M: Medium>(
     let name = log_name(file);
     let damaged = |offset, what| LogError::Damaged { file, offset, what };
     let open = medium.open(&name).map_err(failed(&name, "open"))?;
-    let size = open.size().map_err(failed(&name, "measure"))?;
+    let size = open.size().map_err(failed(&name, "get the size"))?;
     let mut bytes = [0; FILE_HEADER_BYTES as usize];
     if size < bytes.len() as u64 {
-        return Err(damaged(size as u32, "the file is cut short"));
+        return Err(damaged(size as u32, "the file is truncated"));
     }
     open.read_at(0, &mut bytes).map_err(failed(&name, "read"))?;
     let header = FileHeader::decode(&bytes)
         .filter(|header| header.file == file)
-        .ok_or_else(|| damaged(0, "not the header of this file"))?;
+        .ok_or_else(|| damaged(0, "invalid file header"))?;
     if let Some(expected) = store.filter(|store| *store != header.store) {
         return Err(LogError::Foreign {
             file,
@@ -228,7 +228,7 @@ pub(super) fn read_header<M: Medium>(
 fn size_of<M: Medium>(medium: &M, header: &FileHeader) -> Result<u64, LogError> {
     let name = log_name(header.file);
     let file = medium.open(&name).map_err(failed(&name, "open"))?;
-    file.size().map_err(failed(&name, "measure"))
+    file.size().map_err(failed(&name, "get the size"))
 }
 
 /// Returns whether the last file, whose actual size is `size`, may have lost records by truncation.
@@ -238,13 +238,13 @@ pub(super) fn is_cut(size: u64, header: &FileHeader, scan: &Scan) -> bool {
 }
 
 /// The error text for a file for which [`is_cut`] is true.
-pub(super) const CUT: &str = "the file is cut short, maybe within its records";
+pub(super) const CUT: &str = "the file is truncated and may have lost records";
 
 /// Reads a whole log file, restoring any trailing zeros that a copy omitted.
 pub(super) fn read_whole<M: Medium>(medium: &M, header: &FileHeader) -> Result<Vec<u8>, LogError> {
     let name = log_name(header.file);
     let file = medium.open(&name).map_err(failed(&name, "open"))?;
-    let size = file.size().map_err(failed(&name, "measure"))?;
+    let size = file.size().map_err(failed(&name, "get the size"))?;
     let mut data = vec![0; header.capacity as usize];
     read_padded(&file, size, 0, &mut data).map_err(failed(&name, "read"))?;
     Ok(data)
@@ -263,7 +263,7 @@ pub(super) fn lost_records(scan: &Scan, known_end: Option<u32>) -> Option<(u32, 
         // All records up to the known end were read, so any later flaw is harmless.
         (Some(end), _) if scan.end == end => None,
         (Some(_), Some(flaw)) => Some((flaw.offset, flaw.what)),
-        (Some(_), None) => Some((scan.end, "records are missing up to the end of this file")),
+        (Some(_), None) => Some((scan.end, "records are missing at the end of this file")),
         (
             None,
             Some(Flaw {
@@ -334,7 +334,7 @@ fn reopen<M: Medium>(
 ) -> Result<(Active<M::File>, Option<Position>), LogError> {
     let name = log_name(header.file);
     let file = medium.open(&name).map_err(failed(&name, "open"))?;
-    let size = file.size().map_err(failed(&name, "measure"))?;
+    let size = file.size().map_err(failed(&name, "get the size"))?;
     let mut data = vec![0; header.capacity as usize];
     read_padded(&file, size, 0, &mut data).map_err(failed(&name, "read"))?;
     if size < u64::from(header.capacity) {

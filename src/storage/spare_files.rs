@@ -186,7 +186,7 @@ impl<M: Medium> Pool<M> {
     fn no_longer_than(&self, bytes: u32, name: String) -> Result<Option<String>, LogError> {
         let medium = &self.shared.medium;
         let size = medium.open(&name).and_then(|file| file.size());
-        if size.map_err(failed(&name, "measure"))? > u64::from(bytes) {
+        if size.map_err(failed(&name, "get the size"))? > u64::from(bytes) {
             medium.remove(&name).map_err(failed(&name, "remove"))?;
             return Ok(None);
         }
@@ -266,7 +266,7 @@ pub(super) fn spare_number(name: &str) -> Option<u64> {
 /// rotation.
 fn is_blank<M: Medium>(medium: &M, name: &str, bytes: u32) -> Result<bool, LogError> {
     let file = medium.open(name).map_err(failed(name, "open"))?;
-    if file.size().map_err(failed(name, "measure"))? != u64::from(bytes) {
+    if file.size().map_err(failed(name, "get the size"))? != u64::from(bytes) {
         return Ok(false);
     }
     let mut head = [0; FILE_HEADER_BYTES as usize];

@@ -40,7 +40,7 @@ pub enum StoreError {
         dir: PathBuf,
     },
     /// The ID file is corrupt.
-    #[error("{path} is damaged: it does not hold a store id with its checksum")]
+    #[error("{path} is damaged: it does not contain a valid store id and checksum")]
     Damaged {
         /// The path of the ID file.
         path: PathBuf,
@@ -52,7 +52,7 @@ pub enum StoreError {
         path: PathBuf,
     },
     /// The directory was created by an incompatible version of the program.
-    #[error("{path} is of format '{found}', this program reads '{STORE_HEAD}'")]
+    #[error("{path} has the format '{found}', but this program reads '{STORE_HEAD}'")]
     OtherFormat {
         /// The path of the ID file.
         path: PathBuf,

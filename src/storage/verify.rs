@@ -66,7 +66,7 @@ pub(super) fn verify_on<M: Medium>(
     store: StoreId,
     visit: &mut dyn FnMut(Record<'_>),
 ) -> Result<Report, LogError> {
-    let mut names = medium.names().map_err(failed("folder", "list"))?;
+    let mut names = medium.names().map_err(failed("directory", "list"))?;
     names.sort_unstable();
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| log_number(name)).collect();
     numbers.sort_unstable();
@@ -154,7 +154,7 @@ impl Check<'_> {
                     self.problem(name.clone(), there, CUT.into(), false);
                 }
                 if known_end.is_some_and(|known| known > end) {
-                    let what = "records are missing up to the end of this file";
+                    let what = "records are missing at the end of this file";
                     self.problem(name, u64::from(end), what.into(), false);
                 }
                 return;
@@ -203,7 +203,7 @@ impl Check<'_> {
             head.iter().position(|byte| *byte != 0)
         };
         if let Some(offset) = flaw {
-            let what = "a spare file that is not zero";
+            let what = "a spare file contains non-zero bytes";
             let is_tail = offset < head.len();
             self.problem(name.into(), offset as u64, what.into(), is_tail);
         }

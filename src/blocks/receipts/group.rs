@@ -53,7 +53,7 @@ pub enum GroupProofError {
     #[error("its headers do not lead to the certified one")]
     Headers,
     /// The headers do not include a block with a transaction at the reported position.
-    #[error("no block {height} with a transaction {index} leads to the certified one")]
+    #[error("its headers include no block {height} with a transaction at index {index}")]
     Place {
         /// The reported height.
         height: Height,
@@ -61,7 +61,7 @@ pub enum GroupProofError {
         index: u32,
     },
     /// A reported result differs from the receipt log, or the path is wrong.
-    #[error("its results are not those of the certified log")]
+    #[error("its results do not match the certified receipt log")]
     NotInLog,
 }
 

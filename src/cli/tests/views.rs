@@ -105,7 +105,7 @@ async fn the_view_chain_of_a_member_is_walked_from_the_genesis_document() {
     assert!(
         report.faults[0]
             .what
-            .contains("view 1: its block is of another chain")
+            .contains("view 1: its block belongs to another chain")
     );
     served.node.shutdown().expect("a clean end");
 }

@@ -156,10 +156,10 @@ mod tests {
                 "prune = \"maybe\": string, not boolean; write it without quotes",
             ),
             ("prune = true\nname = alpha", "line 2, 'name = alpha': "),
-            ("name = “alpha”", "U+201C stands there for a plain \""),
+            ("name = “alpha”", "U+201C instead of a plain \""),
             (
                 "name =\u{a0}\"alpha\"",
-                "U+00A0 stands there for a plain space",
+                "U+00A0 instead of a plain space",
             ),
             ("name = \"a\"\n\nname = \"b\"", "line 3, 'name = \"b\"': "),
         ] {

@@ -262,7 +262,7 @@ fn a_block_with_another_state_root_is_found() {
     world.write_log(&story);
     let verdict = world.verify();
     assert_found(&verdict, "data/log/", 32, "another state root");
-    assert_found(&verdict, "data/log/", 33, "names parent");
+    assert_found(&verdict, "data/log/", 33, "has the parent");
     assert_eq!(verdict.height, Height(31));
     assert_eq!(verdict.state_digest, Digest::ZERO);
 }

@@ -28,7 +28,7 @@ pub(super) fn place(address: &str) -> Result<Place, String> {
     else {
         return Ok(Place::Folder(address.into()));
     };
-    let known = "a folder, file:///…, s3://…, gs://… and az://… are known";
+    let known = "use a directory, file:///…, s3://…, gs://… or az://…";
     if !SCHEMES.contains(&scheme.as_str()) {
         return Err(known.into());
     }
@@ -36,7 +36,7 @@ pub(super) fn place(address: &str) -> Result<Place, String> {
         return folder(rest).map(Place::Folder).ok_or(known.into());
     }
     let Some(rest) = rest.strip_prefix("//") else {
-        let what = format!("'//' is missing behind '{scheme}:'; a folder is './{address}'");
+        let what = format!("'//' is missing after '{scheme}:'; for a directory use './{address}'");
         return Err(what);
     };
     if without_secrets(address) != address {

@@ -36,7 +36,7 @@ impl<C: std::fmt::Debug + Send + Sync> CredentialProvider for Sought<C> {
             let what = match timeout(ANSWER_TIMEOUT, self.inner.get_credential()).await {
                 Ok(Ok(credential)) => return Ok(credential),
                 Ok(Err(error)) => told(&error),
-                Err(_) => format!("nothing answers in {} s", ANSWER_TIMEOUT.as_secs()),
+                Err(_) => format!("no response within {} s", ANSWER_TIMEOUT.as_secs()),
             };
             Err(Error::Generic {
                 store: "credentials",

@@ -164,8 +164,8 @@ impl Profile {
         match self.unread() {
             None => places,
             Some(kind) => format!(
-                "{places} (passed over: it has them by '{kind}', which is not read here; {} puts \
-                 them into the environment)",
+                "{places} (skipped because '{kind}' is not supported; {} puts its credentials into \
+                 the environment)",
                 self.export()
             ),
         }
@@ -192,7 +192,7 @@ impl Profile {
 
     fn refused(&self, kind: &str) -> Refusal {
         let what = format!(
-            "the profile {} has its credentials by '{kind}', which is not read here",
+            "the profile {} gets its credentials through '{kind}', which is not supported",
             self.places()
         );
         let next = format!(

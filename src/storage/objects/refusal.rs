@@ -36,17 +36,20 @@ pub(super) struct Refusal {
     pub(super) region: Option<String>,
 }
 
-const RIGHTS: &str = "the key needs the rights to list, read and write objects: \
-                      docs/operate/archive.md has them for each store";
-const KEY: &str = "check the key, that it has not run out, and this machine's clock";
+const RIGHTS: &str =
+    "the key needs permission to list, read and write objects; docs/operate/archive.md lists the \
+     permissions for each store";
+const KEY: &str = "check the key, its expiry date and this machine's clock";
 const REGION: &str = "AWS_REGION must be the region of the bucket";
-const COLD: &str = "it was moved to a class of storage that must be thawed first: restore it, and \
-                    leave archives out of such rules";
-const LOCKED: &str = "the store keeps it from being replaced, and the archive's tail must be: \
-                      docs/operate/archive.md says which locks go with archives";
-const LEASED: &str = "somebody holds a lease on it: end the lease";
-const PLAIN: &str = "the store must know conditional writes: docs/operate/archive.md";
-const BUSY: &str = "the store works on it: try again in a minute";
+const COLD: &str =
+    "the object was moved to cold storage; restore it, and exclude the archive from such lifecycle \
+     rules";
+const LOCKED: &str =
+    "the object is locked, but the archive's tail must be replaceable; docs/operate/archive.md \
+     lists the locks that work with archives";
+const LEASED: &str = "another client holds a lease on the object; end the lease";
+const PLAIN: &str = "the store must support conditional writes; see docs/operate/archive.md";
+const BUSY: &str = "the store is busy with another operation; try again in a minute";
 
 /// Known error codes, with their retry policy and advice.
 const KNOWN: [(&[&str], Again, &str); 11] = [
@@ -60,7 +63,7 @@ const KNOWN: [(&[&str], Again, &str); 11] = [
             "RequestTimeout",
         ],
         Now,
-        "check the way to the store: it was asked several times",
+        "several attempts failed; check the network connection to the store",
     ),
     (
         &["RequestTimeTooSkewed", "RequestExpired"],
@@ -83,7 +86,7 @@ const KNOWN: [(&[&str], Again, &str); 11] = [
     (
         &["ContainerNotFound", "NoSuchBucket"],
         Never,
-        "check the address, or make it: archive makes objects only",
+        "check the address, or create the bucket or container; archive only creates objects",
     ),
     (
         &[
@@ -137,8 +140,8 @@ impl Refusal {
 
     /// Creates the refusal for missing credentials. `places` lists the sources that were tried.
     pub(super) fn no_credentials(why: &str, places: &str) -> Self {
-        let what = format!("there are no credentials: {why}");
-        let next = format!("set one of these, which were looked for: {places}");
+        let what = format!("no credentials were found: {why}");
+        let next = format!("provide credentials in one of these ways: {places}");
         Self::lasting(what, next)
     }
 
@@ -167,7 +170,7 @@ impl Refusal {
             (None, StatusCode::NOT_MODIFIED) => return None,
             (None, status) if status.is_redirection() => match region {
                 Some(_) => (Never, REGION),
-                None => (Never, "check the endpoint: it sends elsewhere"),
+                None => (Never, "check the endpoint, which responded with a redirect"),
             },
             (None, _) => return None,
         };
@@ -183,7 +186,7 @@ impl Refusal {
         ];
         let parts: Vec<&str> = parts.into_iter().flatten().collect();
         let what = match parts.is_empty() {
-            true => format!("the store answers {status}"),
+            true => format!("the store responded with {status}"),
             false => parts.join(": "),
         };
         Some(Self {
@@ -200,7 +203,7 @@ impl Refusal {
             return Some(refusal.clone());
         }
         if let object_store::Error::InvalidPath { source } = error {
-            let next = "no object of an archive has such a name: remove it, or put it elsewhere";
+            let next = "this name does not belong in an archive; remove or move the object";
             return Some(Self::lasting(source.to_string(), next));
         }
         let denied = [
@@ -208,7 +211,7 @@ impl Refusal {
             io::ErrorKind::ReadOnlyFilesystem,
         ];
         let denied = cause::<io::Error>(error).filter(|error| denied.contains(&error.kind()));
-        denied.map(|_| Self::lasting(super::told(error), "check who owns the folder and its mode"))
+        denied.map(|_| Self::lasting(super::told(error), "check the directory's owner and mode"))
     }
 }
 

@@ -88,7 +88,7 @@ fn elsewhere(uri: &Uri, from: &str, to: &str) -> Uri {
             .replace(&format!(".{from}{AWS}"), &format!(".{to}{AWS}"));
         parts.authority = Some(moved.parse().unwrap_or(authority));
     }
-    Uri::from_parts(parts).expect("another host changes nothing else")
+    Uri::from_parts(parts).expect("replacing the host keeps the URI valid")
 }
 
 #[cfg(test)]

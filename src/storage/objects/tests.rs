@@ -171,12 +171,12 @@ fn a_folder_is_found_by_any_address_of_a_file() {
 #[test]
 fn an_address_that_is_none_is_refused_and_no_secret_is_told() {
     for (address, what) in [
-        ("ftp://somewhere", "are known"),
-        ("file://relative", "are known"),
-        ("s3:/bucket/x", "'//' is missing behind 's3:'"),
-        ("gs:bucket", "'//' is missing behind 'gs:'"),
+        ("ftp://somewhere", "or az://"),
+        ("file://relative", "or az://"),
+        ("s3:/bucket/x", "'//' is missing after 's3:'"),
+        ("gs:bucket", "'//' is missing after 'gs:'"),
         ("s3:///prefix", "the bucket is missing"),
-        ("https://user:word@host/archive?sig=secret", "are known"),
+        ("https://user:word@host/archive?sig=secret", "or az://"),
         ("az://box:word@account/archive", "from the environment"),
         ("az://box/archive?sig=secret", "from the environment"),
         ("s3://key:wo/word@bucket/archive", "from the environment"),
@@ -191,7 +191,7 @@ fn an_address_that_is_none_is_refused_and_no_secret_is_told() {
     let address = file.path().to_str().expect("text");
     for access in [Access::Read, Access::Write] {
         let told = Objects::open(address, access).err().expect("a file");
-        assert!(told.to_string().ends_with("it is a file and no folder"));
+        assert!(told.to_string().ends_with("not a directory"));
     }
     let missing = Objects::open("/nowhere/at/all", Access::Read).err();
     assert!(matches!(missing, Some(ObjectsError::Folder { .. })));

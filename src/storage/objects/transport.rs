@@ -196,7 +196,7 @@ impl Service {
 
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         if !self.is_plain_allowed && request.uri().scheme_str() == Some("http") {
-            let what = "it is reached without TLS only where the environment says so";
+            let what = "connections without TLS are not allowed by default";
             return Err(refused(Refusal::lasting(
                 what,
                 format!("set {}=true, or give an https:// endpoint", self.permission),
@@ -260,17 +260,17 @@ impl Service {
             return HttpError::new(kind, error);
         };
         let trusted = match &self.trusted {
-            Some(file) => format!("trusted is who signed for {}", file.display()),
-            None => "this machine has no list of whom to trust".into(),
+            Some(file) => format!("the trusted root certificates are in {}", file.display()),
+            None => "no trusted root certificates were found on this machine".into(),
         };
         // An immediate retry would not fix a TLS error.
         let next = match matches!(tls, rustls::Error::InvalidCertificate(_)) {
             true => format!(
-                "the store's certificate must be valid today and bear the name in the endpoint; \
-                 {trusted}, and {ROOTS_VARIABLE} names another file"
+                "the store's certificate must be valid today and match the endpoint's host name; \
+                 {trusted}; set {ROOTS_VARIABLE} to use another file"
             ),
             false => format!(
-                "the endpoint must speak TLS 1.3; {}=true permits one that is http://",
+                "the endpoint must support TLS 1.3; to use an http:// endpoint, set {}=true",
                 self.permission
             ),
         };

@@ -244,12 +244,12 @@ impl Tables for Checked {
     }
 
     fn size_on_disk(&self) -> Result<u64, TableError> {
-        bytes_below(&self.dir).map_err(super::failed(self.engine().id(), "measure"))
+        bytes_below(&self.dir).map_err(super::failed(self.engine().id(), "get the size"))
     }
 
     fn room(&self, removed: u64) -> Result<u64, TableError> {
         let engine = self.engine();
-        let free = free_below(&self.dir).map_err(super::failed(engine.id(), "ask for room"))?;
+        let free = free_below(&self.dir).map_err(super::failed(engine.id(), "get free space"))?;
         let again = if engine.fills_gaps() { removed } else { 0 };
         Ok(free.saturating_add(again))
     }

@@ -53,7 +53,7 @@ pub fn remove_tables(dir: &Path) -> io::Result<usize> {
     if noted(dir)?.is_none() {
         // Mark the tables first, because an engine might accept partly deleted files after a power
         // loss. Continue if that fails, because a full disk needs the space.
-        note(dir, "they were being removed").ok();
+        note(dir, "the removal of the tables was interrupted").ok();
     }
     for entry in fs::read_dir(dir)? {
         let entry = entry?;

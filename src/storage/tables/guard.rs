@@ -32,7 +32,7 @@ pub(super) fn guarded<T>(
     ended.unwrap_or_else(|panic| {
         Err(TableError::Damaged {
             place: place(),
-            what: format!("its engine gives up: {}", words(&*panic)),
+            what: format!("the storage engine panicked: {}", words(&*panic)),
         })
     })
 }
@@ -43,7 +43,7 @@ pub(super) fn hush() {
         let tell = panic::take_hook();
         panic::set_hook(Box::new(
             move |panic: &PanicHookInfo<'_>| match is_of_engine() {
-                true => tracing::debug!(%panic, "an engine of tables gives up"),
+                true => tracing::debug!(%panic, "the storage engine panicked"),
                 false => tell(panic),
             },
         ));
@@ -62,5 +62,5 @@ fn is_of_engine() -> bool {
 fn words(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-    text.unwrap_or("without a word")
+    text.unwrap_or("no message")
 }

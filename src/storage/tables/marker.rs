@@ -23,7 +23,7 @@ pub(super) fn check(
     (engine, version): (&'static str, u32),
     tables: &[String],
 ) -> Result<Vec<String>, TableError> {
-    fs::create_dir_all(dir).map_err(failed(engine, "make the folder"))?;
+    fs::create_dir_all(dir).map_err(failed(engine, "create the directory"))?;
     let path = dir.join(MARKER_FILE);
     let (known, made_by) = match fs::read(&path) {
         Ok(text) => {

@@ -209,7 +209,7 @@ pub struct TableOptions {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum TableError {
     /// The requested engine is not part of this build.
-    #[error("no table engine '{asked}' in this program; there are: {known}")]
+    #[error("this program has no table engine '{asked}'; the available engines are: {known}")]
     NoEngine {
         /// The name of the requested engine.
         asked: String,
@@ -217,7 +217,7 @@ pub enum TableError {
         known: String,
     },
     /// The directory was created by a different engine. It was not modified.
-    #[error("tables in {dir} were made by engine '{found}', not by '{asked}'")]
+    #[error("the tables in {dir} were created by engine '{found}', not by '{asked}'")]
     OtherEngine {
         /// The directory of the tables.
         dir: String,
@@ -228,7 +228,8 @@ pub enum TableError {
     },
     /// The directory was written by a newer version of the program. It was not modified.
     #[error(
-        "tables in {dir} by engine '{engine}' have format {found}; '{engine}' here knows {known}"
+        "the '{engine}' tables in {dir} have format {found}, but this program's '{engine}' only \
+         reads up to {known}; use a newer version"
     )]
     Newer {
         /// The directory of the tables.
@@ -247,7 +248,7 @@ pub enum TableError {
         table: String,
     },
     /// A key or value is too long, or there are too many tables. Nothing was changed.
-    #[error("a {what} of {bytes} is more than {bytes_max}")]
+    #[error("the {what} is too large: {bytes} exceeds the limit of {bytes_max}")]
     TooLarge {
         /// The quantity that exceeds its limit: a key, a value or the number of tables.
         what: &'static str,
@@ -265,7 +266,7 @@ pub enum TableError {
         what: String,
     },
     /// An I/O operation or the engine failed.
-    #[error("tables ({engine}): {act}: {what}")]
+    #[error("tables ({engine}): cannot {act}: {what}")]
     Engine {
         /// The name of the engine.
         engine: &'static str,
@@ -313,7 +314,7 @@ pub fn open_tables(
     let names = marker::check(dir, (id, version), &options.tables)?;
     guard::hush();
     let is_proved = prove_closed(dir, id)?;
-    seal::break_open(dir).map_err(failed(id, "break the seal"))?;
+    seal::break_open(dir).map_err(failed(id, "remove the seal"))?;
     // An engine may panic on a corrupt file. Report that as damage, so that the tables are rebuilt.
     let place = || dir.display().to_string();
     let store = guard::guarded(place, || {
@@ -340,7 +341,7 @@ fn prove_closed(dir: &Path, id: &'static str) -> Result<bool, TableError> {
     if let Some(what) = damage::noted(dir).map_err(failed(id, "look for damage"))? {
         return Err(damaged(what));
     }
-    if bytes_below(dir).map_err(failed(id, "measure"))? > PROVED_BYTES_MAX {
+    if bytes_below(dir).map_err(failed(id, "get the size"))? > PROVED_BYTES_MAX {
         return Ok(true);
     }
     match seal::changed(dir).map_err(failed(id, "compare the seal"))? {

@@ -84,14 +84,14 @@ impl Redb {
             .create(&path)
             .map_err(|error| not_opened(&path, error))?;
         let engine = Self::with_table(database)?;
-        sync_dir(dir).map_err(failed(ENGINE, "sync the folder"))?;
+        sync_dir(dir).map_err(failed(ENGINE, "sync the directory"))?;
         Ok(engine)
     }
 
     /// Opens the database on a custom backend instead of a file.
     #[cfg_attr(
         not(test),
-        expect(dead_code, reason = "only tests bring a disk that crashes")
+        expect(dead_code, reason = "only tests use a custom backend")
     )]
     pub(super) fn open_on(backend: impl StorageBackend) -> Result<Self, TableError> {
         let database = Database::builder()

@@ -81,7 +81,7 @@ impl Sled {
     fn open_with_floor(dir: &Path, cache_bytes: u64, floor_bytes: u64) -> Result<Self, TableError> {
         let found = generation::find(dir)?;
         let current = Space::open(dir, found.newest.folder(dir), cache_bytes)?;
-        generation::remove(dir, &found.others).map_err(failed(ENGINE, "remove a folder"))?;
+        generation::remove(dir, &found.others).map_err(failed(ENGINE, "remove a directory"))?;
         Ok(Self {
             dir: dir.into(),
             cache_bytes,
@@ -191,7 +191,7 @@ impl Sled {
             // If the mark reappeared after a power loss, it would hide all later writes to the old
             // database.
             if let Err(error) = generation::unmark(next.folder()) {
-                let error = failed(ENGINE, "take back a mark")(error);
+                let error = failed(ENGINE, "remove the compaction mark")(error);
                 return Err(self.stopped.get_or_init(|| error).clone());
             }
             writer.remains = Some(next.remains());
@@ -203,7 +203,7 @@ impl Sled {
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
         let old = mem::replace(&mut *current, Arc::new(next));
         drop(current);
-        tracing::debug!(from = %old.folder().display(), whole_bytes, "tables renewed");
+        tracing::debug!(from = %old.folder().display(), whole_bytes, "compacted the tables");
         Ok(())
     }
 
@@ -214,7 +214,7 @@ impl Sled {
         current: &Space,
         error: &dyn std::fmt::Display,
     ) -> Result<(), TableError> {
-        tracing::warn!(%error, "the files of the tables are not renewed now");
+        tracing::warn!(%error, "postponed the compaction of the tables");
         writer.length_max = current.length()?.saturating_add(self.floor_bytes);
         Ok(())
     }
@@ -226,7 +226,7 @@ impl Sled {
             && let Err(error) = remains.remove(&self.dir)
         {
             // It will be deleted when the tables are next opened.
-            tracing::warn!(%error, "an old file of the tables was not removed");
+            tracing::warn!(%error, "could not remove an old copy of the tables");
         }
     }
 }

@@ -207,7 +207,7 @@ fn a_missing_and_a_foreign_object_are_found() {
     assert_eq!(verdict.height.0, first - 1);
     let proofs = archived.names(".proof");
     let last = first - 1;
-    assert_found(&without(&proofs[0]), &proofs[0], last, "is not there");
+    assert_found(&without(&proofs[0]), &proofs[0], last, "does not exist");
     // The last extent: what is behind it tells.
     let gone = extents.last().expect("one");
     assert_found(

@@ -223,7 +223,7 @@ fn what_is_written_to_s3_bears_a_checksum_that_is_signed() {
 #[test]
 fn a_conflict_that_is_no_other_writer_is_told() {
     for (status, code, is_lasting, next) in [
-        (409, "BlobImmutableDueToPolicy", true, "which locks go with"),
+        (409, "BlobImmutableDueToPolicy", true, "lists the locks"),
         (409, "ContainerBeingDeleted", false, "in a minute"),
         (409, "SnapshotsPresent", false, "in a minute"),
         (412, "LeaseIdMissing", false, "end the lease"),
@@ -271,10 +271,10 @@ fn assert_told(error: ObjectsError, code: &str, is_lasting: bool, next: &str) {
 #[test]
 fn what_nobody_can_mend_by_asking_again_is_asked_once() {
     for (status, head, code, next) in [
-        (403, "", "AccessDenied", "rights"),
+        (403, "", "AccessDenied", "permission"),
         (403, "", "InvalidAccessKeyId", "check the key"),
         (400, "", "ExpiredToken", "check the key"),
-        (404, "", "NoSuchBucket", "make it"),
+        (404, "", "NoSuchBucket", "create the bucket"),
         (501, "", "NotImplemented", "conditional writes"),
         (403, "", "InvalidObjectState", "restore it"),
         (302, "location: /login\r\n", "", "the endpoint"),
@@ -369,7 +369,7 @@ fn where_no_service_gives_credentials_the_settings_are_named() {
             other => panic!("{other:?}"),
         };
         for words in [
-            "there are no credentials",
+            "no credentials were found",
             "AWS_ACCESS_KEY_ID",
             "'default' in /nowhere/credentials",
         ] {

@@ -70,7 +70,7 @@ impl Generation {
 
 /// Finds the current and obsolete generations in `dir`.
 pub(super) fn find(dir: &Path) -> Result<Found, TableError> {
-    let mut others = list(dir).map_err(failed(ENGINE, "list the folders"))?;
+    let mut others = list(dir).map_err(failed(ENGINE, "list the directories"))?;
     others.sort_unstable_by(|a, b| b.cmp(a));
     let mut found = Found {
         newest: Generation::FIRST,
@@ -91,7 +91,7 @@ pub(super) fn find(dir: &Path) -> Result<Found, TableError> {
     if !others.is_empty() && !others.contains(&found.newest) {
         return Err(TableError::Damaged {
             place: dir.display().to_string(),
-            what: format!("there are copies of '{FOLDER}', none is whole"),
+            what: format!("there are copies of '{FOLDER}', but none is complete"),
         });
     }
     others.retain(|generation| *generation != found.newest);

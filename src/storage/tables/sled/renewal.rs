@@ -67,7 +67,7 @@ impl Renewal {
         room(dir, ROOM_LEFT_BYTES.saturating_add(length))?;
         let folder = generation.folder(dir);
         // Fail if the directory exists, because its contents would mix with the copy.
-        fs::create_dir(&folder).map_err(failed(ENGINE, "make the folder"))?;
+        fs::create_dir(&folder).map_err(failed(ENGINE, "create the directory"))?;
         let next = Space::open(dir, folder.clone(), cache_bytes).inspect_err(|_| {
             // If this fails, the directory is deleted when the tables are next opened.
             fs::remove_dir_all(folder).ok();
@@ -152,12 +152,12 @@ impl Renewal {
 
 /// Fails unless at least `bytes` are known to be free on the file system of `dir`.
 pub(super) fn room(dir: &Path, bytes: u64) -> Result<(), TableError> {
-    let free = free_below(dir).map_err(failed(ENGINE, "ask for room"))?;
+    let free = free_below(dir).map_err(failed(ENGINE, "get free space"))?;
     match free >= bytes {
         true => Ok(()),
         false => Err(failed(ENGINE, "copy the tables")(io::Error::new(
             io::ErrorKind::StorageFull,
-            format!("{free} bytes of the disk are free, {bytes} are wanted"),
+            format!("{free} bytes of disk space are free, but {bytes} are needed"),
         ))),
     }
 }

@@ -59,7 +59,7 @@ impl Space {
 
     #[expect(
         clippy::disallowed_methods,
-        reason = "the guard behind it makes it durable"
+        reason = "the sync that follows makes it durable"
     )]
     /// Makes all earlier writes durable.
     pub(super) fn flush(&self) -> Result<(), TableError> {
@@ -83,7 +83,7 @@ impl Space {
     /// Returns the size of the main file.
     pub(super) fn length(&self) -> Result<u64, TableError> {
         let data = self.guard.file.metadata();
-        let data = data.map_err(failed(ENGINE, "measure"))?;
+        let data = data.map_err(failed(ENGINE, "get the size"))?;
         Ok(data.len())
     }
 
@@ -180,7 +180,7 @@ impl Remains {
 
     #[expect(
         clippy::disallowed_methods,
-        reason = "sled tells nobody when its threads end; this runs as tables close or a copy fails"
+        reason = "sled does not signal when its threads end; runs only on close or a failed copy"
     )]
     /// Waits a limited time for sled's threads to release the file, and returns whether they did.
     pub(super) fn wait(&self) -> bool {

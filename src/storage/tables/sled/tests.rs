@@ -399,7 +399,7 @@ fn nothing_is_written_any_more_where_a_mark_can_be_neither_made_nor_taken_back()
             break error;
         }
     };
-    assert!(error.to_string().contains("take back a mark"), "{error}");
+    assert!(error.to_string().contains("compaction mark"), "{error}");
     let model = world.model.clone();
     let again = world.apply().expect_err("it stopped");
     assert_eq!(again.to_string(), error.to_string());
@@ -496,7 +496,7 @@ fn a_copy_needs_room() {
     renewal::room(folder.path(), 0).expect("nothing is wanted");
     let full = renewal::room(folder.path(), u64::MAX).expect_err("no disk has that");
     assert!(
-        full.to_string().contains("bytes of the disk are free"),
+        full.to_string().contains("bytes of disk space are free"),
         "{full}"
     );
     renewal::room(&folder.path().join("none"), 0).expect_err("the system does not tell");
