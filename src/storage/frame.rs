@@ -215,12 +215,35 @@ pub(super) fn encode_mark(salt: Salt, offset: u32) -> [u8; FRAME_HEADER_BYTES as
     header.encode(salt, offset)
 }
 
+/// Why a place in a log file cannot be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FrameDamage {
+    TrailingBytes,
+    Header,
+    Length,
+    Checksum,
+    Padding,
+}
+
+impl FrameDamage {
+    /// Returns the description for error messages.
+    pub(super) const fn text(self) -> &'static str {
+        match self {
+            Self::TrailingBytes => "bytes after the end",
+            Self::Header => "invalid record header",
+            Self::Length => "a record longer than its file",
+            Self::Checksum => "a record that does not match its checksum",
+            Self::Padding => "padding that is not zero",
+        }
+    }
+}
+
 /// The result of parsing one offset of a file.
 enum Item<'a> {
     Record(FrameHeader, &'a [u8]),
     Mark,
     Nothing,
-    Unreadable(&'static str),
+    Unreadable(FrameDamage),
 }
 
 fn item<'a>(salt: Salt, data: &'a [u8], offset: u32) -> Item<'a> {
@@ -229,7 +252,7 @@ fn item<'a>(salt: Salt, data: &'a [u8], offset: u32) -> Item<'a> {
         return if is_zero(rest) {
             Item::Nothing
         } else {
-            Item::Unreadable("bytes after the end")
+            Item::Unreadable(FrameDamage::TrailingBytes)
         };
     }
     let (head, body) = rest.split_at(FRAME_HEADER_BYTES as usize);
@@ -237,18 +260,18 @@ fn item<'a>(salt: Salt, data: &'a [u8], offset: u32) -> Item<'a> {
         return Item::Nothing;
     }
     let Some(header) = FrameHeader::decode(salt, offset, head) else {
-        return Item::Unreadable("invalid record header");
+        return Item::Unreadable(FrameDamage::Header);
     };
     let padded = (header.frame_bytes() - u64::from(FRAME_HEADER_BYTES)) as usize;
     if padded > body.len() {
-        return Item::Unreadable("a record longer than its file");
+        return Item::Unreadable(FrameDamage::Length);
     }
     let (payload, padding) = body[..padded].split_at(header.length as usize);
     if !header.covers(salt, offset, payload) {
-        return Item::Unreadable("a record that does not match its checksum");
+        return Item::Unreadable(FrameDamage::Checksum);
     }
     if !is_zero(padding) {
-        return Item::Unreadable("padding that is not zero");
+        return Item::Unreadable(FrameDamage::Padding);
     }
     if header.is_mark {
         Item::Mark
@@ -263,7 +286,7 @@ pub(super) struct Flaw {
     /// The offset at which it starts.
     pub(super) offset: u32,
     /// A description of the problem.
-    pub(super) what: &'static str,
+    pub(super) what: FrameDamage,
     /// Whether a later frame proves that these bytes had been synced, which makes them damage
     /// rather than a torn write.
     pub(super) was_durable: bool,
@@ -308,14 +331,14 @@ pub(super) fn scan(
             Item::Mark => {
                 scan.proven = scan.end;
                 scan.is_marked = true;
-                break (scan.end + FRAME_HEADER_BYTES, "bytes after the end");
+                break (scan.end + FRAME_HEADER_BYTES, FrameDamage::TrailingBytes);
             }
-            Item::Nothing => break (scan.end, "bytes after the end"),
+            Item::Nothing => break (scan.end, FrameDamage::TrailingBytes),
             Item::Unreadable(what) => break (scan.end, what),
         }
     };
     if let Some(at) = data[rest as usize..].iter().position(|byte| *byte != 0) {
-        let unreadable = what != "bytes after the end";
+        let unreadable = what != FrameDamage::TrailingBytes;
         let offset = if unreadable {
             scan.end
         } else {

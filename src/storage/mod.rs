@@ -12,6 +12,7 @@
 //! makes no protocol decisions.
 
 mod commit;
+mod durable_file;
 mod error;
 mod follow;
 mod frame;
@@ -30,8 +31,10 @@ mod verify;
 
 pub use self::spare_files::Pool;
 pub use commit::{GroupCommit, GroupOptions, Rejected};
+pub(crate) use durable_file::{create_file, replace_file};
 pub use error::LogError;
 pub use follow::Follower;
+pub(crate) use frame::FrameDamage;
 pub use log::{FILE_BYTES_MAX, FILE_BYTES_MIN, Log, LogCounts, Options, Position, Record};
 pub use medium::{Directory, Medium, MediumFile};
 pub use objects::{Access, Listed, Objects, ObjectsError, without_secrets};
@@ -47,6 +50,7 @@ pub use tables::{
     VALUE_BYTES_MAX, damaged_tables, engines, open_tables, remade_tables, remove_tables,
     verify_tables,
 };
+pub(crate) use verify::{DetailedReport, verify_log_in_detail};
 pub use verify::{Problem, Report, verify_log};
 
 #[cfg(test)]

@@ -262,7 +262,7 @@ pub(super) fn lost_records(scan: &Scan, known_end: Option<u32>) -> Option<(u32, 
     match (known_end, scan.flaw) {
         // All records up to the known end were read, so any later flaw is harmless.
         (Some(end), _) if scan.end == end => None,
-        (Some(_), Some(flaw)) => Some((flaw.offset, flaw.what)),
+        (Some(_), Some(flaw)) => Some((flaw.offset, flaw.what.text())),
         (Some(_), None) => Some((scan.end, "records are missing at the end of this file")),
         (
             None,
@@ -272,7 +272,7 @@ pub(super) fn lost_records(scan: &Scan, known_end: Option<u32>) -> Option<(u32, 
                 was_durable: true,
                 ..
             }),
-        ) => Some((offset, what)),
+        ) => Some((offset, what.text())),
         (None, _) => None,
     }
 }

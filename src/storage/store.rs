@@ -6,8 +6,10 @@
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
+
+use super::durable_file::{draft_path, replace_file};
 
 const STORE_FILE: &str = "STORE";
 const LOCK_FILE: &str = "LOCK";
@@ -222,18 +224,13 @@ fn write_id(dir: &Path, id: StoreId) -> Result<(), StoreError> {
 
 /// Replaces a small file atomically and durably, by syncing a temporary file and renaming it.
 pub(super) fn write_durably(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let draft = draft(dir, name);
-    let mut file = File::create(&draft)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&draft, dir.join(name))?;
-    sync_dir(dir)
+    replace_file(&dir.join(name), bytes)
 }
 
 /// Returns the path of the temporary file that [`write_durably`] uses. A failed write leaves it
 /// behind.
 pub(super) fn draft(dir: &Path, name: &str) -> PathBuf {
-    dir.join(format!("{name}.tmp"))
+    draft_path(&dir.join(name))
 }
 
 /// Removes a file if it exists, and returns whether it did.

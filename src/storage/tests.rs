@@ -62,6 +62,7 @@ fn fill(log: &mut Log<SimulatedDisk>, count: usize, chance: &mut ChaCha8Rng) -> 
 fn problems(disk: &SimulatedDisk) -> Vec<Problem> {
     verify_on(disk, STORE, &mut |_| {})
         .expect("the folder can be listed")
+        .report
         .problems
 }
 

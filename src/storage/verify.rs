@@ -4,11 +4,12 @@
 //! marks or preallocated zeros. Only `spare-*.stale` files are skipped, because they contain pruned
 //! data that is about to be zeroed.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
 use super::error::{LogError, failed};
-use super::frame::{self, FILE_HEADER_BYTES, FileHeader, Salt, Scan, is_zero};
+use super::frame::{self, FILE_HEADER_BYTES, FileHeader, FrameDamage, Salt, Scan, is_zero};
 use super::log::{Position, Record, log_name, log_number};
 use super::medium::{Directory, Medium, MediumFile};
 use super::recovery::{CUT, is_cut, read_header};
@@ -54,8 +55,24 @@ pub struct Report {
 pub fn verify_log(
     dir: &Path,
     store: StoreId,
-    mut visit: impl FnMut(Record<'_>),
+    visit: impl FnMut(Record<'_>),
 ) -> Result<Report, LogError> {
+    verify_log_in_detail(dir, store, visit).map(|detailed| detailed.report)
+}
+
+/// A [`Report`] together with the kind of damage behind each unreadable record.
+#[derive(Debug)]
+pub(crate) struct DetailedReport {
+    pub(crate) report: Report,
+    pub(crate) damage: BTreeMap<Position, FrameDamage>,
+}
+
+/// Like [`verify_log`], for callers that treat some kinds of damage differently.
+pub(crate) fn verify_log_in_detail(
+    dir: &Path,
+    store: StoreId,
+    mut visit: impl FnMut(Record<'_>),
+) -> Result<DetailedReport, LogError> {
     let medium = Directory::read_only(dir);
     verify_on(&medium, store, &mut visit)
 }
@@ -65,7 +82,7 @@ pub(super) fn verify_on<M: Medium>(
     medium: &M,
     store: StoreId,
     visit: &mut dyn FnMut(Record<'_>),
-) -> Result<Report, LogError> {
+) -> Result<DetailedReport, LogError> {
     let mut names = medium.names().map_err(failed("directory", "list"))?;
     names.sort_unstable();
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| log_number(name)).collect();
@@ -74,6 +91,7 @@ pub(super) fn verify_on<M: Medium>(
         store,
         visit,
         report: Report::default(),
+        damage: BTreeMap::new(),
     };
     for (index, file) in numbers.iter().enumerate() {
         let before = check.report.problems.len();
@@ -89,13 +107,17 @@ pub(super) fn verify_on<M: Medium>(
         check.spare(medium, name);
         check.forgive(medium, name, before);
     }
-    Ok(check.report)
+    Ok(DetailedReport {
+        report: check.report,
+        damage: check.damage,
+    })
 }
 
 struct Check<'a> {
     store: StoreId,
     visit: &'a mut dyn FnMut(Record<'_>),
     report: Report,
+    damage: BTreeMap<Position, FrameDamage>,
 }
 
 impl Check<'_> {
@@ -177,8 +199,9 @@ impl Check<'_> {
         });
         if let Some(flaw) = scan.flaw {
             let is_tail = is_last && !flaw.was_durable;
-            let (offset, what) = (flaw.offset.into(), flaw.what.into());
-            self.problem(log_name(file), offset, what, is_tail);
+            let (offset, what) = (flaw.offset, flaw.what.text().into());
+            self.damage.insert(Position { file, offset }, flaw.what);
+            self.problem(log_name(file), offset.into(), what, is_tail);
         }
         scan
     }

@@ -28,7 +28,9 @@ use crate::consortium::log_records::{self, Name};
 use crate::consortium::{Block, Record};
 use crate::crypto::{Check, Digest};
 use crate::node::recovery::predecessor_state::PredecessorState;
-use crate::storage::{self, LogError, Position, Report, StoreId, verify_log};
+use crate::storage::{
+    self, DetailedReport, FrameDamage, LogError, Position, StoreId, verify_log_in_detail,
+};
 
 /// Bytes of the log between two words about progress.
 const PROGRESS_BYTES: u64 = 4 << 20;
@@ -113,7 +115,7 @@ pub(super) fn walk(
         if told.is_pruned() {
             walk.begin();
         }
-        let report = verify_log(&log.dir, log.store, |record| {
+        let report = verify_log_in_detail(&log.dir, log.store, |record| {
             told.tell(record.position, progress);
             walk.visit(record);
         });
@@ -184,17 +186,18 @@ impl Progress {
 }
 
 /// Takes over what is wrong with frames.
-fn problems(log: &Log, report: Report, findings: &mut Findings) {
-    for problem in report.problems {
+fn problems(log: &Log, detailed: DetailedReport, findings: &mut Findings) {
+    for problem in detailed.report.problems {
         let file = format!("log/{}", problem.file);
         let what = format!("byte {}: {}", problem.offset, problem.what);
         let number = problem.file.strip_suffix(".log");
         let number = number.and_then(|number| number.parse().ok());
+        let offset = u32::try_from(problem.offset).unwrap_or(u32::MAX);
+        let position = number.map(|file| Position { file, offset });
+        let damage = position.and_then(|position| detailed.damage.get(&position));
         let is_torn = || {
             let path = log.dir.join(&problem.file);
-            number.is_some()
-                && problem.what.contains("checksum")
-                && locate::is_torn(&path, problem.offset)
+            damage == Some(&FrameDamage::Checksum) && locate::is_torn(&path, problem.offset)
         };
         if problem.is_tail && (log.is_running || is_torn()) {
             findings.note(format!(
@@ -202,9 +205,7 @@ fn problems(log: &Log, report: Report, findings: &mut Findings) {
             ));
             continue;
         }
-        let offset = u32::try_from(problem.offset).unwrap_or(u32::MAX);
-        let place = number.map_or(Place::Tip, |file| Place::At(Position { file, offset }));
-        findings.add(file, place, what);
+        findings.add(file, position.map_or(Place::Tip, Place::At), what);
     }
 }
 
