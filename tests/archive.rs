@@ -216,8 +216,13 @@ fn successor(ledger: &mut Ledger) {
         let refused = ledger.place.run(&words);
         assert_eq!(code(&refused), 4, "{}", err(&refused));
     });
+    let named = ["key", "generate", "--dir", "new", "--name", "alice"];
+    ledger.place.done(&named);
+    let shown = ledger.place.json(&["key", "show", "--dir", "new"]);
+    assert_eq!(shown["name"], "alice");
     let made = ledger.place.json(&words);
     assert_eq!(made["members"].as_array().map(Vec::len), Some(1));
+    assert_eq!(made["members"][0]["name"], "alice");
     let again = ledger.place.run(&words);
     assert_eq!(code(&again), 1, "made once: {}", err(&again));
     let started = ledger.place.start("new");

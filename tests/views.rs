@@ -167,7 +167,7 @@ fn a_ledger_rotates_grows_shrinks_and_takes_a_wiped_member_back() {
     }
     assert!(
         gone.0.try_wait().expect("asked").is_none(),
-        "it goes on as an observer"
+        "it keeps running, because it may be admitted again"
     );
     gone.kill();
 
@@ -255,6 +255,34 @@ fn a_member_whose_data_is_damaged_comes_back_with_one_command() {
     });
     ledger.settle();
     assert_eq!(ledger.stop(name).end("TERM"), Some(0));
+}
+
+#[test]
+fn the_identity_key_and_the_genesis_file_bring_a_member_back_on_an_idle_ledger() {
+    let mut ledger = Ledger::start(1_000);
+    let lost = "ledger/member-3";
+    ledger.write(1);
+    let before = ledger.place.json(&["config", "print", "--dir", lost]);
+    ledger.stop(lost).kill();
+    let dir = ledger.place.path(lost);
+    for entry in fs::read_dir(&dir).expect("its directory") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() {
+            fs::remove_dir_all(path).expect("removed");
+        } else if !path.ends_with("identity.key") && !path.ends_with("genesis.json") {
+            fs::remove_file(path).expect("removed");
+        }
+    }
+    ledger.done(&["rejoin", "--dir", lost]);
+    let after = ledger.place.json(&["config", "print", "--dir", lost]);
+    assert_eq!(after["listen_p2p"], before["listen_p2p"]);
+    assert_eq!(after["name"], "member-3");
+    let _running = ledger.place.start(lost);
+    ledger.place.until("a seat with a key", || {
+        let status = ledger.place.run(&["status", "--dir", lost, "-o", "json"]);
+        let status: Value = serde_json::from_slice(&status.stdout).ok()?;
+        (status["members"][0]["views"]["has_key"] == true).then_some(())
+    });
 }
 
 /// The newest view that members prove, as a pin.

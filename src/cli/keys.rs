@@ -5,8 +5,6 @@
 //! Holds: only public files are joined; nothing that exists is overwritten; no secret is printed.
 //! Elsewhere: how keys are kept (`node::keys`), what the document says (`blocks`).
 
-use std::fs;
-use std::io::Write;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -25,6 +23,7 @@ use crate::committee::{Height, MemberId};
 use crate::crypto::{Digest, PublicKey};
 use crate::membership::register::Register;
 use crate::node::shell_quoting::word;
+use crate::storage::create_file;
 
 pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<ExitCode, Failure> {
     let Some(dir) = &common.dir else {
@@ -36,14 +35,10 @@ pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<ExitCode, Failure> 
         };
         return Err(Failure::usage(what, next));
     };
-    let folder = dir
-        .file_name()
-        .map(|name| name.to_string_lossy().into_owned());
-    let name = args
-        .name
-        .clone()
-        .or(folder)
-        .unwrap_or_else(|| "member".into());
+    let name = match &args.name {
+        Some(name) => name.clone(),
+        None => node_access::member_name(dir)?,
+    };
     let founder = match args.action {
         // A shell has emptied the file that the output goes to before anything is refused here.
         KeyAction::Generate if node_access::has_keys(dir) => {
@@ -111,7 +106,7 @@ pub(crate) fn furnish(
 }
 
 /// Where the member in `dir` listens for members and clients whom others reach at `address`.
-fn listen_at(address: &str, dir: &Path) -> Result<(SocketAddr, SocketAddr), Failure> {
+pub(crate) fn listen_at(address: &str, dir: &Path) -> Result<(SocketAddr, SocketAddr), Failure> {
     let free = || {
         let pairs = ports::free_pairs(1, &node_access::ports_beside(dir))?;
         Ok(*pairs.first().expect("as many pairs as were asked for"))
@@ -314,12 +309,7 @@ fn clients(keys: &[String]) -> Result<Clients, Failure> {
 
 /// Writes a file that must not be there.
 pub(crate) fn write_new(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
-    let write = || {
-        let mut file = fs::File::create_new(path)?;
-        file.write_all(bytes)?;
-        file.sync_all()
-    };
-    write().map_err(|error| {
+    create_file(path, bytes).map_err(|error| {
         if error.kind() != std::io::ErrorKind::AlreadyExists {
             return Failure::file(path, &error);
         }

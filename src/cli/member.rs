@@ -305,8 +305,10 @@ async fn operation(
             root,
         } => {
             let folder = own_folder(common)?;
-            let last = folder_name(&folder);
-            let name = name.clone().unwrap_or(last);
+            let name = match name {
+                Some(name) => name.clone(),
+                None => node_access::member_name(&folder)?,
+            };
             let place = address.as_deref().unwrap_or_default();
             keys::furnish(&folder, &name, place, common.genesis.as_deref())?;
             root.settle(&folder)?;
@@ -372,7 +374,8 @@ async fn identity(
     let own = own_folder(common)?;
     let document = node_access::genesis_file(&own)?;
     let of_heir = |failure: Failure| failure.about(heir);
-    keys::furnish(heir, &folder_name(heir), address, Some(&document)).map_err(of_heir)?;
+    let name = node_access::member_name(heir).map_err(of_heir)?;
+    keys::furnish(heir, &name, address, Some(&document)).map_err(of_heir)?;
     let rules = targets.rules().await?;
     let proof = node_access::admission(heir, rules.chain()).map_err(of_heir)?;
     let identity = node_access::identity(heir).map_err(of_heir)?.public();
@@ -490,12 +493,6 @@ fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
         Some(cluster) => cluster.members.into_iter().map(|m| m.dir).collect(),
         None => vec![dir.to_owned()],
     })
-}
-
-/// What a member is called that says nothing else.
-fn folder_name(folder: &Path) -> String {
-    let last = folder.file_name().map(|name| name.to_string_lossy());
-    last.map_or_else(|| "member".into(), |name| name.into_owned())
 }
 
 async fn request(

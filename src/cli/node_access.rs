@@ -28,7 +28,7 @@ use crate::node::overlay::settings::OverlaySettings;
 use crate::node::selftest::{self, Measured, Samples, Verdict};
 use crate::node::shell_quoting::word;
 use crate::node::{self, Config, HttpSettings, NodeError, keys};
-use crate::storage::{Store, StoreError};
+use crate::storage::{Store, StoreError, replace_file};
 
 /// The ledger that `init --members` and `dev` make.
 #[derive(Clone, Debug)]
@@ -229,14 +229,26 @@ pub(crate) fn genesis_file(dir: &Path) -> Result<PathBuf, Failure> {
 
 /// Writes a file that is there whole or not at all.
 fn write_whole(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
-    let new = path.with_extension("new");
-    let written = std::fs::write(&new, bytes).and_then(|()| std::fs::rename(&new, path));
-    written.map_err(|error| Failure::file(path, &error))
+    replace_file(path, bytes).map_err(|error| Failure::file(path, &error))
 }
 
 /// Whether the member in `dir` has a file of settings.
 pub(crate) fn has_settings(dir: &Path) -> bool {
     dir.join(node::config::CONFIG_FILE).exists()
+}
+
+/// Returns the name in the settings of the member in `dir`, or else the name of that directory.
+pub(crate) fn member_name(dir: &Path) -> Result<String, Failure> {
+    let name = if has_settings(dir) {
+        load(dir)?.name
+    } else {
+        String::new()
+    };
+    if !name.is_empty() {
+        return Ok(name);
+    }
+    let last = dir.file_name().map(|name| name.to_string_lossy());
+    Ok(last.map_or_else(|| "member".into(), |name| name.into_owned()))
 }
 
 /// Writes the settings of a new member that listens for members and clients at `listen`.
@@ -252,7 +264,7 @@ pub(crate) fn write_settings(
         ..Config::default()
     };
     let path = dir.join(node::config::CONFIG_FILE);
-    std::fs::write(&path, config.to_toml()).map_err(|error| Failure::file(&path, &error))
+    write_whole(&path, config.to_toml().as_bytes())
 }
 
 /// Settles the root of trust of the member in `dir`.

@@ -199,10 +199,7 @@ fn founders(args: &RestoreArgs, dir: Option<&Path>) -> Result<Vec<Founder>, Fail
     let Some(dir) = dir.filter(|_| args.founder.is_empty()) else {
         return keys::founders(&args.founder);
     };
-    let name = dir
-        .file_name()
-        .map(|name| name.to_string_lossy().into_owned());
-    let name = name.unwrap_or_else(|| "member".into());
+    let name = node_access::member_name(dir)?;
     let founder = match node_access::has_keys(dir) {
         true => node_access::show_keys(dir, &name, &node_access::p2p_address(dir)?)?,
         false => keys::generate(dir, &name, "")?,

@@ -23,6 +23,7 @@ use crate::committee::MemberId;
 use crate::crypto::PublicKey;
 use crate::fsm::PaceOptions;
 use crate::machine::Span;
+use crate::storage::replace_file;
 
 /// The file's name in a member's directory.
 pub const CONFIG_FILE: &str = "member.toml";
@@ -394,7 +395,7 @@ impl Config {
             source,
         };
         let (_, text) = text_in(dir)?;
-        fs::write(&path, text::with_pin(&text, pin)).map_err(failed)
+        replace_file(&path, text::with_pin(&text, pin).as_bytes()).map_err(failed)
     }
 
     /// The settings as a file that says what some of them mean.

@@ -6,8 +6,6 @@
 //! Elsewhere: keys (`keys`), a ledger of several organisations, whose members make their own
 //! keys (`cli`).
 
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -16,6 +14,7 @@ use super::config::{CONFIG_FILE, Config, Neighbours, Observer};
 use super::error::NodeError;
 use super::keys;
 use crate::blocks::{GENESIS_VERSION, Genesis, Parameters};
+use crate::storage::create_file;
 
 /// The genesis document's name in a member's directory.
 pub const GENESIS_FILE: &str = "genesis.json";
@@ -175,12 +174,7 @@ fn furnish(
 }
 
 fn write(path: &Path, text: &str) -> Result<(), NodeError> {
-    let made = || {
-        let mut file = fs::File::create_new(path)?;
-        io::Write::write_all(&mut file, text.as_bytes())?;
-        file.sync_all()
-    };
-    made().map_err(|source| NodeError::System {
+    create_file(path, text.as_bytes()).map_err(|source| NodeError::System {
         what: path.display().to_string(),
         source,
     })

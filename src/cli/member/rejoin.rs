@@ -20,7 +20,7 @@ use crate::cli::output::say;
 use crate::cli::start::{self, StartArgs};
 use crate::cli::status::voice;
 use crate::cli::target::Targets;
-use crate::cli::{node_access, on_runtime};
+use crate::cli::{keys, node_access, on_runtime};
 use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey};
 use crate::membership::register::Operation;
@@ -72,6 +72,7 @@ async fn ask(common: &Common, args: &RejoinArgs) -> Result<ExitCode, Failure> {
         false => None,
     };
     let key = node_access::fresh_admission(&folder, rules.chain(), args.replace_key)?;
+    restore_settings(&targets, &folder).await?;
     args.root.settle(&folder)?;
     let next = format!("from here on: consortium start --dir {}", word(&folder));
     // Who starts goes on as what the ledger says that it is; else the ledger says why it refuses.
@@ -86,6 +87,40 @@ async fn ask(common: &Common, args: &RejoinArgs) -> Result<ExitCode, Failure> {
     };
     say(next);
     Ok(code)
+}
+
+/// Makes sure that the member in `folder` will listen where the ledger lists it. If `member.toml`
+/// was lost with the disk, this writes a new one. An existing one is never changed, because a
+/// different port may be intended, for example behind address translation.
+async fn restore_settings(targets: &Targets, folder: &Path) -> Result<(), Failure> {
+    let me = MemberId::of(&node_access::identity(folder)?.public());
+    let found = membership(targets, false).await?;
+    let Some(entry) = found.members.iter().find(|member| member.id == me) else {
+        return Ok(());
+    };
+    let listed = entry.addresses.first().map_or("", String::as_str);
+    if !node_access::has_settings(folder) {
+        node_access::write_settings(folder, &entry.name, keys::listen_at(listed, folder)?)?;
+        node_access::make_newcomer(folder, None)?;
+        let known = node_access::known_member(folder)?;
+        say(format!(
+            "created {}/member.toml: this member listens for members at {} and for clients at {}; \
+             all other settings have their defaults",
+            folder.display(),
+            known.p2p,
+            known.api
+        ));
+    }
+    let listens = node_access::p2p_address(folder)?;
+    if listens.rsplit(':').next() != listed.rsplit(':').next() {
+        say(format!(
+            "note: the ledger lists this member at {listed:?}, but listen_p2p is {listens}; unless \
+             that port is forwarded, change listen_p2p in member.toml or run: consortium member \
+             address HOST:PORT --dir {}",
+            word(folder)
+        ));
+    }
+    Ok(())
 }
 
 /// Why the member in `folder` need not ask for a seat with `key`, and whether an earlier try did.

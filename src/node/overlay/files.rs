@@ -4,8 +4,8 @@
 //! of it is read than its bound; what the overlay kept never stops a start.
 //! Elsewhere: the keyring (`keys::keyring_file`), who writes when (`keeper`, `cli`).
 
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use crate::blocks::saved_text;
 use crate::membership::{KEPT_BYTES_MAX, Tags};
 use crate::node::config::ConfigError;
+use crate::storage::replace_file;
 
 /// One JSON object of names and values.
 const TAGS_FILE: &str = "tags.json";
@@ -43,7 +44,8 @@ pub(crate) fn read_tags(dir: &Path) -> Result<Tags, ConfigError> {
 pub(crate) fn write_tags(dir: &Path, tags: &Tags) -> Result<(), ConfigError> {
     let path = dir.join(TAGS_FILE);
     let text = serde_json::to_string_pretty(tags).expect("names and values have a JSON form");
-    replace(&path, (text + "\n").as_bytes()).map_err(|source| ConfigError::Read { path, source })
+    replace_file(&path, (text + "\n").as_bytes())
+        .map_err(|source| ConfigError::Read { path, source })
 }
 
 /// What the overlay of the member in `dir` kept, if that can be read.
@@ -56,7 +58,7 @@ pub(super) fn read_kept(dir: &Path) -> Option<Bytes> {
 /// Replaces it. Errors: what the system said, or it is too long.
 pub(super) fn write_kept(dir: &Path, bytes: &[u8]) -> io::Result<()> {
     match bytes.len() <= KEPT_BYTES_MAX {
-        true => replace(&dir.join(KEPT_FILE), bytes),
+        true => replace_file(&dir.join(KEPT_FILE), bytes),
         false => Err(io::ErrorKind::FileTooLarge.into()),
     }
 }
@@ -69,16 +71,10 @@ fn read(path: &Path, most: usize) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let new = path.with_extension("new");
-    let mut file = File::create(&new)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&new, path)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
