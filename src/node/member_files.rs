@@ -157,6 +157,7 @@ impl MemberFiles {
                 u64::from(config.resources.tables_cache_mib) << 20,
             ),
             log_file_bytes: config.resources.log_file_mib << 20,
+            keeps_history: !config.resources.prune,
             make: self.plugin.make,
             carried: self.carried.as_ref(),
             progress,

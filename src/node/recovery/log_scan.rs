@@ -125,6 +125,17 @@ impl LogScan {
         Ok(names.filter(counts).collect())
     }
 
+    /// Returns whether the scan has found every block from height 1 to the top of the log.
+    pub(crate) fn has_every_block(&self) -> bool {
+        let mut next = Height(1);
+        for (name, _) in &self.names {
+            if *name == Name::Block(next) {
+                next = next.next();
+            }
+        }
+        next > self.top
+    }
+
     pub(crate) fn visit(&mut self, record: LogRecord<'_>) {
         let is_known = record.position <= self.from;
         if is_known && log_records::is_indexed(record.kind) || self.failure.is_some() {

@@ -25,7 +25,7 @@ use self::beginning::{Beginning, beginning};
 use self::log_scan::{LogScan, reaches_back};
 use self::predecessor_state::PredecessorState;
 use self::replay::Replay;
-use self::restore_snapshot::{RestoreSnapshotError, restore_snapshot};
+use self::restore_snapshot::{RestoreSnapshotError, clear_tables, restore_snapshot};
 use self::start_progress::Progress;
 pub(crate) use self::tables::{TABLES, remembered};
 use super::error::{NodeError, ReplayError};
@@ -57,6 +57,8 @@ pub(crate) struct Opening<'a> {
     pub(crate) tables: (&'a str, u64),
     /// Length of a log file in bytes.
     pub(crate) log_file_bytes: u32,
+    /// Whether the settings ask for all blocks to be kept.
+    pub(crate) keeps_history: bool,
     /// Makes an application at height 0.
     pub(crate) make: fn() -> Box<dyn Application>,
     /// What the ledger starts from, where it is a successor.
@@ -128,12 +130,26 @@ fn recover_as_opened(
     let snapshot_store = Arc::new(SnapshotStore::open(opening.store.dir(), &go_on)?);
     let snapshot = snapshot_store.newest().map(|held| held.taken.height);
     let (tables, mut start) = tables::open(opening)?;
-    if beginning(start.tables(), snapshot, None) == Beginning::Snapshot {
+    let needs_snapshot = beginning(start.tables(), snapshot, None) == Beginning::Snapshot;
+    if needs_snapshot && !opening.keeps_history {
         start = from_snapshot(opening, &*tables, &snapshot_store, Height(0))?;
     }
     let mut scan = LogScan::new(opening, &start, &snapshot_store)?;
-    let (log, found) = read_log(opening, &start, &mut scan)?;
-    if beginning(start.tables(), snapshot, Some(scan.top)) == Beginning::Snapshot {
+    let (mut log, found) = read_log(opening, &start, &mut scan)?;
+    if needs_snapshot && opening.keeps_history {
+        // Tables that are filled from a snapshot know nothing below it, so the log is preferred.
+        if found.first_file <= 1 && scan.has_every_block() && snapshot <= Some(scan.top) {
+            tracing::info!("rebuilding the tables from the whole log, because prune = false");
+            clear_tables(&*tables)?; // An interrupted restore may have left rows.
+        } else {
+            drop(log);
+            start = from_snapshot(opening, &*tables, &snapshot_store, Height(0))?;
+            scan = LogScan::new(opening, &start, &snapshot_store)?;
+            (log, _) = read_log(opening, &start, &mut scan)?;
+        }
+    }
+    let tables_height = Some(start.ledger.height());
+    if beginning(tables_height, snapshot, Some(scan.top)) == Beginning::Snapshot {
         let open = std::mem::take(&mut start.files.open);
         start = from_snapshot(opening, &*tables, &snapshot_store, scan.top)?;
         start.files.open = open;
@@ -318,6 +334,7 @@ mod tests {
             view: &view,
             tables: ("redb", 1 << 20),
             log_file_bytes: 32 << 10,
+            keeps_history: false,
             make: || Box::new(kv::Kv::new()),
             carried: None,
             progress,
@@ -346,6 +363,7 @@ mod tests {
             view: &world.genesis.view().expect("one founder makes a view"),
             tables: ("redb", 1 << 20),
             log_file_bytes: 32 << 10,
+            keeps_history: false,
             make: || Box::new(kv::Kv::new()),
             carried: None,
             progress: &Progress::default(),

@@ -76,7 +76,7 @@ pub(crate) fn restore_snapshot(
     if let Some(root) = tip.state {
         application.retain(tip.height.0, &root);
     }
-    clear(tables)?;
+    clear_tables(tables)?;
     fill(opening, tables, &content, &*application)?;
     Ok(Start {
         ledger,
@@ -121,7 +121,8 @@ fn ledger(opening: &Opening<'_>, content: Content) -> Result<(Ledger, Height), R
     Ok((ledger, height))
 }
 
-fn clear(tables: &dyn Tables) -> Result<(), TableError> {
+/// Deletes every row. After a crash in between, the tables count as empty.
+pub(super) fn clear_tables(tables: &dyn Tables) -> Result<(), TableError> {
     let mut first = Batch::new();
     first.delete(index::META, STANDING);
     tables.commit(first)?;

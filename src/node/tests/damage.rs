@@ -6,9 +6,13 @@ use std::path::{Path, PathBuf};
 use futures_util::StreamExt;
 use redb::{Database, ReadableTable, TableDefinition};
 
-use super::cluster::{PATIENCE, copy_all, free_socket, prepare_as, put, start, start_in};
+use super::checkpoints::{fill, parameters};
+use super::cluster::{
+    PATIENCE, copy_all, free_socket, prepare_as, put, start, start_in, verified_in,
+};
 use crate::api::Host;
 use crate::blocks::Parameters;
+use crate::committee::Height;
 use crate::node::init::member_dir;
 use crate::node::store::index;
 use crate::node::{Node, Options, Promise, recovery, run};
@@ -87,6 +91,46 @@ async fn tables_with_a_changed_byte_are_made_anew_and_nothing_is_missing() {
             }
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn without_pruning_damaged_tables_are_rebuilt_with_the_whole_history() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let socket = prepare_as(folder.path(), (1, 0), parameters()).0.pop();
+    let dir = member_dir(folder.path(), 0);
+    set(&dir, "prune", "false");
+    let node = start(folder.path(), 0, socket).expect("it starts");
+    for sequence in 1.. {
+        put(&node, sequence, 1, Promise::Durable).await;
+        if node.handle.parts.index.snapshot_store().newest().is_some() {
+            break;
+        }
+    }
+    node.shutdown().expect("a clean end");
+    fs::write(file(&dir), "rubbish").expect("written");
+    for _ in 0..2 {
+        let node = start(folder.path(), 0, free_socket()).expect("it starts");
+        assert_eq!(events(&node).await, Vec::from_iter(0..COUNT as u64));
+        assert!(matches!(node.handle().block(Height(1)), Ok(Some(_))));
+        node.shutdown().expect("a clean end");
+        verified_in(dir.clone());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_log_that_was_once_pruned_is_rebuilt_from_the_snapshot_even_without_pruning() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let socket = prepare_as(folder.path(), (1, 0), parameters()).0.pop();
+    let dir = member_dir(folder.path(), 0);
+    let nodes = [start(folder.path(), 0, socket).expect("it starts")];
+    let last = fill(&nodes, std::slice::from_ref(&dir), 1).await;
+    let [node] = nodes;
+    node.shutdown().expect("a clean end");
+    set(&dir, "prune", "false");
+    fs::write(file(&dir), "rubbish").expect("written");
+    let node = start(folder.path(), 0, free_socket()).expect("it starts");
+    assert_eq!(*node.handle().executed().borrow(), last);
+    node.shutdown().expect("a clean end");
 }
 
 /// Changes the row of `number` in `table`, and leaves the file whole.
