@@ -184,6 +184,7 @@ impl Consortium {
         }
         let parameters = &options.genesis.parameters;
         let ordering = options.ordering();
+        let has_key = restored.voter.is_some();
         let resumed = Resumed {
             voter: restored.voter,
             certificate: restored.certificate,
@@ -221,7 +222,7 @@ impl Consortium {
             chain: Chain::new(ledger, restored.recent),
             seals: Seals::default(),
             pacing: Pacing::default(),
-            catchup: CatchUp::in_view(options.me, &view),
+            catchup: CatchUp::in_view(options.me, &view, has_key),
             plugins,
             spreading: Spreading::default(),
             gate,

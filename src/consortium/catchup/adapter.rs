@@ -27,10 +27,13 @@ const PREFETCH_BLOCKS: usize = 32;
 const PREFETCH_BYTES: usize = 8 << 20;
 
 impl CatchUp {
-    /// Catching up in `view`, where nothing is missing yet.
-    pub(crate) fn in_view(me: MemberId, view: &View) -> Self {
+    /// Starts catching up in `view`. A member whose seat has no key here polls like an observer,
+    /// because it takes no part in ordering and would otherwise wait for the others to speak.
+    pub(crate) fn in_view(me: MemberId, view: &View, has_key: bool) -> Self {
         let seats: Vec<MemberId> = view.seats().iter().map(|seat| seat.member).collect();
-        Self::new(me, &seats)
+        let mut catch_up = Self::new(me, &seats);
+        catch_up.is_observer |= !has_key;
+        catch_up
     }
 }
 

@@ -127,7 +127,7 @@ pub(crate) struct CatchUp {
     pub(super) checkpoint_hints: CheckpointHints,
     /// f of the view.
     pub(super) faulty: usize,
-    /// Whether we have no seat: then nobody tells us twice of a certificate.
+    /// Whether we have no seat or no key for it, in which case we poll for new blocks.
     pub(super) is_observer: bool,
     /// Whether blocks were pushed to us since the last poll was due.
     pub(super) is_fed: bool,

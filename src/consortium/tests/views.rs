@@ -287,3 +287,30 @@ fn what_opened_a_view_gets_no_answer_from_a_member_in_that_view() {
     assert!(bench.deliver_one());
     assert_eq!(bench.frames.pop_front(), None);
 }
+
+#[test]
+fn a_member_without_the_keys_of_its_seats_replays_views_without_waiting_for_the_others() {
+    let mut bench = rotating();
+    bench.cut = vec![3];
+    for sequence in 1..=30 {
+        bench.submit(0, sequence);
+        bench.pass(400);
+    }
+    bench.pass(10_000);
+    assert!(bench.views()[0] >= 3, "{:?}", bench.views());
+
+    // It returns as after `rejoin`, and no timer fires anywhere.
+    let wiped = Restored {
+        voter: None,
+        ..fresh(3)
+    };
+    bench.replicas[3] = Consortium::new(options(3), wiped, bench.now).expect("a view");
+    bench.keys[3].clear();
+    bench.keyless.insert(3);
+    bench.cut.clear();
+    bench.input(3, Input::Command(Command::Start));
+    bench.connect(3);
+    bench.deliver();
+    let height = |n: usize| bench.replicas[n].ledger().height();
+    assert_eq!(height(3), height(0));
+}
