@@ -30,6 +30,8 @@ pub(super) struct Link {
     open: Mutex<(u32, u32)>,
     up: AtomicBool,
     is_connected: AtomicBool,
+    /// Whether the peer is a former member, see [`super::Net::set_peers_and_restricted`].
+    is_restricted: AtomicBool,
     dialers: Mutex<Vec<AbortHandle>>,
     /// The processes that came with its key.
     pub(super) lives: Mutex<Lives>,
@@ -97,6 +99,7 @@ impl Link {
             open: Mutex::default(),
             up: AtomicBool::new(false),
             is_connected: AtomicBool::new(false),
+            is_restricted: AtomicBool::new(false),
             dialers: Mutex::default(),
             lives: Mutex::default(),
             told: Mutex::default(),
@@ -127,6 +130,14 @@ impl Link {
         for lane in &self.lanes {
             lane.retry.notify_one();
         }
+    }
+
+    pub(super) fn restrict(&self) {
+        self.is_restricted.store(true, Ordering::Release);
+    }
+
+    pub(super) fn is_restricted(&self) -> bool {
+        self.is_restricted.load(Ordering::Acquire)
     }
 
     pub(super) fn is_up(&self) -> bool {

@@ -265,15 +265,26 @@ impl Net {
     /// Replaces the list of peers: dials the new, cuts off the gone, redials moved ones at their
     /// new address once their connection ends. A peer whose key changed is another peer.
     pub fn set_peers(&self, peers: Vec<Peer>) {
+        self.set_peers_and_restricted(peers, Vec::new());
+    }
+
+    /// Like [`Net::set_peers`], but also keeps links to the `restricted` peers. Only
+    /// [`Net::send_to_restricted`] sends to them, and lists and counters of peers leave them out.
+    /// Their frames and events are still delivered, so the host must filter those.
+    pub(crate) fn set_peers_and_restricted(&self, peers: Vec<Peer>, restricted: Vec<Peer>) {
         let _one_at_a_time = lock(&self.shared.changes);
         let old = self.shared.book();
         let mut book = Book::default();
         let mut fresh = Vec::new();
-        for peer in peers {
+        let full_count = peers.len();
+        for (position, peer) in peers.into_iter().chain(restricted).enumerate() {
+            let is_restricted = position >= full_count;
             if peer.key == self.shared.identity.public() || book.links.contains_key(&peer.id) {
                 continue;
             }
             let kept = old.links.get(&peer.id).filter(|link| link.key == peer.key);
+            // A peer that is admitted again gets a new link, so that the host sees it come up.
+            let kept = kept.filter(|link| is_restricted || !link.is_restricted());
             let link = match kept {
                 Some(link) => {
                     link.move_to(&peer.address);
@@ -281,6 +292,9 @@ impl Net {
                 }
                 None => Arc::new(Link::new(&peer, &self.shared.limits)),
             };
+            if is_restricted {
+                link.restrict();
+            }
             if kept.is_none() {
                 fresh.push(link.clone());
             }
@@ -315,17 +329,32 @@ impl Net {
         }
     }
 
+    /// Queues `payload` for `to` even if that peer is restricted.
+    pub(crate) fn send_to_restricted(&self, to: PeerId, lane: Lane, payload: Bytes) {
+        let book = self.shared.book();
+        let link = book.links.get(&to);
+        if let Some(link) = link.filter(|_| payload.len() <= lane.frame_bytes_max()) {
+            link.lane(lane).push(lane, payload);
+        }
+    }
+
+    /// Returns whether `peer` is up, whether it is restricted or not.
+    pub(crate) fn is_up(&self, peer: &PeerId) -> bool {
+        let book = self.shared.book();
+        book.links.get(peer).is_some_and(|link| link.is_up())
+    }
+
     /// The peers that are up: the votes lanes of both directions are open.
     pub fn connected(&self) -> Vec<PeerId> {
         let book = self.shared.book();
-        let up = book.links.values().filter(|link| link.is_up());
+        let up = book.all().filter(|link| link.is_up());
         up.map(|link| link.id).collect()
     }
 
     /// How far the clocks of those who are up are ahead of ours, in microseconds, where they tell.
     pub fn clocks(&self) -> BTreeMap<PeerId, i64> {
         let book = self.shared.book();
-        let up = book.links.values().filter(|link| link.is_up());
+        let up = book.all().filter(|link| link.is_up());
         up.filter_map(|link| Some((link.id, lock(&link.told).ahead_us?)))
             .collect()
     }
@@ -333,14 +362,14 @@ impl Net {
     /// The peers that lately were connected to another process with our identity, beside this one.
     pub fn twins(&self) -> Vec<PeerId> {
         let book = self.shared.book();
-        let warning = { book.links.values() }.filter(|link| lock(&link.told).is_warning());
+        let warning = book.all().filter(|link| lock(&link.told).is_warning());
         warning.map(|link| link.id).collect()
     }
 
     /// Addresses whose names were not found the last time, and why.
     pub fn unknown_names(&self) -> BTreeMap<String, String> {
         let book = self.shared.book();
-        let links = book.links.values();
+        let links = book.all();
         links
             .filter_map(|link| Some((link.address(), lock(&link.told).unknown.clone()?)))
             .collect()
@@ -350,11 +379,7 @@ impl Net {
     pub fn stats(&self) -> Stats {
         let book = self.shared.book();
         Stats {
-            peers: book
-                .links
-                .values()
-                .map(|link| (link.id, link.stats()))
-                .collect(),
+            peers: book.all().map(|link| (link.id, link.stats())).collect(),
             refused: self.shared.refused.read(),
             failed: self.shared.failed.read(),
         }
@@ -410,6 +435,16 @@ struct Book {
 }
 
 impl Book {
+    /// Returns the links of all peers that are not restricted.
+    fn all(&self) -> impl Iterator<Item = &Arc<Link>> {
+        self.links.values().filter(|link| !link.is_restricted())
+    }
+
+    /// Returns the link of `peer`, unless it is restricted.
+    fn get(&self, peer: &PeerId) -> Option<&Arc<Link>> {
+        self.links.get(peer).filter(|link| !link.is_restricted())
+    }
+
     fn by_key(&self, key: &PublicKey) -> Option<&Arc<Link>> {
         self.links.get(self.keys.get(key)?)
     }
@@ -472,7 +507,7 @@ impl Shared {
         if payload.len() > lane.frame_bytes_max() {
             return Sent::TooLarge;
         }
-        match book.links.get(&to) {
+        match book.get(&to) {
             Some(link) => link.lane(lane).push(lane, payload),
             None => Sent::Stranger,
         }

@@ -53,7 +53,7 @@ impl Net {
     /// Whether `peer` runs our overlay.
     pub(crate) fn shares_overlay(&self, peer: &PeerId) -> bool {
         let book = self.shared.book();
-        self.shared.overlay.is_none() || book.links.get(peer).is_some_and(|link| self.shares(link))
+        self.shared.overlay.is_none() || book.get(peer).is_some_and(|link| self.shares(link))
     }
 
     fn shares(&self, link: &Link) -> bool {
@@ -63,7 +63,7 @@ impl Net {
     /// Sends a payload of the overlay: as a datagram where it `may_be_lost` and that works.
     pub(crate) fn send_overlay(&self, to: PeerId, lane: Lane, payload: Bytes, may_be_lost: bool) {
         let book = self.shared.book();
-        let Some(link) = book.links.get(&to).filter(|link| self.shares(link)) else {
+        let Some(link) = book.get(&to).filter(|link| self.shares(link)) else {
             return;
         };
         let datagrams = self.shared.datagrams.as_ref().filter(|_| may_be_lost);
@@ -103,6 +103,6 @@ impl Net {
             (link.id, PeerRoute { route, keys })
         };
         let book = self.shared.book();
-        book.links.values().map(|link| of(link)).collect()
+        book.all().map(|link| of(link)).collect()
     }
 }

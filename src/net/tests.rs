@@ -147,6 +147,26 @@ fn pair() -> (Member, Member) {
     (a, b)
 }
 
+#[test]
+fn only_an_explicit_send_reaches_a_restricted_peer() {
+    let (a, b) = pair();
+    let restricted = vec![peer(2, b.net.local_addr())];
+    a.net
+        .set_peers_and_restricted(Vec::new(), restricted.clone());
+    let secret = || Bytes::from_static(b"secret");
+    assert_eq!(a.net.send(id(2), Lane::Votes, secret()), Sent::Stranger);
+    assert_eq!(a.net.broadcast(&[id(2)], Lane::Votes, secret()), 0);
+    a.net.send_overlay(id(2), Lane::Votes, secret(), true);
+    assert!(a.net.is_up(&id(2)) && a.net.connected().is_empty());
+    a.net
+        .send_to_restricted(id(2), Lane::Votes, "notice".into());
+    assert_eq!(b.next().payload, "notice");
+
+    a.net.set_peers(restricted);
+    let events = [a.event(), a.event()];
+    assert!(events.contains(&Event::Up(id(2))), "{events:?}");
+}
+
 /// A hand-driven end that dials `at` with `config`; nothing is sent yet.
 fn raw_dial(at: SocketAddr, config: Arc<ClientConfig>) -> RawClient {
     let socket = TcpStream::connect(at).expect("a member listens there");

@@ -44,6 +44,7 @@ use crate::consortium::{
 };
 use crate::crypto::{Digest, PublicKey};
 use crate::machine::Input;
+use crate::membership::register::Register;
 use crate::membership::{Notice, UserEvent};
 use crate::storage::{LogError, Position};
 
@@ -128,8 +129,9 @@ pub(crate) const NEWS_MAX: usize = 4096;
 /// What is to be done with key files.
 #[derive(Debug)]
 pub(crate) enum KeyWork {
-    /// A committee is called that we have a seat in.
-    Answer(Call),
+    /// We have a seat in the announced committee. The register is the replica's own, because the
+    /// copy in the shared status may not yet show that we have caught up.
+    Answer(Call, Arc<Register>),
     /// A view begins.
     Enter(Box<View>),
     /// A threshold key is under way and may want our part: the newest register tells.
@@ -187,6 +189,8 @@ pub(crate) enum SyncRequest {
     Wanted(Wanted),
     /// Our vote on where the chain stands, to be sent with the header that it names.
     Anchor(Box<Standing>),
+    /// The newest certificate that a former member may have.
+    LastCertificate,
 }
 
 /// Requests that may wait in one queue.

@@ -22,6 +22,7 @@ mod open_files;
 pub(crate) mod overlay;
 mod peers;
 mod recovery;
+mod removal;
 mod replica;
 pub mod selftest;
 pub(crate) mod shell_quoting;

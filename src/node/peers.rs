@@ -1,74 +1,271 @@
-//! Which members the network connects to, and where they are reached.
+//! Decides which peers the network connects to, and for how long a removed member stays one.
 //!
-//! In: the register, the settings. Out: peers. Holds: a peer that is neither in the register
-//! nor an observer in the settings is a stranger; the newest few members that left are served
-//! all the same, to learn that their view has ended.
-//! Elsewhere: connections (`net`), who is listed (`membership::register`).
+//! The peers are the members in the register and the observers in the settings. A member that the
+//! register drops goes through three stages (see `removal`):
+//!
+//! 1. It is a full peer until the block that dropped it is certified here.
+//! 2. It is a former member, which may only fetch the blocks up to that certificate. If it is
+//!    offline, it stays in this stage until it returns.
+//! 3. Its link is closed when it acknowledges the removal, stops asking, or runs out of time.
+//!
+//! The stages are not stored. After a restart, the audit trail and the view chain say who was
+//! removed and where it listens.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use super::config::Neighbours;
-use crate::committee::MemberId;
-use crate::membership::register::Register;
+use super::removal::{Removal, is_member};
+use crate::blocks::{Body, Genesis};
+use crate::committee::{Height, MemberId};
+use crate::consortium::Ledger;
+use crate::consortium::serve::Archive;
+use crate::crypto::PublicKey;
+use crate::machine::{Span, Time};
+use crate::membership::register::{Deed, Register};
 use crate::net::Peer;
 
-/// What the settings add to the register.
+/// The number of former members that are remembered. Older ones are treated as strangers.
+const FORMER_MAX: usize = 64;
+/// How often a connected former member is told of its removal, because frames can be lost.
+const NOTICE_EVERY: Span = Span::from_ms(500);
+/// How long a connected former member may go without fetching anything. This is longer than the
+/// network needs to notice a dead connection, so that a member that has just crashed is told later.
+const IDLE_MAX: Span = Span::from_ms(15_000);
+/// How long a former member may fetch old blocks, so that asking cannot keep its link open.
+const SERVED_MAX: Span = Span::from_ms(600_000);
+
+/// A member that the register has dropped.
+#[derive(Clone, Debug)]
+struct Dropped {
+    peer: Peer,
+    removal: Removal,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Uncertified,
+    Former(Visit),
+    Closed,
+}
+
+/// The times that decide when the link of a former member is closed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Visit {
+    first_connected: Option<Time>,
+    /// When it last connected or asked for something that it may have. `None` while it is offline.
+    active: Option<Time>,
+    next_notice: Option<Time>,
+}
+
+/// What the caller of [`Peers::advance`] has to do.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Progress {
+    /// Members that have just stopped being full peers.
+    pub(crate) restricted: Vec<MemberId>,
+    /// Whether a link has just been closed.
+    pub(crate) has_closed: bool,
+    /// Former members to tell of their removal now.
+    pub(crate) notices: BTreeMap<MemberId, Removal>,
+}
+
+/// The peers of one member.
 #[derive(Clone, Debug)]
 pub(crate) struct Peers {
     me: MemberId,
     neighbours: Neighbours,
-    met: Vec<Peer>,
-    /// Who was met before in this life of the process and is no more; the oldest give way.
-    left: Vec<Peer>,
+    /// Members and observers.
+    current: Vec<Peer>,
+    /// Oldest first.
+    dropped: Vec<Dropped>,
 }
 
-/// Members that left and are met all the same, at most.
-const LEFT_MAX: usize = 16;
-
 impl Peers {
-    /// Those of `me` behind `register`.
+    /// Returns the peers of `me` according to `register`, without any dropped members.
     pub(crate) fn new(me: MemberId, neighbours: Neighbours, register: &Register) -> Self {
         let mut peers = Self {
             me,
             neighbours,
-            met: Vec::new(),
-            left: Vec::new(),
+            current: Vec::new(),
+            dropped: Vec::new(),
         };
-        peers.met = peers.of(register);
+        peers.current = peers.of(register);
         peers
     }
 
-    /// Whom the network speaks with from now on.
-    pub(crate) fn meet(&mut self, register: &Register) -> Vec<Peer> {
-        let met = self.of(register);
-        let is_met = |peer: &Peer| met.iter().any(|other| other.id == peer.id);
-        self.left.append(&mut self.met);
-        self.left.retain(|peer| !is_met(peer));
-        let mut seen = BTreeSet::new();
-        self.left.retain(|peer| seen.insert(peer.id));
-        let many = self.left.len().saturating_sub(LEFT_MAX);
-        self.left.drain(..many);
-        self.met.clone_from(&met);
-        [met, self.left.clone()].concat()
+    /// Adds the members that were dropped before this process started. Blocks are certified up to
+    /// `certified`.
+    pub(crate) fn restore(
+        &mut self,
+        genesis: &Genesis,
+        ledger: &Ledger,
+        archive: &dyn Archive,
+        certified: Height,
+    ) {
+        let register = ledger.register();
+        // The block that ended the view of the entry at hand, or `None` for the current view.
+        let mut view_end = None;
+        for (_, entry) in register.audit().entries().rev() {
+            if let Deed::View(_) = entry.deed {
+                view_end = Some(entry.height);
+            }
+            let Some(member) = entry.member.filter(|_| entry.deed == Deed::Dropped) else {
+                continue;
+            };
+            let removal = Removal::find(register, &member);
+            let Some(removal) = removal.filter(|removal| removal.height == entry.height) else {
+                continue;
+            };
+            let is_certified = removal.height <= certified;
+            if is_certified && self.dropped.len() >= FORMER_MAX {
+                break;
+            }
+            let opening = match view_end {
+                Some(end) => archive.block(end).map(|it| it.header.reconfiguration),
+                None => Some(ledger.parts().reconfiguration),
+            };
+            let peer = opening.and_then(|it| self.listed(&member, it.height, genesis, archive));
+            let is_known = member == self.me || self.current.iter().any(|it| it.id == member.0);
+            if let Some(peer) = peer.filter(|_| !is_known) {
+                let stage = if is_certified {
+                    Stage::Former(Visit::default())
+                } else {
+                    Stage::Uncertified
+                };
+                self.dropped.push(Dropped {
+                    peer,
+                    removal,
+                    stage,
+                });
+            }
+        }
+        self.dropped.reverse();
     }
 
-    /// Whom the network speaks with.
-    pub(crate) fn met(&self) -> Vec<Peer> {
-        self.met.clone()
+    /// Looks `member` up in the list of the view that the block at `opening` opened.
+    fn listed(
+        &self,
+        member: &MemberId,
+        opening: Height,
+        genesis: &Genesis,
+        archive: &dyn Archive,
+    ) -> Option<Peer> {
+        let is_member = |identity: &PublicKey| MemberId::of(identity) == *member;
+        if opening == Height(0) {
+            let founder = genesis.founders.iter().find(|it| is_member(&it.identity))?;
+            return Some(self.peer(founder.identity, &founder.name, &founder.address));
+        }
+        let Body::Reconfiguration(body) = archive.block(opening)?.body else {
+            return None;
+        };
+        let listed = body.members.iter().find(|it| is_member(&it.identity))?;
+        Some(self.peer(listed.identity, &listed.name, &listed.address))
     }
 
-    /// The members that `register` has us meet, at the addresses in the settings where they differ,
-    /// and the observers that the settings name.
+    /// Follows a change of the register.
+    pub(crate) fn meet(&mut self, register: &Register) {
+        let current = self.of(register);
+        let is_current = |peer: &Peer| current.iter().any(|other| other.id == peer.id);
+        self.dropped.retain(|dropped| !is_current(&dropped.peer));
+        for peer in self.current.drain(..).filter(|peer| !is_current(peer)) {
+            if let Some(removal) = Removal::find(register, &MemberId(peer.id)) {
+                self.dropped.push(Dropped {
+                    peer,
+                    removal,
+                    stage: Stage::Uncertified,
+                });
+            }
+        }
+        self.current = current;
+    }
+
+    /// Moves dropped members on to their next stage. Blocks are certified up to `certified`.
+    pub(crate) fn advance(
+        &mut self,
+        now: Time,
+        certified: Height,
+        is_connected: impl Fn(&MemberId) -> bool,
+    ) -> Progress {
+        let mut progress = Progress::default();
+        for dropped in &mut self.dropped {
+            let member = MemberId(dropped.peer.id);
+            if dropped.stage == Stage::Uncertified && dropped.removal.height <= certified {
+                dropped.stage = Stage::Former(Visit::default());
+                progress.restricted.push(member);
+            }
+            let Stage::Former(visit) = &mut dropped.stage else {
+                continue;
+            };
+            if !is_connected(&member) {
+                visit.active = None;
+                continue;
+            }
+            let idle = now - *visit.active.get_or_insert(now);
+            let served = now - *visit.first_connected.get_or_insert(now);
+            if idle >= IDLE_MAX || served >= SERVED_MAX {
+                dropped.stage = Stage::Closed;
+                progress.has_closed = true;
+            } else if visit.next_notice.is_none_or(|due| due <= now) {
+                visit.next_notice = Some(now + NOTICE_EVERY);
+                progress.notices.insert(member, dropped.removal);
+            }
+        }
+        let is_certified = |dropped: &Dropped| dropped.stage != Stage::Uncertified;
+        while self.dropped.len() > FORMER_MAX && is_certified(&self.dropped[0]) {
+            self.dropped.remove(0);
+            progress.has_closed = true;
+        }
+        progress
+    }
+
+    /// Keeps the link of a former member open, because it is fetching blocks that it may have.
+    pub(crate) fn keep_open(&mut self, now: Time, member: &MemberId) {
+        if let Some(Stage::Former(visit)) = self.stage_mut(member) {
+            visit.active = Some(now);
+        }
+    }
+
+    /// Closes the link of a former member.
+    pub(crate) fn close(&mut self, member: &MemberId) {
+        if let Some(stage @ Stage::Former(_)) = self.stage_mut(member) {
+            *stage = Stage::Closed;
+        }
+    }
+
+    fn stage_mut(&mut self, member: &MemberId) -> Option<&mut Stage> {
+        let dropped = self.dropped.iter_mut().find(|it| it.peer.id == member.0);
+        dropped.map(|dropped| &mut dropped.stage)
+    }
+
+    /// Returns the peers that may send and receive everything.
+    pub(crate) fn full(&self) -> Vec<Peer> {
+        let uncertified = self.dropped.iter();
+        let uncertified = uncertified.filter(|it| it.stage == Stage::Uncertified);
+        let all = self.current.iter().chain(uncertified.map(|it| &it.peer));
+        all.cloned().collect()
+    }
+
+    /// Returns the former members whose links have not been closed.
+    pub(crate) fn restricted(&self) -> Vec<Peer> {
+        let open = self.dropped.iter();
+        let open = open.filter(|it| matches!(it.stage, Stage::Former(_)));
+        open.map(|it| it.peer.clone()).collect()
+    }
+
+    /// Returns each former member with the block that ended its membership. Those with closed links
+    /// are included, because their frames may still be queued.
+    pub(crate) fn former(&self) -> BTreeMap<MemberId, Height> {
+        let former = self.dropped.iter();
+        let former = former.filter(|it| it.stage != Stage::Uncertified);
+        former
+            .map(|it| (MemberId(it.peer.id), it.removal.height))
+            .collect()
+    }
+
+    /// Returns the members in `register` and the observers in the settings.
     fn of(&self, register: &Register) -> Vec<Peer> {
-        let met = register.members().filter(|(_, member)| member.is_met());
-        let members = met.map(|(id, member)| Peer {
-            id: id.0,
-            key: member.identity,
-            address: self
-                .neighbours
-                .address_of(id, &member.name, &member.address)
-                .to_owned(),
-        });
+        let members = register.members().filter(|(id, _)| is_member(register, id));
+        let members = members.map(|(_, it)| self.peer(it.identity, &it.name, &it.address));
         let observers = self.neighbours.observers.iter().map(|observer| Peer {
             id: MemberId::of(&observer.key).0,
             key: observer.key,
@@ -76,7 +273,7 @@ impl Peers {
         });
         let mut peers: Vec<Peer> = members.collect();
         for observer in observers {
-            // A member that is named once more stays what the register says.
+            // If a member is also listed as an observer, the register's address wins.
             if peers.iter().all(|peer| peer.id != observer.id) {
                 peers.push(observer);
             }
@@ -85,7 +282,18 @@ impl Peers {
         peers
     }
 
-    /// The observers that the settings name.
+    /// Returns a member as a peer, at the address in the settings if they override it.
+    fn peer(&self, key: PublicKey, name: &str, address: &str) -> Peer {
+        let id = MemberId::of(&key);
+        let address = self.neighbours.address_of(&id, name, address).to_owned();
+        Peer {
+            id: id.0,
+            key,
+            address,
+        }
+    }
+
+    /// Returns the observers in the settings.
     pub(crate) fn observers(&self) -> Vec<MemberId> {
         let keys = self.neighbours.observers.iter();
         keys.map(|observer| MemberId::of(&observer.key)).collect()

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use super::error::RootError;
 use super::http::view_health::ViewHealth;
+use super::removal::Removal;
 use super::shell_quoting::word;
 use super::sync::lag::Lag;
 use crate::api::Condition;
@@ -62,6 +63,8 @@ struct State {
     snapshot_seconds: f64,
     /// Why nothing is signed any more.
     lapsed: Option<String>,
+    /// This member's own removal.
+    removal: Option<Removal>,
     /// Whose proposals are refused for their time.
     untimely: Option<Untimely>,
     failure: Option<String>,
@@ -128,6 +131,7 @@ impl SharedStatus {
                 halted: None,
                 snapshot_seconds: 0.0,
                 lapsed: None,
+                removal: None,
                 untimely: None,
                 failure: None,
                 restarts: false,
@@ -150,14 +154,37 @@ impl SharedStatus {
             overview,
             view,
             health,
+            removal,
             ..
         } = &mut *state;
-        health.beat(overview, view);
+        // A removed member reaches nobody, which says nothing about the view.
+        if removal.is_none() {
+            health.beat(overview, view);
+        }
+    }
+
+    /// Records whether this member has been removed, and logs a change.
+    pub(crate) fn set_removal(&self, removal: Option<Removal>) {
+        let before = std::mem::replace(&mut self.state().removal, removal);
+        match removal {
+            _ if removal == before => {}
+            Some(removal) => tracing::warn!(target: LOG_TARGET, "{}", of_removal(&removal)),
+            None => tracing::info!(target: LOG_TARGET, "this member has been admitted again"),
+        }
+    }
+
+    /// Returns when and why this member was removed, if it was.
+    pub(crate) fn removal(&self) -> Option<Removal> {
+        self.state().removal
     }
 
     /// Whether the view can order, and why it is no better.
     pub(crate) fn condition(&self) -> (Condition, Option<String>) {
         let state = self.state();
+        if state.removal.is_some() {
+            let why = "this member was removed, so it no longer follows the ledger";
+            return (Condition::Stalled, Some(why.into()));
+        }
         state.health.judge(&state.overview, &state.view)
     }
 
@@ -458,6 +485,14 @@ impl SharedStatus {
 const REPAIR: &str = "nothing is signed any more. Stop this member, and: consortium rejoin \
                       --dir MEMBER_DIR --api URL --replace-data --start fetches the state from \
                       the others";
+
+/// Explains this member's removal to its operator.
+pub(crate) fn of_removal(removal: &Removal) -> String {
+    format!(
+        "this member was {removal}. It receives no further blocks and serves no forgettable \
+         values. Stop it, or apply again with `consortium member join`"
+    )
+}
 
 /// What an operator must know of two certified blocks at one height.
 fn of_fork(height: Height, culprits: &[crate::committee::MemberId]) -> String {

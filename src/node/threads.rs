@@ -27,15 +27,19 @@ use super::overlay;
 use super::overlay::board::{Board, Look};
 use super::peers::Peers;
 use super::recovery::Recovered;
+use super::removal::frames::Mailbox;
+use super::removal::own::OwnRemoval;
 use super::replica::caught_up::CaughtUpNotice;
 use super::replica::clock::Clock;
 use super::replica::driver::{Driver, OverlayPorts, Sources};
 use super::replica::executor::{Executor, Latest};
+use super::replica::membership::Membership;
 use super::replica::notifier::{self, Notifier};
 use super::replica::outputs::OutputPorts;
 use super::replica::wakeup::{Wakeup, WakingSender, waking_queue};
 use super::spawner::{Spawner, no_thread};
 use super::start::{Node, Options, resume};
+use super::status::SharedStatus;
 use super::store::checkpointer::{Checkpointer, Retention};
 use super::store::write_behind::WriteBehind;
 use super::sync::prefetched_blocks::PrefetchedServer;
@@ -95,7 +99,16 @@ pub(super) fn start(
     let checks = Checks::new(replica.frame_checker(), validator, Arc::clone(&dropped));
     let checks = Arc::new(checks.of_ledger(&files.genesis));
     let register = replica.ledger().register();
-    let peers = Peers::new(files.me, config.neighbours.clone(), register);
+    let mut peers = Peers::new(files.me, config.neighbours.clone(), register);
+    peers.restore(
+        &files.genesis,
+        replica.ledger(),
+        &*index,
+        replica.certified(),
+    );
+    let own_removal = OwnRemoval::load(&options.dir, files.me, register);
+    shared_status.set_removal(own_removal.current(replica.ledger().height()));
+    let mailbox = Arc::new(Mailbox::new(Arc::clone(&wakeup)));
     let observers = peers.observers();
     let look = Look::at(replica.hosted_overlay(), [].iter());
     let board = Arc::new(Board::new(look, Clock::wall()));
@@ -109,9 +122,23 @@ pub(super) fn start(
     let verifier = IntakeThreads::start(&checks, &pending_replies, &inbox, config.verify_threads());
     let verifier = Arc::new(verifier.map_err(no_thread)?);
     let submission_queue = verifier.submissions();
-    let hearers = (verifier, holdings.clone());
+    let hearers = Hearers {
+        mailbox: Arc::clone(&mailbox),
+        holdings: holdings.clone(),
+        shared_status: Arc::clone(&shared_status),
+        verifier,
+    };
     let options = (options, prepared.network);
     let net = Arc::new(network(&files, options, &peers, hearers, &to_replica)?);
+    let membership = Membership {
+        net: Arc::clone(&net),
+        shared_status: Arc::clone(&shared_status),
+        mailbox: Arc::clone(&mailbox),
+        peers,
+        own_removal,
+        caught_up: CaughtUpNotice::new(&who, files.keys.admission(), submission_queue.clone()),
+    };
+    membership.update_links();
     let log = GroupCommit::start(recovered.log, GroupOptions::default())?;
     let counts = Counts::new(log.counts(), missed);
 
@@ -139,6 +166,7 @@ pub(super) fn start(
         index: Arc::clone(&index),
         net: Arc::clone(&net),
         shared_status: Arc::clone(&shared_status),
+        mailbox: Arc::clone(&mailbox),
         genesis: files.genesis.clone(),
         shared_leases: shared_leases.clone(),
         clock,
@@ -206,7 +234,6 @@ pub(super) fn start(
         index: Arc::clone(&index),
         pending_replies: Arc::clone(&pending_replies),
         shared_status: Arc::clone(&shared_status),
-        caught_up: CaughtUpNotice::new(&who, submission_queue.clone()),
         notes: to_write_behind,
         keys: to_keys.clone(),
         checkpointer: to_checkpointer,
@@ -243,7 +270,7 @@ pub(super) fn start(
         newcomers: to_sync_newcomer,
         news: to_notifier,
         keys: to_keys,
-        peers,
+        membership,
         prefetched: to_prefetched,
     };
     let queues = (to_keeper, says_farewell);
@@ -292,13 +319,38 @@ pub(super) fn start(
     })
 }
 
-/// Starts the network: `verifier` hears its frames but for those about forgettable values, the
-/// replica which links came and went.
+/// The receivers of incoming frames.
+struct Hearers {
+    mailbox: Arc<Mailbox>,
+    holdings: Option<Arc<Holdings>>,
+    shared_status: Arc<SharedStatus>,
+    verifier: Arc<IntakeThreads>,
+}
+
+impl Hearers {
+    fn hear(&self, frame: net::Inbound) {
+        if self.mailbox.intercept(MemberId(frame.from), &frame.payload) {
+            return;
+        }
+        if let Some(holdings) = &self.holdings
+            && frame.payload.starts_with(&forgettable::MARK)
+        {
+            // A removed member no longer learns what was forgotten, so it must not pass values on.
+            let is_removed = self.shared_status.removal().is_some();
+            if is_removed || holdings.inbox.hear(frame.from, &frame.payload) {
+                return;
+            }
+        }
+        self.verifier.hear(frame);
+    }
+}
+
+/// Starts the network. Frames go to `hearers`, and the replica is told when links come and go.
 fn network(
     files: &MemberFiles,
     (options, overlay): (Options, net::OverlayOptions),
     peers: &Peers,
-    (verifier, holdings): (Arc<IntakeThreads>, Option<Arc<Holdings>>),
+    hearers: Hearers,
     to_replica: &WakingSender<ToReplica>,
 ) -> Result<Net, NodeError> {
     let Config { listen_p2p, .. } = options.config;
@@ -309,7 +361,7 @@ fn network(
         identity: files.identity.clone(),
         chain: files.genesis.chain(),
         listen,
-        peers: peers.met(),
+        peers: peers.full(),
         limits: net::Limits {
             threads: (processors / 2).clamp(1, NET_THREADS_MAX),
             ..net::Limits::default()
@@ -325,11 +377,6 @@ fn network(
         // At the end of the process nobody listens.
         to_replica.send(ToReplica::Command(command)).ok();
     };
-    let hear = move |frame: net::Inbound| {
-        let takes = |holdings: &Holdings| holdings.inbox.hear(frame.from, &frame.payload);
-        if !holdings.as_deref().is_some_and(takes) {
-            verifier.hear(frame);
-        }
-    };
+    let hear = move |frame| hearers.hear(frame);
     Ok(Net::start_for(overlay, options, hear, notice)?)
 }

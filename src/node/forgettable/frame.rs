@@ -10,7 +10,7 @@ use crate::application::kv::KEY_BYTES_MAX;
 use crate::crypto::Digest;
 
 /// Stands where a message of the replica has the number of its kind.
-pub(super) const MARK: [u8; 4] = [0xff; 4];
+pub(crate) const MARK: [u8; 4] = [0xff; 4];
 
 /// One frame: [`MARK`], its kind u8, its fields.
 #[derive(Clone, Debug, PartialEq, Eq)]

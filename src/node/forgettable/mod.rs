@@ -14,6 +14,7 @@ pub(crate) mod successor;
 mod worker;
 
 pub(super) use self::files::{FOLDER, Salted};
+pub(crate) use self::frame::MARK;
 pub(super) use self::holdings::{Found, Holdings};
 pub(super) use self::inbox::Watch;
 pub(super) use self::worker::Worker;

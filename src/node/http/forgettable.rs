@@ -7,6 +7,7 @@ use std::io;
 
 use bytes::Bytes;
 
+use super::readiness::refuse_if_removed;
 use crate::api::{Answer, Encoding, ForgettableHost, ForgettableValue, Holding, Refusal};
 use crate::crypto::Digest;
 use crate::node::forgettable::{Found, Holdings, Salted};
@@ -33,6 +34,7 @@ impl ForgettableHost for Handle {
 }
 
 fn holdings(parts: &Parts) -> Result<&Holdings, Refusal> {
+    refuse_if_removed(parts)?;
     let application = &parts.who.genesis.parameters.application;
     let none = || Refusal::Invalid {
         reason: format!("this ledger runs {application}: only records has forgettable values"),

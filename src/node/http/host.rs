@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::TryStreamExt;
 
 use super::answers::{answers, is_old, proved, transaction};
-use super::readiness::{behind, ready, status};
+use super::readiness::{behind, ready, refuse_if_removed, status};
 use super::signed_operations::sign;
 use super::values::{certified_value, present_value, state_proofs};
 use super::{metrics, overlay, peer_warnings, records, responses, retention};
@@ -44,6 +44,7 @@ impl api::Host for Handle {
 
     fn submit(&self, group: SignedGroup, wait: Wait) -> Answer<'_, Answers> {
         Box::pin(async move {
+            refuse_if_removed(&self.parts)?;
             let settlement = Handle::submit(self, group, promise(wait)).await;
             Ok(answers(&self.parts, settlement.map_err(refusal)?, wait))
         })
@@ -51,6 +52,7 @@ impl api::Host for Handle {
 
     fn submit_proved(&self, group: SignedGroup, wait: Wait) -> Answer<'_, ProvedAnswers> {
         Box::pin(async move {
+            refuse_if_removed(&self.parts)?;
             let digest = group.digest();
             let settlement = Handle::submit(self, group, promise(wait)).await;
             let settlement = settlement.map_err(refusal)?;

@@ -10,7 +10,7 @@ use super::view_health;
 use crate::api;
 use crate::committee::MemberId;
 use crate::node::handle::{Handle, Parts};
-use crate::node::status::SharedStatus;
+use crate::node::status::{SharedStatus, of_removal};
 use crate::node::sync::lag::Place;
 
 /// The member at this moment.
@@ -20,6 +20,7 @@ pub(crate) fn status(parts: &Parts, retained: api::Retained) -> api::Status {
     let view = parts.shared_status.view();
     let (_, register) = parts.shared_status.register();
     let sizes = view.sizes();
+    let removal = parts.shared_status.removal();
     let state = match tip.header.state {
         Some(root) => Some(root),
         None => parts
@@ -46,7 +47,7 @@ pub(crate) fn status(parts: &Parts, retained: api::Retained) -> api::Status {
                 "follower" => api::Role::Follower,
                 _ => api::Role::Observer,
             },
-            state: overview.state.into(),
+            state: removal.map_or(overview.state, |_| "removed").into(),
             view: view.id(),
             regency: overview.regency,
             leader: overview.leader,
@@ -57,9 +58,10 @@ pub(crate) fn status(parts: &Parts, retained: api::Retained) -> api::Status {
         retained,
         faults_seen: overview.faults.values().sum(),
         views: view_health::status(parts),
-        note: parts
-            .shared_status
-            .lapsed()
+        note: removal
+            .as_ref()
+            .map(of_removal)
+            .or_else(|| parts.shared_status.lapsed())
             .or_else(|| parts.shared_status.halted())
             .or_else(|| view_health::vacancy(&overview, &register, &parts.who.me)),
         version: env!("CARGO_PKG_VERSION").into(),
@@ -73,6 +75,9 @@ pub(crate) fn behind(parts: &Parts) -> Option<String> {
 
 /// As [`behind`], for a thread that has no handle.
 pub(crate) fn behind_of(shared_status: &SharedStatus, me: MemberId) -> Option<String> {
+    if let Some(removal) = shared_status.removal() {
+        return Some(format!("it was {removal}"));
+    }
     let view = shared_status.view();
     let place = Place {
         me,
@@ -81,6 +86,14 @@ pub(crate) fn behind_of(shared_status: &SharedStatus, me: MemberId) -> Option<St
         is_live: shared_status.condition().0 == api::Condition::Live,
     };
     shared_status.lag.behind(Instant::now(), &place)
+}
+
+/// Rejects a request that a removed member cannot serve, so that the client asks another member.
+pub(crate) fn refuse_if_removed(parts: &Parts) -> Result<(), api::Refusal> {
+    parts.shared_status.removal().map_or(Ok(()), |removal| {
+        let state = removal.to_string();
+        Err(api::Refusal::NotReady { state })
+    })
 }
 
 /// Every condition of being ready.
@@ -109,7 +122,15 @@ pub(crate) fn ready(handle: &Handle) -> Vec<api::ReadyCheck> {
     let halted = parts.shared_status.halted();
     let behind = behind(parts);
     let damage = parts.index.tables().damage();
+    let removal = parts.shared_status.removal();
     vec![
+        check(
+            "membership",
+            removal.is_none(),
+            removal
+                .as_ref()
+                .map_or_else(|| "not removed".into(), of_removal),
+        ),
         check(
             "halted",
             halted.is_none(),

@@ -367,7 +367,7 @@ impl IntakeThreads {
 
 /// Where clients' groups go in.
 #[derive(Clone)]
-pub(crate) struct SubmissionQueue(SyncSender<Submission>);
+pub(crate) struct SubmissionQueue(pub(crate) SyncSender<Submission>);
 
 impl SubmissionQueue {
     /// Takes a group in, or answers that there is no room.

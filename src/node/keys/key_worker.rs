@@ -68,7 +68,7 @@ impl KeyWorker {
     ) {
         while let Ok(work) = works.recv() {
             let command = match work {
-                KeyWork::Answer(call) => self.answer(call, shared_status),
+                KeyWork::Answer(call, register) => self.answer(call, &register),
                 KeyWork::Enter(view) => match self.keys.enter(&view) {
                     Ok(command) => {
                         shared_status.enter((*view).clone());
@@ -109,8 +109,8 @@ impl KeyWorker {
     }
 
     /// A member that gives no key carries the one over that it has, so this ends nothing.
-    fn answer(&mut self, call: Call, shared_status: &SharedStatus) -> Option<Command> {
-        if !self.keys.may_answer(&shared_status.register().1) {
+    fn answer(&mut self, call: Call, register: &Register) -> Option<Command> {
+        if !self.keys.may_answer(register) {
             return None;
         }
         let answered = self.keys.answer(&self.chain, &self.identity, call);

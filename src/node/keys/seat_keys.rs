@@ -64,6 +64,12 @@ impl SeatKeys {
         ours.map(|key| key.secret.public()).collect()
     }
 
+    /// Returns the key of our pending admission, which has not had a seat yet.
+    pub(crate) fn admission(&self) -> Option<PublicKey> {
+        let unused = self.present.as_ref().filter(|key| !key.is_bound);
+        unused.map(|key| key.secret.public())
+    }
+
     /// The secret of our fresh key for `call`, if we gave one.
     pub(crate) fn called(&self, call: &Call) -> Option<SecretKey> {
         let next = self.next.as_ref().filter(|next| next.call == Some(*call));

@@ -1,61 +1,64 @@
-//! A listed member that has caught up says so, and may be drawn from then on.
+//! Tells the ledger that this member has caught up, so that it can get a seat.
 //!
-//! In: applied blocks, the register. Out: a transaction of our own.
-//! Holds: one try at a time. Elsewhere: what counts as caught up (`membership::register`).
+//! A member that joins or rejoins has the status `joining` until it submits the digest of a recent
+//! block. Attempts are driven by time and not by new blocks, because an idle ledger produces no
+//! block until this transaction arrives.
 
 use super::own_transaction::OwnTransaction;
 use crate::committee::{Height, MemberId};
-use crate::crypto::Digest;
+use crate::crypto::PublicKey;
+use crate::machine::{Span, Time};
 use crate::membership::register::{Marks, Operation, Register, Status};
 use crate::node::handle::Who;
 use crate::node::intake::verifier::SubmissionQueue;
-use crate::node::store::index::Index;
-use crate::node::store::proofs;
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target, which operators' filters rely on.
 const LOG_TARGET: &str = "consortium::node::newcomer";
 
-/// Blocks that a try may wait.
+/// The number of blocks after which an attempt expires. A mark stays valid for about as long.
 const EXPIRY_BLOCKS: u64 = 512;
-/// Blocks between two tries.
-const REST_BLOCKS: u64 = 8;
+/// The minimum time between two attempts, so that rejected ones do not fill the ledger.
+const RETRY_AFTER: Span = Span::from_ms(1_000);
 
-/// What says that we caught up.
+/// Submits [`Operation::CaughtUp`] until the register shows it.
 pub(crate) struct CaughtUpNotice {
-    /// The digest of the genesis block's header.
-    genesis: Digest,
     me: MemberId,
+    /// The consensus key of our pending admission, if we have one.
+    admission: Option<PublicKey>,
     own_transaction: OwnTransaction,
+    last_attempt: Option<Time>,
 }
 
 impl CaughtUpNotice {
-    /// Nothing said yet.
-    pub(crate) fn new(who: &Who, submission_queue: SubmissionQueue) -> Self {
+    pub(crate) fn new(
+        who: &Who,
+        admission: Option<PublicKey>,
+        submission_queue: SubmissionQueue,
+    ) -> Self {
         Self {
-            genesis: who.genesis.header().digest(),
             me: who.me,
-            own_transaction: OwnTransaction::new(who, submission_queue, EXPIRY_BLOCKS, REST_BLOCKS),
+            admission,
+            own_transaction: OwnTransaction::new(who, submission_queue, EXPIRY_BLOCKS, 0),
+            last_attempt: None,
         }
     }
 
-    /// The block at `height` was applied, and `register` stands behind it.
-    pub(crate) fn applied(&mut self, height: Height, register: &Register, index: &Index) {
-        let own = register.get(&self.me);
-        let is_awaited = own.is_some_and(|own| own.status == Status::Joining);
-        if !is_awaited || self.own_transaction.waits(height) {
+    /// Makes an attempt if one is due. `register` and `marks` are as of the block at `height`.
+    pub(crate) fn tend(&mut self, now: Time, height: Height, register: &Register, marks: &Marks) {
+        // While replaying the chain we pass our earlier admissions, which had other keys.
+        let is_awaited = register.get(&self.me).is_some_and(|own| {
+            let has_our_key = self.admission.is_none() || own.consensus() == self.admission;
+            own.status == Status::Joining && has_our_key
+        });
+        let is_early = self.last_attempt.is_some_and(|at| now - at < RETRY_AFTER);
+        if !is_awaited || is_early || self.own_transaction.waits(height) {
             return;
         }
-        let mark = Marks::height_below(height);
-        let digest = match mark {
-            Height(0) => Ok(self.genesis), // No disk holds that block.
-            mark => proofs::header_digest(index, mark),
-        };
-        // A block that is not on the disk yet is named later.
-        let Ok(digest) = digest else { return };
-        if self
-            .own_transaction
-            .say(height, &Operation::CaughtUp(mark, digest))
-        {
+        let Some(mark) = marks.last() else { return };
+        self.last_attempt = Some(now);
+        let operation = Operation::CaughtUp(mark.height, mark.digest);
+        if self.own_transaction.say(height, &operation) {
+            let mark = mark.height;
             tracing::info!(target: LOG_TARGET, %mark, "this member says that it has caught up");
         }
     }

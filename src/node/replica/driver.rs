@@ -60,8 +60,13 @@ pub(crate) trait Ports {
     fn serve(&mut self, member: MemberId, sync_request: SyncRequest);
     /// Makes a key, or takes one over and erases what it must.
     fn keys(&mut self, work: KeyWork);
-    /// The network speaks with these members from now on.
-    fn meet(&mut self, register: &Register);
+    /// Follows a change of the register.
+    fn meet(&mut self, before: &Register, register: &Register);
+    /// Does what is due for joining and removed members, and returns those that have just stopped
+    /// being full peers.
+    fn tend_membership(&mut self, now: Time, replica: &Consortium) -> Vec<MemberId>;
+    /// Returns whether the removal of `member` has taken effect.
+    fn is_former(&self, member: &MemberId) -> bool;
     /// Tells the notifier.
     fn tell(&mut self, news: Vec<News>);
 }
@@ -141,6 +146,7 @@ impl<P: Ports> Driver<P> {
             match self.drain(sources)? {
                 Drained::Some => self.finish_turn(),
                 Drained::Nothing if self.is_late() => self.finish_turn(),
+                Drained::Nothing if self.tend_membership() => self.finish_turn(),
                 Drained::Nothing => {
                     let timer = self.timers.next().filter(|_| !self.barrier.is_full());
                     // What has no room in the log waits for an answer of it.
@@ -247,6 +253,13 @@ impl<P: Ports> Driver<P> {
     }
 
     fn handle(&mut self, input: Input<Consortium>) {
+        // The link of a former member still comes up, and its earlier frames may still be queued.
+        if let Input::Message { from, .. }
+        | Input::Command(Command::Connected(from) | Command::Elsewhere(from, _)) = &input
+            && self.ports.is_former(from)
+        {
+            return;
+        }
         if let Input::Command(Command::Submit(submission)) = &input {
             let group = &submission.1;
             if let Some(answers) = self.replica.recall(group) {
@@ -302,7 +315,10 @@ impl<P: Ports> Driver<P> {
                 Leaving::Emit(Event::Anchored(member, standing)) => {
                     self.ports.serve(member, SyncRequest::Anchor(standing));
                 }
-                Leaving::Emit(Event::MakeKey(call)) => self.ports.keys(KeyWork::Answer(call)),
+                Leaving::Emit(Event::MakeKey(call)) => {
+                    let register = Arc::clone(self.replica.ledger().register());
+                    self.ports.keys(KeyWork::Answer(call, register));
+                }
                 Leaving::Emit(Event::View(view)) => self.ports.keys(KeyWork::Enter(view)),
                 Leaving::Emit(event) => {
                     if let Event::Certified(certificate) = &event {
@@ -339,14 +355,24 @@ impl<P: Ports> Driver<P> {
         if Arc::ptr_eq(register, &self.register) {
             return;
         }
-        self.register = Arc::clone(register);
+        let before = std::mem::replace(&mut self.register, Arc::clone(register));
         self.others = others(&self.register, &self.observers, &self.replica);
-        self.ports.meet(&self.register);
+        self.ports.meet(&before, &self.register);
+    }
+
+    /// Does what is due for joining and removed members. Returns whether the replica had an input.
+    fn tend_membership(&mut self) -> bool {
+        let restricted = self.ports.tend_membership(self.clock.now(), &self.replica);
+        for member in &restricted {
+            self.handle(Input::Command(Command::Disconnected(*member)));
+        }
+        !restricted.is_empty()
     }
 
     /// One group for the log, one message for the notifier, one look for operators.
     fn finish_turn(&mut self) {
         self.meet();
+        self.tend_membership();
         while let Some(job) = self.replica.take_job(self.clock.now()) {
             self.ports.compute(job);
         }

@@ -6,6 +6,7 @@ pub(super) mod caught_up;
 pub(super) mod clock;
 pub(super) mod driver;
 pub(super) mod executor;
+pub(super) mod membership;
 pub(super) mod notifier;
 pub(super) mod outputs;
 pub(super) mod own_transaction;

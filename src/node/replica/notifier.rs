@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender};
 
-use super::caught_up::CaughtUpNotice;
 use super::driver::offer;
 use crate::blocks::Link;
 use crate::committee::Height;
@@ -34,7 +33,6 @@ pub(crate) struct Notifier {
     pub(crate) index: Arc<Index>,
     pub(crate) pending_replies: Arc<PendingReplies>,
     pub(crate) shared_status: Arc<SharedStatus>,
-    pub(crate) caught_up: CaughtUpNotice,
     pub(crate) notes: SyncSender<Vec<TableNote>>,
     pub(crate) keys: SyncSender<KeyWork>,
     pub(crate) checkpointer: SyncSender<CheckpointWork>,
@@ -109,7 +107,6 @@ impl Notifier {
         let (height, register) = self.shared_status.register();
         if height > *told {
             *told = height;
-            self.caught_up.applied(height, &register, &self.index);
             if !threshold::IS_BUILT && register.needs_threshold() {
                 self.shared_status.fail(error::UNFIT);
             }

@@ -10,15 +10,16 @@ use std::sync::mpsc::SyncSender;
 use bytes::Bytes;
 
 use super::driver::Ports;
+use super::membership::Membership;
 use super::wakeup::WakingSender;
 use crate::committee::MemberId;
 use crate::consortium::hosted::Job;
-use crate::consortium::{Lane, Message};
+use crate::consortium::{Consortium, Lane, Message};
+use crate::machine::Time;
 use crate::membership::register::Register;
 use crate::net::{self, Net};
 use crate::node::intake::verifier::Checks;
 use crate::node::messages::{ApplicationWork, BlockRequest, KeyWork, News, SyncRequest, ToReplica};
-use crate::node::peers::Peers;
 use crate::node::sync::prefetched_blocks;
 use crate::node::sync::request_queue::RequestSender;
 use crate::node::sync::sync_server::SyncQueue;
@@ -39,7 +40,7 @@ pub(crate) struct OutputPorts {
     pub(crate) newcomers: RequestSender,
     pub(crate) news: SyncSender<Vec<News>>,
     pub(crate) keys: SyncSender<KeyWork>,
-    pub(crate) peers: Peers,
+    pub(crate) membership: Membership,
     /// Blocks that came before the replica, after a bootstrap.
     pub(crate) prefetched: Option<SyncSender<BlockRequest>>,
 }
@@ -104,8 +105,16 @@ impl Ports for OutputPorts {
         self.keys.send(work).ok(); // as above
     }
 
-    fn meet(&mut self, register: &Register) {
-        self.net.set_peers(self.peers.meet(register));
+    fn meet(&mut self, before: &Register, register: &Register) {
+        self.membership.meet(before, register);
+    }
+
+    fn tend_membership(&mut self, now: Time, replica: &Consortium) -> Vec<MemberId> {
+        self.membership.tend(now, replica, &self.members)
+    }
+
+    fn is_former(&self, member: &MemberId) -> bool {
+        self.membership.mailbox.removed_at(member).is_some()
     }
 
     fn tell(&mut self, news: Vec<News>) {
@@ -124,7 +133,7 @@ pub(crate) fn send_overlay(net: &Net, to: MemberId, message: &Message, may_be_lo
     net.send_overlay(to.0, lane(message), message.to_bytes(), may_be_lost);
 }
 
-fn lane(message: &Message) -> net::Lane {
+pub(crate) fn lane(message: &Message) -> net::Lane {
     match message.lane() {
         Lane::Votes => net::Lane::Votes,
         Lane::Bulk => net::Lane::Bulk,

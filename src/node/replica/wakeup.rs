@@ -25,7 +25,8 @@ impl Wakeup {
         thread::park_timeout(most);
     }
 
-    fn wake(&self) {
+    /// Wakes the owner, or keeps its next sleep from beginning.
+    pub(crate) fn wake(&self) {
         // Before it has an owner, nobody sleeps.
         if let Some(owner) = self.0.get() {
             owner.unpark();

@@ -338,7 +338,8 @@ impl Index {
         }
     }
 
-    fn block_place(&self, height: Height) -> Result<Option<Position>, IndexError> {
+    /// Returns the position of a block in the log.
+    pub(crate) fn block_place(&self, height: Height) -> Result<Option<Position>, IndexError> {
         let recent = self.read().blocks.get(&height).copied();
         Ok(self.position(recent, BLOCKS, &height.0.to_be_bytes())?)
     }

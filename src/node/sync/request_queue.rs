@@ -200,7 +200,7 @@ mod tests {
     fn height(sync_request: &SyncRequest) -> u64 {
         match sync_request {
             SyncRequest::Wanted(Wanted::Blocks(height)) => height.0,
-            SyncRequest::Wanted(_) | SyncRequest::Anchor(_) => {
+            SyncRequest::Wanted(_) | SyncRequest::Anchor(_) | SyncRequest::LastCertificate => {
                 unreachable!("nobody wants that here")
             }
         }

@@ -43,6 +43,7 @@ use crate::node::config::{Neighbours, Resources};
 use crate::node::error::{NodeError, RootError};
 use crate::node::overlay::Prepared;
 use crate::node::recovery::start_progress::Progress;
+use crate::node::removal::frames::Frame as RemovalFrame;
 use crate::node::replica::clock::Clock;
 use crate::node::replica::outputs::send;
 use crate::node::replica::timers::Timers;
@@ -137,6 +138,7 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
             told: Instant::now(),
             before: 0,
             linked: BTreeSet::new(),
+            refusing: BTreeSet::new(),
             deferred: None,
             is_over: false,
         };
@@ -202,6 +204,8 @@ struct StateSync<'a> {
     before: u64,
     /// Members to whom links stand.
     linked: BTreeSet<MemberId>,
+    /// Members that have said that this one was removed.
+    refusing: BTreeSet<MemberId>,
     /// Blocks above the snapshot, once it is known which one it is.
     deferred: Option<PrefetchedBlocks>,
     is_over: bool,
@@ -260,6 +264,17 @@ impl StateSync<'_> {
             }
             Arrival::Frame(frame) => {
                 let from = MemberId(frame.from);
+                if let Some(RemovalFrame::Notice(removal)) =
+                    RemovalFrame::from_bytes(&frame.payload)
+                {
+                    if self.refusing.insert(from) {
+                        tracing::warn!(
+                            target: LOG_TARGET,
+                            %from, "a member serves no checkpoint, because this one was {removal}"
+                        );
+                    }
+                    return Ok(());
+                }
                 match codec::decode(&frame.payload, ENCODED_BYTES_MAX) {
                     Ok(Frame::Bootstrap(message)) => Input::Message {
                         from,

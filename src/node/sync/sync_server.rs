@@ -23,8 +23,10 @@ use crate::machine::Time;
 use crate::net::Net;
 use crate::node::config::Resources;
 use crate::node::messages::SyncRequest;
+use crate::node::removal::frames::Mailbox;
+use crate::node::removal::serve::Truncated;
 use crate::node::replica::clock::Clock;
-use crate::node::replica::outputs::send;
+use crate::node::replica::outputs::{lane, send};
 use crate::node::status::SharedStatus;
 use crate::node::store::index::Index;
 use crate::node::store::snapshot_store::Held;
@@ -56,7 +58,8 @@ impl SyncRequest {
         match self {
             Self::Wanted(
                 Wanted::Blocks(_) | Wanted::End(..) | Wanted::Batches(_) | Wanted::Final(_),
-            ) => SyncQueue::Members,
+            )
+            | Self::LastCertificate => SyncQueue::Members,
             Self::Wanted(Wanted::Bootstrap(_)) | Self::Anchor(_) => SyncQueue::Newcomers,
         }
     }
@@ -72,7 +75,8 @@ impl SyncRequest {
             Self::Wanted(Wanted::Batches(digests)) => digests.len(),
             Self::Wanted(Wanted::Bootstrap(ask)) => ask.things(),
             Self::Wanted(Wanted::Blocks(_) | Wanted::End(..) | Wanted::Final(_))
-            | Self::Anchor(_) => 1,
+            | Self::Anchor(_)
+            | Self::LastCertificate => 1,
         }
     }
 }
@@ -100,6 +104,7 @@ pub(crate) struct SyncServer {
     pub(crate) index: Arc<Index>,
     pub(crate) net: Arc<Net>,
     pub(crate) shared_status: Arc<SharedStatus>,
+    pub(crate) mailbox: Arc<Mailbox>,
     pub(crate) genesis: Genesis,
     pub(crate) shared_leases: SharedLeases,
     pub(crate) clock: Clock,
@@ -117,16 +122,41 @@ impl SyncServer {
         }) {
             let now = self.clock.now();
             let things = sync_request.things();
+            // Checked only now, because the member may have been removed while its request waited.
+            if let Some(removed_at) = self.mailbox.removed_at(&member) {
+                let bytes = self.serve_former(member, removed_at, &sync_request);
+                quota.spend(&member, things, bytes);
+                continue;
+            }
             let messages = match sync_request {
                 SyncRequest::Wanted(Wanted::Bootstrap(ask)) => {
                     self.answer_newcomer(now, member, &ask)
                 }
                 SyncRequest::Wanted(wanted) => serve::answer(&*self.index, &wanted),
                 SyncRequest::Anchor(standing) => self.answer_anchor(*standing),
+                SyncRequest::LastCertificate => Vec::new(), // It has been admitted again.
             };
             let frames = messages.iter().map(|message| self.send(member, message));
             quota.spend(&member, things, frames.sum());
         }
+    }
+
+    /// Responds to a former member and returns the number of bytes sent.
+    fn serve_former(&self, member: MemberId, removed_at: Height, request: &SyncRequest) -> usize {
+        let seal_every = self.genesis.parameters.seal_every;
+        let archive = Truncated::new(&self.index, removed_at, seal_every);
+        let messages = match request {
+            SyncRequest::Wanted(wanted) => archive.answer(wanted),
+            SyncRequest::LastCertificate => archive.last_certificate().into_iter().collect(),
+            SyncRequest::Anchor(_) => Vec::new(),
+        };
+        let mut bytes = 0;
+        for message in messages {
+            let frame = message.to_bytes();
+            bytes += frame.len();
+            self.net.send_to_restricted(member.0, lane(&message), frame);
+        }
+        bytes
     }
 
     /// Answers a newcomer, and keeps what it fetches for it.

@@ -2,6 +2,7 @@
 //!
 //! Holds: no test sleeps or names a port. Elsewhere: a seeded world (`sim`).
 
+mod caught_up;
 mod checkpointer;
 mod checkpoints;
 mod cluster;
@@ -9,6 +10,8 @@ mod damage;
 mod files;
 mod halts;
 mod pruned;
+pub(super) mod register;
+mod removal;
 mod repeats;
 #[cfg(feature = "threshold")]
 mod samples;

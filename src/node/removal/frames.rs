@@ -1,0 +1,141 @@
+//! Sorts incoming frames before anything else sees them, so that a former member can only ask for
+//! old blocks, and defines the two frames that announce and acknowledge a removal.
+//!
+//! The network's threads fill the [`Mailbox`] and the replica's thread empties it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::Removal;
+use crate::blocks::codec;
+use crate::committee::{Height, MemberId};
+use crate::consortium::gate::Say;
+use crate::consortium::{Message, Wanted};
+use crate::node::messages::SYNC_REQUESTS_OF_ONE_MAX;
+use crate::node::replica::wakeup::Wakeup;
+
+/// The first bytes of a [`Frame`]. No message of the replica has this number as its kind.
+const MARK: [u8; 4] = [0xfe; 4];
+/// The longest frame of a former member that is decoded. A request for the largest permitted
+/// number of batches has about 8 KiB.
+const REQUEST_BYTES_MAX: usize = 16 << 10;
+
+/// A frame about a removal: [`MARK`], followed by the encoded value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Frame {
+    /// Tells the receiver that it was removed.
+    Notice(Removal),
+    /// The removed member has every block that it may have, so its link can be closed.
+    Acknowledgement,
+}
+
+impl Frame {
+    pub(crate) fn to_bytes(self) -> Bytes {
+        [&MARK[..], &codec::encode(&self)].concat().into()
+    }
+
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        codec::decode(bytes.strip_prefix(&MARK)?, REQUEST_BYTES_MAX).ok()
+    }
+}
+
+/// What has arrived since the mailbox was last emptied. Each peer has at most one notice, one
+/// acknowledgement and [`SYNC_REQUESTS_OF_ONE_MAX`] requests in it. Further requests are dropped.
+#[derive(Debug, Default)]
+pub(crate) struct Mail {
+    /// Peers that say that this member was removed.
+    pub(crate) notices: BTreeMap<MemberId, Removal>,
+    pub(crate) acknowledged: BTreeSet<MemberId>,
+    pub(crate) requests: BTreeMap<MemberId, Vec<Wanted>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Each former member with the block that ended its membership.
+    former: BTreeMap<MemberId, Height>,
+    mail: Mail,
+}
+
+/// Knows who the former members are, and collects their frames.
+#[derive(Debug)]
+pub(crate) struct Mailbox {
+    state: Mutex<State>,
+    reader: Arc<Wakeup>,
+}
+
+impl Mailbox {
+    /// Creates an empty mailbox that wakes `reader` when mail arrives.
+    pub(crate) fn new(reader: Arc<Wakeup>) -> Self {
+        Self {
+            state: Mutex::default(),
+            reader,
+        }
+    }
+
+    /// Replaces the former members, each given with the block that ended its membership.
+    pub(crate) fn set_former(&self, former: BTreeMap<MemberId, Height>) {
+        self.state().former = former;
+    }
+
+    /// Returns the block that ended the membership of `member`, if it is a former member.
+    pub(crate) fn removed_at(&self, member: &MemberId) -> Option<Height> {
+        self.state().former.get(member).copied()
+    }
+
+    /// Consumes a frame if it comes from a former member or is about a removal. Returns `false`
+    /// for all other frames, which the caller passes on.
+    pub(crate) fn intercept(&self, from: MemberId, payload: &[u8]) -> bool {
+        let is_former = self.removed_at(&from).is_some();
+        match Frame::from_bytes(payload) {
+            Some(Frame::Notice(removal)) if !is_former => {
+                self.state().mail.notices.insert(from, removal);
+            }
+            Some(Frame::Acknowledgement) if is_former => {
+                self.state().mail.acknowledged.insert(from);
+            }
+            Some(Frame::Notice(_) | Frame::Acknowledgement) => return true,
+            None if !is_former => return false,
+            None => {
+                let Some(wanted) = request(payload) else {
+                    return true;
+                };
+                let mut state = self.state();
+                let waiting = state.mail.requests.entry(from).or_default();
+                if waiting.len() < SYNC_REQUESTS_OF_ONE_MAX {
+                    waiting.push(wanted);
+                }
+            }
+        }
+        self.reader.wake();
+        true
+    }
+
+    /// Empties the mailbox.
+    pub(crate) fn take(&self) -> Mail {
+        std::mem::take(&mut self.state().mail)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Decodes one of the requests that a member needs in order to catch up block by block.
+fn request(payload: &[u8]) -> Option<Wanted> {
+    let message: Message = codec::decode(payload, REQUEST_BYTES_MAX).ok()?;
+    if let Message::Request(from) = message {
+        return Some(Wanted::Blocks(from));
+    }
+    if let Message::Fetch(digests) = message {
+        return Some(Wanted::Batches(digests));
+    }
+    if let Message::Engine(bytes) = message
+        && let Some((_, Say::Ask(height))) = Say::from_bytes(&bytes)
+    {
+        return Some(Wanted::Final(height));
+    }
+    None
+}

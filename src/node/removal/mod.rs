@@ -1,0 +1,140 @@
+//! What happens when a membership ends, on both sides of the link.
+//!
+//! A membership ends with the block that drops the member from the register. The member stays a
+//! full peer until that block is certified, because the certificate may need its vote. From then
+//! on it is a *former member*: it is told why it was removed, it may fetch the blocks up to that
+//! certificate, and its link is closed when it has them.
+//!
+//! This file reads a removal from the audit trail. `frames` sorts what arrives from and about
+//! former members, `serve` answers their requests, `own` notices this member's own removal, and
+//! `node::peers` decides when a link is restricted and closed.
+//!
+//! Invariants:
+//! - Nothing that a former member sends reaches the replica, the overlay or the forgettable values.
+//! - Only `serve` and the notice in `frames` send anything to a former member.
+
+pub(super) mod frames;
+pub(super) mod own;
+pub(super) mod serve;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::blocks::evidence::FaultKind;
+use crate::committee::{Height, MemberId};
+use crate::crypto::Digest;
+use crate::membership::register::{Deed, Entry, Register, Say, Status};
+
+/// When and why a membership ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Removal {
+    /// The block that dropped the member from the register.
+    pub(crate) height: Height,
+    pub(crate) cause: Cause,
+}
+
+/// Why a membership ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Cause {
+    /// A ballot to exclude or replace the member passed.
+    Vote { ballot: Digest, passed: Height },
+    /// Evidence proved a fault.
+    Evidence { fault: FaultKind, height: Height },
+    /// The member asked to leave.
+    Left,
+    /// The member continues under another identity key.
+    NewIdentity(MemberId),
+    /// The audit trail no longer contains the cause.
+    Unknown,
+}
+
+impl Removal {
+    /// Returns the removal of `member`, or `None` if it is a member or if the audit trail has no
+    /// record of its removal.
+    pub(crate) fn find(register: &Register, member: &MemberId) -> Option<Self> {
+        if is_member(register, member) {
+            return None;
+        }
+        let entries = register.audit().entries().map(|(_, entry)| entry);
+        let entries: Vec<&Entry> = entries.collect();
+        let is_about = |entry: &Entry| entry.member == Some(*member);
+        // Every admission certifies a key. Taking the first drop after it skips invitations that
+        // were withdrawn later, which must not extend what the member may read.
+        let admits = |entry: &&Entry| is_about(entry) && matches!(entry.deed, Deed::Key(_));
+        let since = &entries[entries.iter().rposition(admits).unwrap_or(0)..];
+        let drops = |entry: &&Entry| is_about(entry) && entry.deed == Deed::Dropped;
+        let dropped = since.iter().position(drops)?;
+        Some(Self {
+            height: since[dropped].height,
+            cause: cause(&since[..dropped], member).unwrap_or(Cause::Unknown),
+        })
+    }
+}
+
+/// Returns whether `member` has joined and has not been dropped. A member that is leaving or
+/// excluded still counts, because the current view or the next one depends on it.
+pub(crate) fn is_member(register: &Register, member: &MemberId) -> bool {
+    let entry = register.get(member);
+    entry.is_some_and(|entry| entry.status != Status::Invited)
+}
+
+/// Finds the cause in the `entries` that precede the drop of `member`.
+fn cause(entries: &[&Entry], member: &MemberId) -> Option<Cause> {
+    let position = entries.iter().rposition(|entry| {
+        let ends = matches!(
+            entry.deed,
+            Deed::Convicted(_) | Deed::Status(Status::Excluded | Status::Leaving)
+        );
+        ends && entry.member == Some(*member)
+    })?;
+    let (entry, earlier) = (entries[position], &entries[..position]);
+    let vote = |entry: &&Entry| {
+        let Deed::Ballot(ballot, Say::Passed) = entry.deed else {
+            return None;
+        };
+        let passed = entry.height;
+        Some(Cause::Vote { ballot, passed })
+    };
+    if let Deed::Convicted(fault) = entry.deed {
+        let height = entry.height;
+        return Some(Cause::Evidence { fault, height });
+    }
+    if entry.deed == Deed::Status(Status::Excluded) {
+        return earlier.iter().rev().find_map(vote);
+    }
+    if entry.by != Some(*member) {
+        // The replacement has caught up. The audit trail lists the ballot under its id.
+        let about_replacement = earlier.iter().filter(|other| other.member == entry.by);
+        return about_replacement.rev().find_map(vote);
+    }
+    let heir = earlier.iter().rev().find_map(|other| {
+        let Deed::Identity(heir) = other.deed else {
+            return None;
+        };
+        (other.member == Some(*member)).then_some(heir)
+    });
+    Some(heir.map_or(Cause::Left, Cause::NewIdentity))
+}
+
+impl fmt::Display for Removal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "removed from the ledger at height {}", self.height)?;
+        match self.cause {
+            Cause::Vote { ballot, passed } => write!(
+                f,
+                " by the vote on ballot {ballot}, which passed at height {passed}"
+            ),
+            Cause::Evidence { fault, height } => write!(
+                f,
+                " because evidence at height {height} proved a fault ({})",
+                fault.name()
+            ),
+            Cause::Left => f.write_str(" at its own request"),
+            Cause::NewIdentity(heir) => write!(f, " because it continues as member {heir}"),
+            Cause::Unknown => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Keeps the network and the status in step with the register, on the replica's thread.
+//!
+//! This carries out what `peers`, `removal` and `caught_up` decide. It runs before the other
+//! threads hear of new certificates, so a member's link is restricted before any block that follows
+//! its removal can be served from the disk.
+
+use std::sync::Arc;
+
+use super::caught_up::CaughtUpNotice;
+use crate::committee::MemberId;
+use crate::consortium::{Consortium, Wanted};
+use crate::machine::Time;
+use crate::membership::register::Register;
+use crate::net::{Lane, Net};
+use crate::node::messages::SyncRequest;
+use crate::node::peers::Peers;
+use crate::node::removal::frames::{Frame, Mailbox};
+use crate::node::removal::is_member;
+use crate::node::removal::own::OwnRemoval;
+use crate::node::status::SharedStatus;
+use crate::node::sync::request_queue::RequestSender;
+
+/// The duties that follow from the register.
+pub(crate) struct Membership {
+    pub(crate) net: Arc<Net>,
+    pub(crate) shared_status: Arc<SharedStatus>,
+    pub(crate) mailbox: Arc<Mailbox>,
+    pub(crate) peers: Peers,
+    pub(crate) own_removal: OwnRemoval,
+    pub(crate) caught_up: CaughtUpNotice,
+}
+
+impl Membership {
+    /// Follows a change of the register.
+    pub(crate) fn meet(&mut self, before: &Register, register: &Register) {
+        for observer in self.peers.observers() {
+            if is_member(before, &observer) && !is_member(register, &observer) {
+                tracing::warn!(
+                    member = %observer,
+                    "a removed member still receives every block, because `observers` in \
+                     member.toml lists it; delete that entry and restart this member"
+                );
+            }
+        }
+        self.peers.meet(register);
+        self.own_removal.on_register(register);
+        self.update_links();
+    }
+
+    /// Gives the current peers to the mailbox and the network.
+    pub(crate) fn update_links(&self) {
+        self.mailbox.set_former(self.peers.former());
+        self.net
+            .set_peers_and_restricted(self.peers.full(), self.peers.restricted());
+    }
+
+    /// Does what is due at `now`. Returns the members that have just stopped being full peers.
+    pub(crate) fn tend(
+        &mut self,
+        now: Time,
+        replica: &Consortium,
+        requests: &RequestSender,
+    ) -> Vec<MemberId> {
+        let (ledger, certified) = (replica.ledger(), replica.certified());
+        let mail = self.mailbox.take();
+        for member in &mail.acknowledged {
+            self.peers.close(member);
+        }
+        let is_connected = |member: &MemberId| self.net.is_up(&member.0);
+        let progress = self.peers.advance(now, certified, is_connected);
+        if !progress.restricted.is_empty() || progress.has_closed || !mail.acknowledged.is_empty() {
+            self.update_links();
+        }
+        for member in &progress.restricted {
+            tracing::info!(%member, "a removed member receives no further blocks");
+        }
+        for (member, removal) in progress.notices {
+            let notice = Frame::Notice(removal).to_bytes();
+            self.net.send_to_restricted(member.0, Lane::Votes, notice);
+            requests.offer(member, SyncRequest::LastCertificate);
+        }
+        for (member, wanted) in mail.requests {
+            // A member that is up to date keeps polling for the next block.
+            let last = self.mailbox.removed_at(&member).unwrap_or_default();
+            let is_poll = |it: &Wanted| matches!(it, Wanted::Blocks(from) if *from > last);
+            if !wanted.iter().all(is_poll) {
+                self.peers.keep_open(now, &member);
+            }
+            for wanted in wanted {
+                requests.offer(member, SyncRequest::Wanted(wanted));
+            }
+        }
+
+        for (from, removal) in mail.notices {
+            self.own_removal.on_notice(from, removal, replica.view());
+        }
+        for peer in self.own_removal.take_acknowledgements(certified) {
+            let acknowledgement = Frame::Acknowledgement.to_bytes();
+            self.net.send(peer.0, Lane::Votes, acknowledgement);
+        }
+        self.shared_status
+            .set_removal(self.own_removal.current(ledger.height()));
+
+        self.caught_up.tend(
+            now,
+            ledger.height(),
+            ledger.register(),
+            &ledger.parts().marks,
+        );
+        progress.restricted
+    }
+}
