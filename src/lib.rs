@@ -1,27 +1,33 @@
-//! A ledger that several organisations run together without trusting any one of them.
+//! A permissioned, Byzantine-fault-tolerant ledger that several organisations run together without
+//! trusting any single one of them.
 //!
-//! Most programs need a few of these types:
+//! Members order signed transactions by consensus and execute them in a deterministic application.
+//! Results and values come with Merkle proofs that anyone can verify offline against the genesis
+//! document.
 //!
-//! | to | take |
+//! Most programs need only a few types:
+//!
+//! | Task | Type |
 //! |---|---|
-//! | submit operations, and read what is certified | [`Client`](client::Client) |
-//! | reach a member over HTTP | [`Api`](client::Api) |
-//! | keep the client's keys | [`Keystore`](client::Keystore) |
-//! | settle what answers are checked against | [`Rules`](client::Rules) |
-//! | know the ledger: everything is proved from this document on | [`Genesis`](blocks::Genesis) |
-//! | read and follow a ledger without a key | [`Members`](client::Members) |
-//! | show a result to others, offline | [`Proof`](blocks::proof::Proof) |
-//! | write an application: its rules | [`Handler`](application::Handler) |
-//! | read and change its state | [`State`](application::State) |
-//! | give it a name that a ledger can choose | [`Plugin`](application::Plugin) |
+//! | Submit transactions and read certified values | [`Client`](client::Client) |
+//! | Call one member's HTTP API | [`Api`](client::Api) |
+//! | Store a client's keys | [`Keystore`](client::Keystore) |
+//! | Define what responses are verified against | [`Rules`](client::Rules) |
+//! | Load the ledger's root of trust | [`Genesis`](blocks::Genesis) |
+//! | Read and follow a ledger without a key | [`Members`](client::Members) |
+//! | Prove a result to a third party, offline | [`Proof`](blocks::proof::Proof) |
+//! | Implement an application's rules | [`Handler`](application::Handler) |
+//! | Read and change an application's state | [`State`](application::State) |
+//! | Register an application under a name | [`Plugin`](application::Plugin) |
 //!
-//! An application, and a value of it that is proved to a reader:
+//! This example defines an application, executes a block, and proves a value from the resulting
+//! state:
 //!
 //! ```
 //! use bytes::Bytes;
 //! use consortium::application::{Application, Block, Handled, Handler, Outcome, State};
 //!
-//! /// Makes a stroke for each time that a word is said.
+//! /// Adds one tally mark each time a word is submitted.
 //! struct Tally;
 //!
 //! impl Handler for Tally {
@@ -41,24 +47,26 @@
 //!     operations: &[br#""hello""#, br#""hello""#],
 //!     sealed: true,
 //! });
-//! let root = done.state_root.expect("a sealed block has one"); // members certify it
+//! // In a running ledger, the committee certifies this root.
+//! let root = done.state_root.expect("a sealed block has a state root");
 //! let proof = tally.prove(b"hello", &root)?;
 //! assert_eq!(tally.verify(&root, b"hello", &proof)?, Some("||".into()));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! `docs/use` has a page for those who write a client, and one for those who write an application.
+//! `docs/use/write-a-client.md` and `docs/use/write-an-application.md` are the full guides.
 //!
-//! To work on the ledger itself start with [`machine`], then the three state pictures in [`fsm`].
-//! Imports point down only:
+//! To work on the ledger itself, read [`machine`] first and then the consensus protocol in [`fsm`].
+//! The modules form five layers, and no module imports from a higher layer. Layers 0 to 2 are
+//! deterministic and perform no I/O.
 //!
-//! | floor | modules |
+//! | Layer | Modules |
 //! |---|---|
-//! | 4 processes | `node`, `client`, `tables`, `postgres`, `sim`, `cli` |
-//! | 3 adapters | `storage`, `net`, `api`, `application` |
-//! | 2 replica | `consortium` |
-//! | 1 protocols | `fsm`, `consensus`, `membership`, `checkpoint`, `bootstrap` |
-//! | 0 vocabulary | `machine`, `mutants`, `crypto`, `committee`, `blocks` |
+//! | 4: processes | `node`, `client`, `tables`, `postgres`, `sim`, `lab`, `cli` |
+//! | 3: adapters | `storage`, `net`, `api`, `application` |
+//! | 2: replica | `consortium` |
+//! | 1: protocols | `fsm`, `consensus`, `membership`, `checkpoint`, `bootstrap` |
+//! | 0: core types | `machine`, `mutants`, `crypto`, `committee`, `blocks` |
 
 pub mod api;
 pub mod application;
@@ -85,7 +93,7 @@ pub mod sim;
 pub mod storage;
 pub mod tables;
 
-/// Compiles the Rust in these pages with the documentation tests.
+/// Runs the Rust examples in these manual pages as documentation tests.
 #[cfg(doctest)]
 #[doc = include_str!("../docs/use/write-a-client.md")]
 #[doc = include_str!("../docs/use/write-an-application.md")]

@@ -1,33 +1,38 @@
-//! The one contract: every protocol is a machine, and its driver obeys one law.
+//! The interface between a protocol and the driver that runs it.
 //!
-//! In: messages, timers, commands. Out: an [`Outbox`] of save, send, arm, cancel, emit.
-//! Holds: the driver carries an outbox out in order, and a save is a barrier: no send and no
-//! emit after it leaves before it is durable. Only bulk messages overtake the barrier: they carry
-//! bytes and promise nothing. Elsewhere: real time and sockets (`node`), virtual time and a seeded
-//! world (`sim`).
+//! Every protocol is a deterministic state machine without I/O (the "sans-I/O" style). It receives
+//! messages, timer events and commands, and appends the effects that it wants to an [`Outbox`]. The
+//! current time is a parameter, and any randomness comes from a seed given at construction. The
+//! same code therefore runs on real disks and sockets in `node` and in the deterministic simulator
+//! in `sim`.
 //!
-//! A machine reads no clock, socket or disk, and draws no randomness of its own. Time comes in as a
-//! value, chance from a seed given at construction. A timer is an output named by what it guards,
-//! so a late one is harmless.
+//! The driver must follow these rules:
+//! - It performs the outputs in order.
+//! - [`Output::Save`] is a barrier. No later send or event takes effect until the record is
+//!   durable, so a member never forgets a vote that another member has seen.
+//! - Only bulk messages may overtake a save, because they carry data and make no promise.
+//!
+//! A timer is identified by what it guards, such as progress in a given regency, so a machine can
+//! safely ignore one that fires late.
 
 use std::fmt;
 use std::ops::{Add, Sub};
 
-/// A point in time in microseconds since an epoch that the driver chooses; it never goes back.
+/// A monotonic time in microseconds since an epoch that the driver chooses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(pub u64);
 
-/// A span of time in microseconds.
+/// A duration in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Span(pub u64);
 
 impl Span {
-    /// A span of `ms` milliseconds.
+    /// Creates a duration of `ms` milliseconds.
     pub const fn from_ms(ms: u64) -> Self {
         Self(ms * 1_000)
     }
 
-    /// Whole milliseconds, rounded down.
+    /// Returns the duration in milliseconds, rounded down.
     pub const fn as_ms(self) -> u64 {
         self.0 / 1_000
     }
@@ -53,81 +58,82 @@ impl fmt::Display for Span {
     }
 }
 
-/// What a machine is told.
+/// An input to a machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input<M: Machine + ?Sized> {
-    /// A peer said something; the driver has checked every signature in it.
+    /// A message from a peer.
     Message {
-        /// Who sent it; authenticated by the link.
+        /// The sender, as authenticated by the connection.
         from: M::Peer,
-        /// What it says, checked.
+        /// The message, after the checks that [`Machine::Heard`] implies.
         message: M::Heard,
     },
-    /// A timer that was armed has run out; a machine ignores one that guards nothing any more.
+    /// A timer has fired. The machine ignores it if it is no longer relevant.
     Timer(M::Timer),
-    /// The host asks for something or answers an earlier emit.
+    /// A request from the host, or its response to an earlier event.
     Command(M::Command),
 }
 
-/// What a machine wants done. The driver carries outputs out in order.
+/// An effect that a machine requests. The driver performs outputs in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output<M: Machine + ?Sized> {
-    /// Append to the durable log; a barrier for what stands behind it.
+    /// Append a record to the log. Later sends and events wait until it is durable.
     Save(M::Record),
-    /// Send to one peer or to all of the context.
+    /// Send a message. Delivery is not guaranteed.
     Send {
-        /// Whom to.
+        /// The recipients.
         to: To<M::Peer>,
-        /// What.
+        /// The message to send.
         message: M::Message,
     },
-    /// Run `timer` out after `after`; arming it again replaces it.
+    /// Start a timer, replacing any pending timer with the same identity.
     Arm {
-        /// What it guards.
+        /// The identity of the timer.
         timer: M::Timer,
-        /// How long from now.
+        /// The delay until it fires.
         after: Span,
     },
-    /// Forget a timer.
+    /// Cancel a timer if it is pending.
     Cancel(M::Timer),
-    /// Tell the host, which may answer with a command.
+    /// Report an event to the host, which may respond with a command.
     Emit(M::Event),
 }
 
-/// Whom a message goes to.
+/// The recipients of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum To<P> {
-    /// One peer.
+    /// A single peer.
     One(P),
-    /// Every other seat of the present view.
+    /// All other members of the current committee.
     Committee,
-    /// Every other member.
+    /// All other members, whether or not they are on the committee.
     Members,
 }
 
-/// A protocol without input or output of its own.
+/// A deterministic protocol state machine that performs no I/O.
 pub trait Machine {
-    /// How a peer is named.
+    /// The identifier of a peer.
     type Peer: Clone + fmt::Debug + PartialEq + Eq;
-    /// What peers say to each other.
+    /// A message as it is sent.
     type Message: Clone + fmt::Debug + PartialEq + Eq;
-    /// What peers said once its signatures and bounds are checked.
+    /// A message as it is received. If this is a `Verified` type, the driver has checked its
+    /// signatures and size limits.
     type Heard: Clone + fmt::Debug + PartialEq + Eq;
-    /// What a timer guards.
+    /// The identity of a timer.
     type Timer: Clone + fmt::Debug + PartialEq + Eq + Ord;
-    /// What the host asks.
+    /// A request from the host.
     type Command: Clone + fmt::Debug + PartialEq + Eq;
-    /// What must be durable.
+    /// A record for the durable log.
     type Record: Clone + fmt::Debug + PartialEq + Eq;
-    /// What the host is told.
+    /// A notification for the host.
     type Event: Clone + fmt::Debug + PartialEq + Eq;
 
-    /// Takes one input at `now` and appends what it wants done to `out`. It never fails and never
-    /// blocks: what a peer says wrongly is ignored and counted, or emitted as a fault.
+    /// Processes one input at time `now` and appends the resulting effects to `out`. It never fails
+    /// or blocks. Invalid input from a peer is ignored or reported as a fault event.
     fn handle(&mut self, now: Time, input: Input<Self>, out: &mut Outbox<Self>);
 }
 
-/// The ordered list of what a machine wants done.
+/// The effects that a machine has requested, in order.
 #[derive(Debug)]
 pub struct Outbox<M: Machine + ?Sized> {
     outputs: Vec<Output<M>>,
@@ -142,47 +148,47 @@ impl<M: Machine + ?Sized> Default for Outbox<M> {
 }
 
 impl<M: Machine + ?Sized> Outbox<M> {
-    /// An empty list.
+    /// Creates an empty outbox.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Asks for `record` to be durable before anything that follows leaves.
+    /// Requests that `record` be made durable before any later send or event.
     pub fn save(&mut self, record: M::Record) {
         self.outputs.push(Output::Save(record));
     }
 
-    /// Sends `message`.
+    /// Requests that `message` be sent to `to`.
     pub fn send(&mut self, to: To<M::Peer>, message: M::Message) {
         self.outputs.push(Output::Send { to, message });
     }
 
-    /// Arms `timer` to run out after `after`.
+    /// Requests that `timer` fire after the delay `after`.
     pub fn arm(&mut self, timer: M::Timer, after: Span) {
         self.outputs.push(Output::Arm { timer, after });
     }
 
-    /// Cancels `timer`.
+    /// Requests that `timer` be cancelled.
     pub fn cancel(&mut self, timer: M::Timer) {
         self.outputs.push(Output::Cancel(timer));
     }
 
-    /// Tells the host.
+    /// Reports `event` to the host.
     pub fn emit(&mut self, event: M::Event) {
         self.outputs.push(Output::Emit(event));
     }
 
-    /// Takes everything out, in order.
+    /// Removes and returns all outputs, in order.
     pub fn drain(&mut self) -> impl Iterator<Item = Output<M>> + '_ {
         self.outputs.drain(..)
     }
 
-    /// Whether nothing waits.
+    /// Returns whether there are no outputs.
     pub fn is_empty(&self) -> bool {
         self.outputs.is_empty()
     }
 
-    /// What waits, in order.
+    /// Returns the outputs in order, without removing them.
     pub fn as_slice(&self) -> &[Output<M>] {
         &self.outputs
     }

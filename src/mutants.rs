@@ -1,25 +1,27 @@
-//! Planted bugs: what the simulator must find.
+//! Deliberate bugs for mutation testing of the simulator.
 //!
-//! In: the bug that this thread's world is to have. Out: whether a line behaves as the bug would.
-//! Holds: each is a bug by which a model broke the ordering rules, or one that other ledgers
-//! had; but for the library's own tests and the feature `plants`, which no build that ships
-//! has, [`is`] is a constant and no bug is compiled in.
-//! Elsewhere: when one is planted (`sim`), what finds them (`docs/internals/figures.md`).
+//! A simulator that finds nothing may simply be too weak. Each mutant here breaks one protocol
+//! rule, in a way that violated safety in a model of the protocol or has occurred in another
+//! ledger, and the simulator must detect it. Production code marks the place with
+//! `mutants::is(...)`.
+//!
+//! Mutants exist only in the library's own tests and with the `plants` feature. In any other build,
+//! `is` returns a constant `false` and the bugs are compiled out.
 
-/// Declares the bugs: one line each, with the rule that it breaks.
+/// Declares the [`Mutant`] enum from a list of variants and their command-line names.
 macro_rules! plants {
     ($($(#[doc = $doc:literal])+ $variant:ident = $name:literal,)+) => {
-        /// A bug that can be planted.
+        /// A bug that can be injected into a simulation.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Mutant {
             $($(#[doc = $doc])+ $variant,)+
         }
 
         impl Mutant {
-            /// Every bug.
+            /// All mutants.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)+];
 
-            /// Its name, as `simulate --plant` takes it.
+            /// Returns the name that `simulate --plant` accepts.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)+
@@ -30,79 +32,80 @@ macro_rules! plants {
 }
 
 plants! {
-    /// A certificate is thought to need one signature less.
+    /// The quorum size is one too small.
     SmallQuorum = "small-quorum",
-    /// ACCEPT is signed for the leader's proposal without a WRITE certificate.
+    /// A member signs ACCEPT without a quorum of WRITEs.
     BlindAccept = "blind-accept",
-    /// A lock is lost in a crash.
+    /// Locks are not restored after a crash.
     LockLost = "lock-lost",
-    /// The installed regency is forgotten in a crash.
+    /// The installed regency is not restored after a crash.
     RegencyForgotten = "regency-forgotten",
-    /// A SYNC binds a height to the lock of the lowest regency.
+    /// A SYNC binds a height to the lock of the lowest regency instead of the highest.
     LowestLock = "lowest-lock",
-    /// A lock is believed without its certificate.
+    /// A claimed lock is accepted without its certificate.
     UnprovedLock = "unproved-lock",
-    /// A SYNC may hold one STOP-DATA less than n − f.
+    /// A SYNC contains only n − f − 1 STOP-DATA messages.
     ShortSync = "short-sync",
-    /// What a SYNC bound is ignored by the leader and by those who write.
+    /// The leader and the followers ignore the values that a SYNC binds.
     BoundIgnored = "bound-ignored",
-    /// After a crash a second WRITE is signed in the same regency.
+    /// WRITE votes are not restored after a crash, so a member can sign a second one in the same
+    /// regency.
     WriteTwice = "write-twice",
-    /// A STOP-DATA for one regency counts for another.
+    /// A STOP-DATA is accepted for a later regency than its own.
     StopDataReused = "stop-data-reused",
-    /// A certificate of a lower regency replaces a higher lock.
+    /// A WRITE certificate from a lower regency can replace a lock.
     LockLowered = "lock-lowered",
-    /// The bytes that a WRITE names become durable only with the ACCEPT.
+    /// A member sends WRITE without first making the proposal durable.
     LateBytes = "late-bytes",
-    /// A decision is thought to prove the heights below it.
+    /// A decision in a SYNC is taken to imply that all lower heights are decided.
     DecisionProvesBelow = "decision-proves-below",
-    /// A vote leaves before it is durable.
+    /// A vote is sent before it is durable.
     EagerVote = "eager-vote",
-    /// A regency change drops what the old leader had proposed from the pool.
+    /// A leader change drops the old leader's undecided transactions from the pool.
     WorkDropped = "work-dropped",
-    /// The timeout never grows.
+    /// The progress timeout never increases.
     FlatTimeout = "flat-timeout",
-    /// The timeout never falls again.
+    /// The progress timeout never decreases.
     TrustLost = "trust-lost",
-    /// STOP is said once and never again, though it may be lost.
+    /// STOP is never retransmitted.
     StopOnce = "stop-once",
-    /// One STOP makes everybody join.
+    /// A member joins a leader change after one STOP instead of f + 1.
     EagerJoin = "eager-join",
-    /// A used sequence is forgotten at once, so a group executes twice.
+    /// Used sequence numbers are not remembered, so a transaction can execute twice.
     SequenceForgotten = "sequence-forgotten",
-    /// What executed is ordered again whenever it is asked for again.
+    /// A transaction that has executed is ordered again each time it is resubmitted.
     TakenAgain = "taken-again",
-    /// A group executes after its expiry.
+    /// A transaction can execute after its expiry height.
     ExpiryIgnored = "expiry-ignored",
-    /// A member's results depend on who it is.
+    /// Execution results differ between members.
     OwnResults = "own-results",
-    /// After a restart a member votes without asking what it signed before.
+    /// A restarted member votes without first checking for a rolled-back log.
     NoQuestion = "no-question",
-    /// PERSIST is signed before the block is durable.
+    /// PERSIST is sent before the block is durable.
     EagerPersist = "eager-persist",
-    /// A payload or a batch that got lost is never asked for.
+    /// A missing proposal or batch is never fetched.
     NoFetch = "no-fetch",
-    /// Heights far ahead are kept without a bound.
+    /// State is kept for heights outside the window, without any limit.
     NoWindow = "no-window",
-    /// A vote counts though its signature does not hold.
+    /// The signatures of votes are not verified.
     UncheckedVote = "unchecked-vote",
-    /// A key for another call counts.
+    /// A fresh key that was created for another assemble block is accepted.
     AnyCall = "any-call",
-    /// A leader orders a view with one fresh key less than n − f.
+    /// A leader proposes a reconfiguration with only n − f − 1 fresh keys.
     FewFreshKeys = "few-fresh-keys",
-    /// A reconfiguration ends the view though it lists others than were listed.
+    /// A reconfiguration takes effect even if its member list is wrong.
     AnyList = "any-list",
-    /// A reconfiguration ends the view though it answers an earlier call.
+    /// A reconfiguration takes effect even if it refers to an outdated assemble block.
     AnyAssemble = "any-assemble",
-    /// A member goes on signing behind the certificate that ended its view.
+    /// A member keeps signing in a view after the block that ends it is certified.
     EndIgnored = "end-ignored",
-    /// A newcomer takes a segment though it is not what the manifest names.
+    /// A bootstrapping member accepts a segment that does not match the manifest.
     AnySegment = "any-segment",
-    /// A newcomer believes an anchor though its header is not the one that was signed.
+    /// A bootstrapping member accepts an anchor whose header differs from the signed one.
     AnyAnchor = "any-anchor",
-    /// A member fetches a checkpoint where a single one says that it is the shorter way.
+    /// A lagging member switches to fetching a checkpoint on the advice of a single peer.
     LoneHint = "lone-hint",
-    /// Who said that a checkpoint is the shorter way counts, though the member is past it.
+    /// Advice to fetch a checkpoint still counts after the member has passed that checkpoint.
     PassedHint = "passed-hint",
 }
 
@@ -115,7 +118,7 @@ impl std::str::FromStr for Mutant {
     }
 }
 
-/// A name that no bug has. The caller's input is at fault.
+/// The error for parsing a name that no mutant has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no planted bug has that name; there are {}", names())]
 pub struct UnknownMutant;
@@ -130,25 +133,26 @@ mod planted {
     use std::cell::Cell;
 
     thread_local! {
-        /// Worlds run one to a thread, so a world's bug is its thread's.
+        /// Each simulation runs on one thread, so the active mutant is thread-local.
         pub(super) static PLANTED: Cell<Option<super::Mutant>> = const { Cell::new(None) };
     }
 }
 
-/// Whether this thread's world has the bug; always false in a build that ships.
+/// Returns whether `plant` is active in this thread's simulation.
 #[cfg(any(test, feature = "plants"))]
 pub(crate) fn is(plant: Mutant) -> bool {
     planted::PLANTED.get() == Some(plant)
 }
 
-/// Whether this thread's world has the bug; always false in a build that ships.
+/// Returns `false`, because mutants are compiled out of this build.
 #[cfg(not(any(test, feature = "plants")))]
 #[inline(always)]
 pub(crate) const fn is(_: Mutant) -> bool {
     false
 }
 
-/// Gives this thread's world a bug, or takes it away; without the feature `plants` there is none.
+/// Sets or clears the mutant for this thread. Setting one requires a test build or the `plants`
+/// feature.
 pub(crate) fn plant(plant: Option<Mutant>) {
     #[cfg(any(test, feature = "plants"))]
     planted::PLANTED.set(plant);

@@ -1,28 +1,27 @@
-//! Public names of the first release, for things that have another name now.
+//! Aliases for public items that have been renamed.
 //!
-//! In: programs that were written against it. Out: the same things under their new names.
-//! Holds: what had a name there has it still, at the same path; this crate itself uses nothing in
-//! here. Elsewhere: programs that prove it (`tests/compatibility`).
+//! Every name from an earlier version remains available at its old path, so that existing programs
+//! still compile. `tests/compatibility` checks this. The crate itself does not use these aliases.
 
 use crate::consortium::Consortium;
 
-/// Names below the crate itself.
+/// Old names in the crate root.
 pub(crate) mod root {
-    /// Bugs that the simulator must find.
+    /// The old name of [`crate::mutants`].
     #[deprecated(note = "called `mutants`")]
     pub mod plant {
         pub use crate::mutants::{Mutant as Plant, UnknownMutant as UnknownPlant};
     }
 }
 
-/// Names below `api`.
+/// Old names in `api`.
 pub(crate) mod api {
     pub use crate::api::StartupHost as Foyer;
 }
 
-/// Names below `bootstrap`.
+/// Old names in `bootstrap`.
 pub(crate) mod bootstrap {
-    /// Answers newcomers from what a member keeps.
+    /// The old name of [`crate::bootstrap::snapshot_source`].
     #[deprecated(note = "called `snapshot_source`")]
     pub mod shelf {
         pub use crate::bootstrap::snapshot_source::{
@@ -31,41 +30,41 @@ pub(crate) mod bootstrap {
     }
 }
 
-/// Names below `client`.
+/// Old names in `client`.
 pub(crate) mod client {
-    /// Key files, and the signed bytes of submissions that have an id.
+    /// The old name of [`crate::client::Keystore`].
     #[deprecated(note = "called `Keystore`")]
     pub type Home = crate::client::Keystore;
 }
 
-/// Names below `consortium`.
+/// Old names in `consortium`.
 pub(crate) mod consortium {
-    /// What frames are checked against.
+    /// The old name of [`crate::consortium::FrameChecker`].
     #[deprecated(note = "called `FrameChecker`")]
     pub type Ears = crate::consortium::FrameChecker;
-    /// Blocks that follow a snapshot, fetched while the snapshot is.
+    /// The old name of [`crate::consortium::PrefetchedBlocks`].
     #[deprecated(note = "called `PrefetchedBlocks`")]
     pub type Deferred = crate::consortium::PrefetchedBlocks;
-    /// Bytes of blocks that are fetched ahead, at most.
+    /// The old name of [`crate::consortium::PREFETCHED_BYTES_MAX`].
     #[deprecated(note = "called `PREFETCHED_BYTES_MAX`")]
     pub const DEFERRED_BYTES_MAX: usize = crate::consortium::PREFETCHED_BYTES_MAX;
-    /// Seats that nobody votes for any more.
+    /// The old name of [`crate::consortium::LostSeats`].
     #[deprecated(note = "called `LostSeats`")]
     pub type Losses = crate::consortium::LostSeats;
 }
 
-/// Names below `node`.
+/// Old names in `node`.
 pub(crate) mod node {
-    /// What a successor ledger starts from.
+    /// The old name of [`crate::node::PredecessorState`].
     #[deprecated(note = "called `PredecessorState`")]
     pub type Carried = crate::node::PredecessorState;
-    /// Why there is none.
+    /// The old name of [`crate::node::PredecessorStateError`].
     #[deprecated(note = "called `PredecessorStateError`")]
     pub type CarriedError = crate::node::PredecessorStateError;
 }
 
 impl Consortium {
-    /// What frames are checked against in the present view.
+    /// The old name of [`Consortium::frame_checker`].
     #[deprecated(note = "called `frame_checker`")]
     pub fn ears(&self) -> crate::consortium::FrameChecker {
         self.frame_checker()
