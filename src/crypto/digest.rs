@@ -1,8 +1,8 @@
-//! Digests: 32 bytes of BLAKE3 under a domain, or of SHA-256 where other tools must read them.
+//! Hashing with domain separation.
 //!
-//! Source: BLAKE3 key derivation mode; FIPS 180-4. In: bytes. Out: [`Digest`].
-//! Holds: two domains never give the same digest for the same bytes.
-//! Elsewhere: the receipt log that uses SHA-256 (`blocks::receipts`).
+//! Digests are BLAKE3 in key-derivation mode with a different context string for each [`Domain`],
+//! so a digest of one kind of object cannot be passed off as another kind. SHA-256 is used where
+//! other tools must reproduce the hash, as in the receipt log (`blocks::receipts`).
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,74 +15,74 @@ use sha2::Digest as _;
 
 use super::tally;
 
-/// 32 bytes that name content. Hex in text, raw in binary formats.
+/// A 32-byte hash. It is serialized as hex in text formats and as raw bytes in binary formats.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Digest(pub [u8; 32]);
 
 impl Digest {
-    /// All zero: stands where there is nothing to name.
+    /// The all-zero digest, used as a placeholder, for example for the parent of genesis.
     pub const ZERO: Digest = Digest([0; 32]);
 
-    /// BLAKE3 of `bytes` under `domain`.
+    /// Returns the BLAKE3 hash of `bytes` in `domain`.
     pub fn of(domain: Domain, bytes: &[u8]) -> Self {
         let mut hasher = Hasher::new(domain);
         hasher.update(bytes);
         hasher.finish()
     }
 
-    /// The bytes.
+    /// Returns the raw bytes.
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
 }
 
-/// What a digest is of. The context string enters BLAKE3's key derivation.
+/// The kind of object that is hashed. Each domain has its own BLAKE3 context string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Domain {
-    /// A member id, of its identity key.
+    /// An identity key, which yields a member ID.
     Member,
-    /// A chain id, of the genesis document's sign bytes.
+    /// The canonical bytes of a genesis document, which yield the chain ID.
     Chain,
     /// A proposal.
     Proposal,
-    /// A certificate as a proposal carries it.
+    /// A certificate that a proposal carries.
     Certificate,
     /// A block header.
     Header,
     /// A block body.
     Body,
-    /// A batch of client groups.
+    /// A batch of signed groups.
     Batch,
     /// A client's group of transactions.
     Group,
-    /// One operation, for telling a repeat from a conflict.
+    /// One operation, hashed to distinguish a retry from a conflict.
     Operation,
     /// The result of one transaction.
     Outcome,
     /// A node, leaf or key of the authenticated map.
     Map,
-    /// A ring position or a seed of one.
+    /// A member's position on a ring, or a seed for such positions.
     Ring,
-    /// A whole application state.
+    /// A complete application state.
     State,
-    /// Frames and files of the durable log.
+    /// Data that is internal to local storage.
     Storage,
     /// A snapshot manifest or segment.
     Snapshot,
-    /// An event in a simulation's audit.
+    /// The simulator's event trace, and other hashes that are not part of the chain.
     Audit,
     /// A membership list.
     List,
-    /// Secrets, pads and proofs of a threshold key generation.
+    /// The secrets, pads and proofs of threshold key generation.
     Threshold,
-    /// What a successor ledger starts from.
+    /// The state that a successor ledger inherits.
     Carried,
-    /// An object of an archive.
+    /// An object in an archive.
     Archive,
 }
 
 impl Domain {
-    /// Every domain, for tests that cross them.
+    /// All domains, in declaration order.
     pub const ALL: [Domain; 20] = [
         Domain::Member,
         Domain::Chain,
@@ -106,7 +106,7 @@ impl Domain {
         Domain::Archive,
     ];
 
-    /// The context string; frozen by golden vectors.
+    /// Returns the BLAKE3 context string. It is part of the ledger format and must never change.
     pub const fn context(self) -> &'static str {
         match self {
             Domain::Member => "consortium 1 member",
@@ -133,41 +133,40 @@ impl Domain {
     }
 }
 
-/// What BLAKE3 makes of the context strings, by place in [`Domain::ALL`]: it costs as much as a
-/// short digest and never changes.
+/// The hashed context strings, indexed like [`Domain::ALL`]. They are cached because computing one
+/// costs as much as hashing a short input.
 static CONTEXT_KEYS: LazyLock<[ContextKey; Domain::ALL.len()]> =
     LazyLock::new(|| Domain::ALL.map(|domain| hash_derive_key_context(domain.context())));
 
-/// BLAKE3 fed piece by piece.
+/// An incremental BLAKE3 hasher for one domain.
 pub struct Hasher(blake3::Hasher);
 
 impl Hasher {
-    /// Starts a digest under `domain`.
+    /// Creates a hasher for `domain`.
     pub fn new(domain: Domain) -> Self {
-        // The places of `ALL` are the numbers of the variants; a test holds them together.
+        // A test checks that `ALL` is in the order of the discriminants.
         let key = &CONTEXT_KEYS[domain as usize];
         Self(blake3::Hasher::new_from_context_key(key))
     }
 
-    /// Adds `bytes`.
+    /// Appends `bytes` to the input.
     pub fn update(&mut self, bytes: &[u8]) -> &mut Self {
         self.0.update(bytes);
         self
     }
 
-    /// The digest of all that was added.
+    /// Returns the digest of the input so far.
     pub fn finish(&self) -> Digest {
         tally::add(self.0.count());
         Digest(*self.0.finalize().as_bytes())
     }
 
-    /// The extended output for all that was added, cut into digests; [`Self::finish`] is the first.
-    ///
-    /// Never ends.
+    /// Returns BLAKE3's extended output as an endless sequence of digests. The first one equals
+    /// [`Self::finish`].
     pub fn stretch(&self) -> impl Iterator<Item = Digest> + use<> {
         let mut output = self.0.finalize_xof();
         let blocks = std::iter::repeat_with(move || {
-            let mut block = [[0; 32]; 2]; // what BLAKE3 makes at a time
+            let mut block = [[0; 32]; 2]; // BLAKE3 produces 64 bytes at a time.
             output.fill(block.as_flattened_mut());
             block
         });
@@ -175,7 +174,7 @@ impl Hasher {
     }
 }
 
-/// SHA-256 of the concatenation of `parts`.
+/// Returns the SHA-256 hash of the concatenation of `parts`.
 pub fn sha256(parts: &[&[u8]]) -> Digest {
     let mut hasher = sha2::Sha256::new();
     for part in parts {
@@ -185,7 +184,7 @@ pub fn sha256(parts: &[&[u8]]) -> Digest {
     Digest(hasher.finalize().into())
 }
 
-/// Why a text is not a digest. The caller's input is at fault.
+/// The error for parsing text that is not 64 hex digits.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("'{text}' is not 64 hex digits")]
 pub struct ParseDigestError {
@@ -203,7 +202,8 @@ impl FromStr for Digest {
     }
 }
 
-/// `bytes` as hex digits in `room`, which is twice as long: answers are mostly made of these.
+/// Encodes `bytes` as hex into `room`, which must be twice as long. This avoids an allocation for
+/// each of the many digests in an API response.
 pub(super) fn hex_in<'a>(bytes: &[u8], room: &'a mut [u8]) -> &'a str {
     hex::encode_to_slice(bytes, room).expect("there are two places for each byte");
     std::str::from_utf8(room).expect("hex digits are text")

@@ -1,10 +1,8 @@
-//! Keys and signatures of two schemes behind one type.
+//! Ed25519 keys and signatures (RFC 8032).
 //!
-//! Source: RFC 8032 keys, ZIP-215 verification. In: seeds and bytes.
-//! Out: [`PublicKey`], [`SecretKey`], [`Signature`].
-//! Holds: a secret is wiped when dropped and never printed.
-//! Elsewhere: checking (`verified`), files (`node`). The simulated scheme is for `sim` and
-//! tests alone.
+//! A secret key is never printed, and its memory is zeroed when it is dropped. The same types also
+//! support a fast, insecure scheme for the simulator and tests, so that simulations do not spend
+//! their time on signatures.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -17,13 +15,13 @@ use zeroize::{Zeroize, ZeroizeOnDrop};
 use super::digest::hex_in;
 use super::{Digest, Domain, ParseDigestError, SignBytes};
 
-/// A public key: 32 bytes, hex in text.
+/// A 32-byte public key. Text formats encode it as hex.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct PublicKey(pub Digest);
 
 impl PublicKey {
-    /// The bytes.
+    /// Returns the raw bytes.
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0.0
     }
@@ -48,7 +46,7 @@ impl FromStr for PublicKey {
     }
 }
 
-/// A signature: 64 bytes, hex in text.
+/// A 64-byte signature. Text formats encode it as hex.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Signature(pub [u8; 64]);
 
@@ -90,30 +88,31 @@ impl<'de> Deserialize<'de> for Signature {
     }
 }
 
-/// A secret key. It has no `Display` and no serde; its `Debug` says nothing.
+/// A secret key. It cannot be displayed or serialized, and its `Debug` output is redacted.
 ///
-/// Its bytes stand at one place in memory, which is wiped when the last of its clones is dropped:
-/// who moves or clones a key leaves no copy behind.
+/// Clones share one heap allocation, which is zeroed when the last clone is dropped. Moving or
+/// cloning a key therefore leaves no copy of the secret in memory.
 #[derive(Clone)]
 pub struct SecretKey(Arc<Secret>);
 
 #[derive(Zeroize, ZeroizeOnDrop)]
 struct Secret {
     seed: [u8; 32],
-    /// Made from the seed once, as making it costs as much as a signature; none in the simulated
+    /// Cached because expanding the seed costs as much as a signature. `None` in the simulated
     /// scheme.
     expanded: Option<ed25519_zebra::SigningKey>,
     #[zeroize(skip)]
     public: PublicKey,
-    /// The world's secret where the simulated scheme is in use.
+    /// The simulation's hash key, if this key uses the simulated scheme.
     #[zeroize(skip)]
     world: Option<Digest>,
 }
 
 impl SecretKey {
-    /// An ed25519 key from its 32-byte seed, which the caller draws from the operating system.
+    /// Creates an Ed25519 key from a 32-byte seed, which should come from the operating system's
+    /// random number generator.
     ///
-    /// A seed that is lent is not copied.
+    /// Pass the seed by reference to avoid leaving a copy on the stack.
     pub fn from_seed(seed: impl Borrow<[u8; 32]>) -> Self {
         let key = Self::expanded(seed.borrow());
         wipe_stack();
@@ -132,7 +131,7 @@ impl SecretKey {
         }))
     }
 
-    /// A key of the simulated scheme: a keyed hash that only holders of `world` can make or check.
+    /// Creates a key of the simulated scheme, whose signatures are hashes keyed with `world`.
     pub(crate) fn simulated(seed: [u8; 32], world: Digest) -> Self {
         Self(Arc::new(Secret {
             seed,
@@ -142,17 +141,17 @@ impl SecretKey {
         }))
     }
 
-    /// The seed, for the key file and the transport.
+    /// Returns the secret seed, which is needed to write the key file and to configure TLS.
     pub fn seed(&self) -> &[u8; 32] {
         &self.0.seed
     }
 
-    /// The public half.
+    /// Returns the corresponding public key.
     pub fn public(&self) -> PublicKey {
         self.0.public
     }
 
-    /// Signs a statement.
+    /// Signs `statement`.
     pub fn sign(&self, statement: &SignBytes) -> Signature {
         let bytes = statement.as_slice();
         let secret = &*self.0;
@@ -172,17 +171,17 @@ fn sign_with(key: &ed25519_zebra::SigningKey, bytes: &[u8]) -> Signature {
     Signature(key.sign(bytes).to_bytes())
 }
 
-/// More than expanding a key or signing takes.
+/// An upper bound on the stack space that key expansion or signing uses.
 const STACK_BYTES: usize = 16 << 10;
 
-/// Overwrites what the calls before left below: arithmetic with a secret leaves parts of it there.
+/// Zeroes the stack below the caller, where earlier computations may have left parts of a secret.
 #[inline(never)]
 pub(super) fn wipe_stack() {
     let mut room = [0_u128; STACK_BYTES / size_of::<u128>()];
     std::hint::black_box(&mut room).zeroize();
 }
 
-/// Equal keys have equal public halves.
+/// Keys are compared by their public keys.
 impl PartialEq for SecretKey {
     fn eq(&self, other: &Self) -> bool {
         self.0.public == other.0.public
@@ -197,8 +196,8 @@ impl fmt::Debug for SecretKey {
     }
 }
 
-/// The simulated scheme: a keyed hash that is quick, since worlds sign little else. It tells
-/// statements and keys apart; it is no match for whoever sets out to break it.
+/// Computes a signature of the simulated scheme. This fast keyed hash distinguishes keys and
+/// statements, but is not cryptographically secure.
 pub(super) fn simulated_signature(world: &Digest, key: &PublicKey, bytes: &[u8]) -> Signature {
     let mut state: [u64; 2] = [0x243f_6a88_85a3_08d3, bytes.len() as u64];
     for chunk in [&world.0[..], key.as_bytes(), bytes]

@@ -1,9 +1,11 @@
-//! Digests, signatures, sign bytes and proof of checking.
+//! Hashes, signatures and threshold signatures.
 //!
-//! Source: BLAKE3, SHA-256, ed25519 under the ZIP-215 rule.
-//! In: bytes and keys. Out: digests, signatures, verdicts. Holds: one verification rule everywhere,
-//! single equals batch; every signed byte string starts with a domain tag.
-//! Elsewhere: who may sign what (`committee`), key files (`node`).
+//! Signatures are Ed25519 and are always verified by the ZIP-215 rules. Consensus needs this,
+//! because members must agree on the validity of every signature whether they verify it alone or in
+//! a batch. Every signed message is built with [`SignBytes`] and starts with a domain tag.
+//! [`Verified`] records in the type system that a value's signatures have been checked.
+//!
+//! `committee` defines who may sign what, and `node` manages key files.
 
 mod digest;
 mod keys;

@@ -1,57 +1,59 @@
-//! Sign bytes: the only bytes that are ever signed or hashed as a statement, written by hand.
+//! The canonical encoding of signed statements.
 //!
-//! Source: this file is the specification. In: fixed-width fields.
-//! Out: [`SignBytes`]. Holds: 16 bytes of tag, one of version, 32 of chain, then fields in
-//! the order they are written; integers are little-endian; anything of variable length is
-//! written as its digest or after its `u32` length.
-//! Elsewhere: the general codec (`blocks::codec`), whose bytes are never signed.
+//! Statements are written field by field instead of with a serialization library, so that a library
+//! upgrade cannot change what a signature means. A statement consists of a 16-byte domain tag, a
+//! version byte, the 32-byte chain ID and then its fields. The tag and chain ID prevent a signature
+//! from being reused for another purpose or on another ledger.
+//!
+//! Integers are little-endian. A variable-length field is written either as its digest or with a
+//! `u32` length prefix.
 
 use super::Digest;
 
 /// The version byte of every signed statement.
 pub const SIGN_VERSION: u8 = 1;
 
-/// What a signature is about; two tags never sign the same bytes.
+/// The purpose of a signature. Statements with different tags never have the same bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Tag {
-    /// A leader proposes.
+    /// A leader's PROPOSE.
     Propose,
-    /// A member has checked a proposal.
+    /// A WRITE vote for a proposal that the signer has validated.
     Write,
-    /// A member holds a WRITE certificate.
+    /// An ACCEPT vote, backed by a WRITE certificate.
     Accept,
-    /// A member has executed and stored a block.
+    /// A PERSIST vote for a block that the signer has executed and stored.
     Persist,
-    /// A member's claims at a regency change.
+    /// A STOP-DATA, which reports a member's locks and decisions in a leader change.
     StopData,
-    /// A member asks for the next regency.
+    /// Reserved for STOP, which is currently authenticated only by the connection.
     Stop,
-    /// The new leader's set of claims.
+    /// Reserved for SYNC, which currently needs no signature of its own.
     Sync,
     /// A client's group of transactions.
     Group,
-    /// A member's reply about an executed transaction.
+    /// A member's response about an executed transaction.
     Reply,
-    /// A consensus key proves that its secret is held.
+    /// A consensus key's proof of possession.
     Possession,
-    /// An identity certifies a consensus key.
+    /// An identity key's endorsement of a consensus key.
     Certify,
-    /// A certificate of a transport connection.
+    /// A certificate for a TLS connection between members.
     Transport,
     /// A vote for a checkpoint.
     Checkpoint,
-    /// A fresh anchor for a newcomer.
+    /// A member's report of its latest block to a bootstrapping member.
     Anchor,
-    /// A message of an overlay.
+    /// A message of an overlay protocol.
     Overlay,
-    /// The genesis document.
+    /// The genesis document, as it is hashed into the chain ID.
     Genesis,
-    /// A committee's beacon over a freeze block.
+    /// The committee's random beacon for a freeze block.
     Beacon,
 }
 
 impl Tag {
-    /// Every tag, for tests that cross them.
+    /// All tags, in declaration order.
     pub const ALL: [Tag; 17] = [
         Tag::Propose,
         Tag::Write,
@@ -72,7 +74,8 @@ impl Tag {
         Tag::Beacon,
     ];
 
-    /// The 16 bytes that open the statement; frozen by golden vectors.
+    /// Returns the 16 bytes with which a statement starts. They are part of the ledger format and
+    /// must never change.
     pub const fn bytes(self) -> &'static [u8; 16] {
         match self {
             Tag::Propose => b"consort/propose\0",
@@ -96,25 +99,25 @@ impl Tag {
     }
 }
 
-/// The writer of one signed statement.
+/// A builder for the bytes of one signed statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignBytes(Vec<u8>);
 
 impl SignBytes {
-    /// Opens a statement about `tag` on `chain`.
+    /// Starts a statement with `tag` for the ledger `chain`.
     pub fn new(tag: Tag, chain: &Digest) -> Self {
         Self::open(tag.bytes(), chain)
     }
 
-    /// Opens a statement of the engine named `engine` on `chain`.
+    /// Starts a statement of the consensus engine `engine` for the ledger `chain`.
     ///
-    /// Its 16 bytes are no [`Tag`]'s and the name is its first field, so what an engine signs
-    /// passes neither for a statement of the ledger nor for another engine's.
+    /// It has its own tag, and the engine's name is its first field. It therefore cannot be
+    /// mistaken for a statement of the ledger or of another engine.
     pub fn of_engine(engine: &str, chain: &Digest) -> Self {
         Self::open(b"consort/engine\0\0", chain).bytes(engine.as_bytes())
     }
 
-    /// Opens a client key's consent to a name on `chain`; its 16 bytes are no [`Tag`]'s.
+    /// Starts a statement in which a client key consents to being given a name. It has its own tag.
     pub(crate) fn of_client(chain: &Digest) -> Self {
         Self::open(b"consort/client\0\0", chain)
     }
@@ -127,45 +130,47 @@ impl SignBytes {
         Self(bytes)
     }
 
-    /// A statement of exactly these bytes, for published test vectors.
+    /// Wraps arbitrary bytes, for use with published test vectors.
     #[cfg(test)]
     pub(super) fn raw(bytes: &[u8]) -> Self {
         Self(bytes.to_vec())
     }
 
-    /// Adds one byte.
+    /// Appends one byte.
     pub fn u8(mut self, value: u8) -> Self {
         self.0.push(value);
         self
     }
 
-    /// Adds four bytes.
+    /// Appends a little-endian `u32`.
     pub fn u32(mut self, value: u32) -> Self {
         self.0.extend_from_slice(&value.to_le_bytes());
         self
     }
 
-    /// Adds eight bytes.
+    /// Appends a little-endian `u64`.
     pub fn u64(mut self, value: u64) -> Self {
         self.0.extend_from_slice(&value.to_le_bytes());
         self
     }
 
-    /// Adds a digest or key: 32 bytes.
+    /// Appends a 32-byte digest or key.
     pub fn digest(mut self, value: &Digest) -> Self {
         self.0.extend_from_slice(value.as_bytes());
         self
     }
 
-    /// Adds a digest that may be absent: a byte that says so, then 32 bytes.
+    /// Appends a presence byte and then the digest, or 32 zeros if it is absent.
     pub fn optional(self, value: Option<&Digest>) -> Self {
         self.u8(value.is_some().into())
             .digest(value.unwrap_or(&Digest::ZERO))
     }
 
-    /// Adds bytes of variable length behind their length.
+    /// Appends a `u32` length and then `value`.
     ///
-    /// The length must fit 32 bits: every bounded input does.
+    /// # Panics
+    ///
+    /// Panics if `value` is 4 GiB or larger.
     pub fn bytes(self, value: &[u8]) -> Self {
         let length = u32::try_from(value.len()).expect("bounded inputs are shorter than 4 GiB");
         let mut this = self.u32(length);
@@ -173,7 +178,7 @@ impl SignBytes {
         this
     }
 
-    /// What is signed.
+    /// Returns the bytes to sign.
     pub fn as_slice(&self) -> &[u8] {
         &self.0
     }

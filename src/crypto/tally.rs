@@ -1,12 +1,12 @@
-//! Counts the bytes that this process hashes, for operators and benchmarks.
+//! Counts the bytes that this process hashes, for metrics and benchmarks.
 //!
-//! Holds: no machine reads the count; threads add to it seldom, so it lags by up to [`STEP_BYTES`]
-//! for each of them. Elsewhere: hashing (`digest`), the metric (`node`).
+//! Threads update the shared counter only occasionally, so it lags by up to [`STEP_BYTES`] for each
+//! thread. No protocol code reads it.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What a thread hashes before it tells.
+/// The number of bytes that a thread accumulates before it updates the shared counter.
 const STEP_BYTES: u64 = 16 << 10;
 
 static HASHED: AtomicU64 = AtomicU64::new(0);
@@ -15,7 +15,7 @@ thread_local! {
     static UNTOLD: Cell<u64> = const { Cell::new(0) };
 }
 
-/// This thread hashed so many more bytes.
+/// Records that this thread has hashed `bytes` more bytes.
 pub(super) fn add(bytes: u64) {
     UNTOLD.set(UNTOLD.get() + bytes);
     if UNTOLD.get() >= STEP_BYTES {
@@ -23,7 +23,7 @@ pub(super) fn add(bytes: u64) {
     }
 }
 
-/// Bytes that went into digests since the process started.
+/// Returns the number of bytes hashed since the process started.
 pub(crate) fn hashed_bytes() -> u64 {
     HASHED.load(Ordering::Relaxed)
 }

@@ -1,9 +1,9 @@
-//! Keys that sign often, unpacked once into tables: a check then adds points and doubles none.
+//! Faster signature verification for keys that sign often, such as those of the committee.
 //!
-//! Source: ZIP-215 for the rule; Brickell, Gordon, McCurley and Wilson (1992) for the tables.
-//! In: the keys of a view, checks. Out: verdicts. Holds: a verdict is that of
-//! [`super::Verifier::ed25519`] on every input; nothing here is secret, so time may vary.
-//! Elsewhere: every other key (`verified`), who keeps the tables (`node`).
+//! Each key gets a table of precomputed multiples (the fixed-base method of Brickell, Gordon,
+//! McCurley and Wilson, 1992), so verification needs only point additions. The result must equal
+//! that of [`super::Verifier::ed25519`] (ZIP-215) for every input. The code is not constant-time,
+//! because it handles no secrets.
 
 use std::collections::BTreeMap;
 use std::sync::{LazyLock, OnceLock};
@@ -15,28 +15,28 @@ use sha2::{Digest as _, Sha512};
 
 use super::{Check, PublicKey};
 
-/// Keys that get a table, of 640 KiB each; further ones are checked without.
+/// The maximum number of keys with a table. Each table takes 640 KiB.
 const KEYS_MAX: usize = 32;
-/// Digits of a scalar to the base of 256.
+/// The number of base-256 digits in a scalar.
 const PLACES: usize = 32;
-/// A digit is between this and its negative.
+/// The largest magnitude of a signed digit.
 const DIGIT_MAX: usize = 128;
 
 static BASE: LazyLock<Multiples> = LazyLock::new(|| Multiples::of(ED25519_BASEPOINT_POINT));
 
-/// Tables of some ed25519 keys. Each is made when its key is first met, for the price of about
-/// twenty checks; bytes that are no point have none.
+/// Precomputed tables for a set of Ed25519 keys. A table is built on the key's first use, which
+/// costs about as much as twenty verifications.
 #[derive(Debug, Default)]
 pub struct UnpackedKeys(BTreeMap<PublicKey, OnceLock<Option<Multiples>>>);
 
 impl UnpackedKeys {
-    /// For the first 32 of `keys`.
+    /// Creates a set from the first 32 of `keys`.
     pub fn new(keys: impl IntoIterator<Item = PublicKey>) -> Self {
         let keys = keys.into_iter().take(KEYS_MAX);
         Self(keys.map(|key| (key, OnceLock::new())).collect())
     }
 
-    /// Whether the signature holds; nothing where its key is not among these.
+    /// Returns whether the signature is valid, or `None` if its key is not in the set.
     pub fn verdict(&self, check: &Check) -> Option<bool> {
         let unpack = || point(check.key.as_bytes()).map(|key| Multiples::of(-key));
         let minus_key = self.0.get(&check.key)?.get_or_init(unpack);
@@ -45,8 +45,8 @@ impl UnpackedKeys {
     }
 }
 
-/// sB − kA − R, which the cofactor must take to nothing; none where R is no point or s is not
-/// reduced.
+/// Computes sB − kA − R, which has small order if and only if the signature is valid. Returns
+/// `None` if R is not a curve point or s is not reduced.
 fn rest(minus_key: &Multiples, check: &Check) -> Option<EdwardsPoint> {
     let signature = &check.signature.0;
     let (r, s) = (signature.first_chunk()?, signature.last_chunk()?);
@@ -63,7 +63,7 @@ fn point(bytes: &[u8; 32]) -> Option<EdwardsPoint> {
     CompressedEdwardsY(*bytes).decompress()
 }
 
-/// A point times every positive digit at every place.
+/// The multiples d · 256^i · P of a point P, for each position i and each digit d from 1 to 128.
 #[derive(Debug)]
 struct Multiples(Vec<EdwardsPoint>);
 
@@ -81,10 +81,10 @@ impl Multiples {
         Self(table)
     }
 
-    /// `sum` plus `scalar` times the point.
+    /// Returns `sum` + `scalar` · P.
     fn add_to(&self, sum: EdwardsPoint, scalar: &Scalar) -> EdwardsPoint {
         let mut carry = 0;
-        // All terms are fetched before the first is added, so that their cache misses overlap.
+        // Load all terms before adding any, so that their cache misses overlap.
         let terms: [_; PLACES] = std::array::from_fn(|place| {
             let digit = i16::from(scalar.as_bytes()[place]) + carry;
             carry = i16::from(digit > DIGIT_MAX as i16);

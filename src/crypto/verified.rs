@@ -1,9 +1,8 @@
-//! Proof in a type that a value was checked, and the one way to check signatures.
+//! Signature verification, and a wrapper type for values that have passed it.
 //!
-//! Source: ZIP-215, under which single and batch verification agree on every input.
-//! In: key, statement, signature. Out: a verdict; [`Verified`] is made only by the checks of the
-//! type it wraps. Holds: what is counted was verified.
-//! Elsewhere: the threads that run checks in parallel (`node`).
+//! A message first passes its structural checks and yields a list of [`Check`]s. The driver can
+//! verify these in parallel and in batches, and then wraps the message in [`Verified`]. Protocol
+//! code counts only wrapped votes, so an unverified vote cannot contribute to a quorum by mistake.
 
 use std::ops::Deref;
 
@@ -13,17 +12,17 @@ use rand::{SeedableRng, rngs::ChaCha12Rng};
 use super::keys::simulated_signature;
 use super::{Digest, Domain, Hasher, PublicKey, SignBytes, Signature};
 
-/// A value whose signatures hold. Only checks inside this crate make one.
+/// A value whose signatures have been verified. Only code in this crate can create one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified<T>(T);
 
 impl<T> Verified<T> {
-    /// States that `value` was checked; the caller is the check, or made the value itself.
+    /// Marks `value` as verified. The caller must have verified or signed it.
     pub(crate) fn vouch(value: T) -> Self {
         Self(value)
     }
 
-    /// The value.
+    /// Unwraps the value.
     pub fn into_inner(self) -> T {
         self.0
     }
@@ -36,19 +35,19 @@ impl<T> Deref for Verified<T> {
     }
 }
 
-/// One signature to check.
+/// A signature that has yet to be verified.
 #[derive(Clone, Debug)]
 pub struct Check {
-    /// Who is said to have signed.
+    /// The claimed signer.
     pub key: PublicKey,
-    /// What.
+    /// The signed bytes.
     pub statement: SignBytes,
-    /// With which result.
+    /// The signature to verify.
     pub signature: Signature,
 }
 
 impl Check {
-    /// What names this very signature of this very statement by this very key.
+    /// Returns a digest of the key, signature and statement, for use as a cache key.
     pub fn name(&self) -> Digest {
         let mut hasher = Hasher::new(Domain::Audit);
         hasher.update(self.key.as_bytes());
@@ -58,24 +57,25 @@ impl Check {
     }
 }
 
-/// The scheme under which signatures are checked.
+/// Verifies signatures of one scheme.
 #[derive(Clone, Copy, Debug)]
 pub struct Verifier {
     world: Option<Digest>,
 }
 
 impl Verifier {
-    /// ed25519 under ZIP-215.
+    /// Returns the verifier for Ed25519 with the ZIP-215 rules.
     pub fn ed25519() -> Self {
         Self { world: None }
     }
 
-    /// The simulated scheme, whose signatures are keyed hashes under `world`.
+    /// Returns the verifier for the simulated scheme, whose signatures are hashes keyed with
+    /// `world`.
     pub(crate) fn simulated(world: Digest) -> Self {
         Self { world: Some(world) }
     }
 
-    /// Whether one signature holds.
+    /// Returns whether `signature` is a valid signature of `statement` by `key`.
     pub fn is_valid(&self, key: &PublicKey, statement: &SignBytes, signature: &Signature) -> bool {
         if let Some(world) = &self.world {
             return simulated_signature(world, key, statement.as_slice()) == *signature;
@@ -87,7 +87,7 @@ impl Verifier {
         key.verify(&signature, statement.as_slice()).is_ok()
     }
 
-    /// Whether every signature holds; empty is true. One bad signature fails the whole.
+    /// Returns whether all signatures are valid, using batch verification. An empty list is valid.
     pub fn all_valid(&self, checks: &[Check]) -> bool {
         if self.world.is_some() || checks.len() < 2 {
             return checks
@@ -95,8 +95,8 @@ impl Verifier {
                 .all(|c| self.is_valid(&c.key, &c.statement, &c.signature));
         }
         let mut verifier = batch::Verifier::new();
-        // The coefficients are drawn from a digest of everything checked: whoever chooses the
-        // signatures cannot choose them, and no entropy is needed.
+        // Derive the random coefficients from a hash of the whole batch (Fiat-Shamir). An attacker
+        // cannot choose them, and verification stays deterministic.
         let mut seed = Hasher::new(Domain::Audit);
         for check in checks {
             let length = check.statement.as_slice().len() as u64;

@@ -1,18 +1,16 @@
-//! A build without the feature `threshold`: no threshold key is made, and no signature by
-//! one holds.
-//!
-//! Elsewhere: the scheme (`pairing`).
+//! The replacement for `pairing` in builds without the `threshold` feature. It creates no keys and
+//! accepts no signatures.
 
 use bytes::Bytes;
 
 use super::{Digest, Parts, Party, Terms};
 
-/// A share, which nobody has here.
+/// A secret key share. None can exist in this build.
 #[derive(Debug)]
 pub enum Share {}
 
 impl Share {
-    /// Nobody signs.
+    /// Cannot be called, because the type has no values.
     pub fn sign(&self, _message: &[u8]) -> Bytes {
         match *self {}
     }

@@ -1,12 +1,15 @@
-//! The scheme over BLS12-381, by threshold_crypto and the groups that it brings.
+//! The threshold scheme on the BLS12-381 curve, implemented with the `threshold_crypto` crate.
 //!
-//! Source: Boldyreva (2003), threshold BLS; Feldman (1987), verifiable shares; Baek and
-//! Zheng (2003), hashed ElGamal with a proof of form.
-//! In and out: bytes, points compressed, field elements as 32 bytes little-endian.
-//! Holds: points are on their curve, in their group and not its identity; that proof is bound to
-//! all that is dealt, and what one dealing encrypts is no part of another, so an opening opens
-//! nothing else; the crate's types do not leave this file.
-//! Elsewhere: lengths and places (`threshold`).
+//! It combines threshold BLS (Boldyreva, 2003), verifiable secret sharing (Feldman, 1987) and
+//! hashed ElGamal encryption with a validity proof (Baek and Zheng, 2003). Points are compressed,
+//! and field elements are 32 little-endian bytes.
+//!
+//! Invariants:
+//! - A point in a key, dealing or opening is accepted only if it is in the prime-order subgroup and
+//!   is not the identity.
+//! - A dealing's proof covers all of its parts, so its ciphertexts cannot be reused in another
+//!   dealing, and an opening reveals only one value.
+//! - The types of `threshold_crypto` are not exposed outside this file.
 
 use bytes::Bytes;
 use serde_json::json;
@@ -22,7 +25,7 @@ use super::super::keys::wipe_stack;
 use super::super::{Digest, Domain, Hasher};
 use super::{POINT_BYTES, Parts, Party, Receiver, SIGNATURE_BYTES, Terms, VALUE_BYTES};
 
-/// A seat's share of its committee's secret.
+/// One seat's share of the committee's secret key.
 pub struct Share(tc::SecretKeyShare);
 
 impl std::fmt::Debug for Share {
@@ -32,7 +35,7 @@ impl std::fmt::Debug for Share {
 }
 
 impl Share {
-    /// Its part of the committee's signature over `message`.
+    /// Returns this seat's signature share for `message`.
     pub fn sign(&self, message: &[u8]) -> Bytes {
         let signed = self.0.sign(message).to_bytes();
         wipe_stack();
@@ -40,20 +43,20 @@ impl Share {
     }
 }
 
-/// What the secrets of a party are for, and what is hashed.
+/// Separates the uses of the hash function within this scheme.
 #[derive(Clone, Copy)]
 enum Purpose {
-    /// Values are encrypted to it.
+    /// Deriving the receiver's decryption key.
     Decrypt,
-    /// Coefficients of the polynomial.
+    /// Deriving the coefficients of the dealer's polynomial.
     Deal,
-    /// The randomness of a dealing.
+    /// Deriving the dealer's ephemeral encryption key.
     Encrypt,
-    /// What hides a value.
+    /// Deriving the one-time pad for a value.
     Pad,
-    /// What shows that the secret of a key is held.
+    /// The proof of possession of a decryption key.
     Possession,
-    /// What binds a dealing's parts to each other.
+    /// The proof that binds the parts of a dealing together.
     Bind,
 }
 
@@ -65,7 +68,8 @@ fn hasher(purpose: Purpose, context: &Digest) -> Hasher {
 }
 
 impl Party<'_> {
-    /// A field element, uniform: of 255 drawn bits the first that are below the order.
+    /// Derives a uniform field element from this party's secret by rejection sampling of 255-bit
+    /// values.
     fn element(&self, purpose: Purpose, number: usize) -> Fr {
         let mut tries = (0_u64..).map(|attempt| {
             let mut hasher = hasher(purpose, self.context);
@@ -78,7 +82,7 @@ impl Party<'_> {
             bytes.zeroize();
             element
         });
-        // Nine in ten tries are below it.
+        // About nine in ten candidates are below the field's order.
         tries.find_map(|drawn| drawn).expect("tries go on")
     }
 }
@@ -96,7 +100,7 @@ fn element_bytes(element: &Fr) -> [u8; VALUE_BYTES] {
     bytes
 }
 
-/// A point in its group, and not the identity.
+/// Decodes a point, rejecting the identity and points outside the prime-order subgroup.
 fn point<A: CurveAffine>(bytes: &[u8]) -> Option<A> {
     let mut encoded = A::Compressed::empty();
     if bytes.len() != A::Compressed::size() {
@@ -113,7 +117,7 @@ fn point_bytes<P: CurveProjective>(point: &P) -> Vec<u8> {
     point.into_affine().into_compressed().as_ref().to_vec()
 }
 
-/// Whether e(a, b) = e(c, d).
+/// Returns whether e(a, b) = e(c, d).
 fn is_paired(a: impl Into<G1Affine>, b: G2, c: impl Into<G1Affine>, d: G2) -> bool {
     Bls12::pairing(a, b) == Bls12::pairing(c, d)
 }
@@ -122,7 +126,7 @@ fn points(commitment: &[u8]) -> Option<Vec<G1Affine>> {
     commitment.chunks(POINT_BYTES).map(point).collect()
 }
 
-/// The committed polynomial at the place of `seat`, in the group.
+/// Evaluates the committed polynomial in the exponent, at the point for `seat`.
 fn evaluate(commitment: &[u8], seat: u16) -> Option<G1> {
     let points = points(commitment)?;
     let mut sum = G1::zero();
@@ -152,7 +156,8 @@ pub(super) fn sum(commitments: &[&[u8]]) -> Option<Bytes> {
     )
 }
 
-/// The point that shows, multiplied by the secret of `key`, that it is held at this seat.
+/// Hashes a seat and its key to the point that the proof of possession multiplies by the secret
+/// key.
 fn possession(context: &Digest, seat: u16, key: &[u8]) -> G2 {
     let mut hasher = hasher(Purpose::Possession, context);
     hasher.update(&seat.to_le_bytes());
@@ -178,7 +183,8 @@ pub(super) fn is_key(context: &Digest, seat: u16, key: &[u8], proof: &[u8]) -> b
     is_paired(G1Affine::one(), proof.into_projective(), at, held)
 }
 
-/// The point that binds the parts of one dealing to its dealer and to each other.
+/// Hashes a dealer and its dealing to the point that the dealing's proof multiplies by the
+/// ephemeral key.
 fn bound(context: &Digest, dealer: u16, parts: &Parts<'_>) -> G2 {
     let mut hasher = hasher(Purpose::Bind, context);
     hasher.update(&dealer.to_le_bytes());
@@ -189,7 +195,7 @@ fn bound(context: &Digest, dealer: u16, parts: &Parts<'_>) -> G2 {
     tc::hash_g2(hasher.finish().0)
 }
 
-/// What hides the value for `receiver`: known to who made `point` and to the receiver.
+/// Derives the one-time pad for `receiver` from the Diffie-Hellman secret `shared`.
 fn pad(context: &Digest, dealer: u16, receiver: &Receiver, shared: &[u8]) -> Digest {
     let mut hasher = hasher(Purpose::Pad, context);
     hasher.update(&dealer.to_le_bytes());
@@ -198,7 +204,7 @@ fn pad(context: &Digest, dealer: u16, receiver: &Receiver, shared: &[u8]) -> Dig
     hasher.finish()
 }
 
-/// Hides a value under a pad, or shows it again.
+/// Encrypts or decrypts a value by XOR with `pad`.
 fn masked(value: &[u8], pad: &Digest) -> [u8; VALUE_BYTES] {
     let mut bytes = pad.0;
     for (byte, other) in bytes.iter_mut().zip(value) {
@@ -212,7 +218,7 @@ pub(super) fn deal(party: &Party<'_>, terms: &Terms<'_>, dealer: u16) -> Option<
     let coefficients: Vec<Fr> = numbers.map(|n| party.element(Purpose::Deal, n)).collect();
     let in_group = |coefficient: &Fr| point_bytes(&G1Affine::one().mul(*coefficient));
     let commitment: Vec<u8> = coefficients.iter().flat_map(in_group).collect();
-    let polynomial = Poly::from(coefficients); // wiped when dropped
+    let polynomial = Poly::from(coefficients); // `Poly` is zeroed on drop.
     let drawn = party.element(Purpose::Encrypt, 0);
     let mut values = Vec::new();
     for receiver in terms.receivers {
@@ -255,13 +261,14 @@ pub(super) fn is_dealing(context: &Digest, dealer: u16, parts: &Parts<'_>) -> bo
         )
 }
 
-/// What the receiver and the dealer share, as an opening shows it.
+/// Computes the Diffie-Hellman secret between this receiver and the dealer. Publishing it is the
+/// opening.
 fn shared(party: &Party<'_>, parts: &Parts<'_>) -> Option<Vec<u8>> {
     let at = point::<G1Affine>(parts.point)?;
     Some(point_bytes(&at.mul(party.element(Purpose::Decrypt, 0))))
 }
 
-/// Whether the value that `shared` shows is not the committed one.
+/// Returns whether the value that `shared` decrypts differs from the committed one.
 fn is_wrong(
     terms: &Terms<'_>,
     dealer: u16,
@@ -310,7 +317,7 @@ pub(super) fn share<'d>(
     dealings: impl Iterator<Item = (u16, Parts<'d>)>,
     place: usize,
 ) -> Option<Share> {
-    let mut sum = Poly::zero(); // wiped when dropped
+    let mut sum = Poly::zero(); // `Poly` is zeroed on drop.
     for (dealer, parts) in dealings {
         let mut shared = shared(party, &parts)?;
         let pad = pad(terms.context, dealer, &terms.receivers[place], &shared);
@@ -324,7 +331,7 @@ pub(super) fn share<'d>(
     Some(Share(share))
 }
 
-/// The crate's form of a public key, whose only way in is that of serde.
+/// Converts a public key to the library's type, which can only be built from bytes through serde.
 fn public_keys(public: &[u8]) -> Option<tc::PublicKeySet> {
     let coefficients: Vec<&[u8]> = public.chunks(POINT_BYTES).collect();
     let commitment: Result<Commitment, _> =
@@ -348,7 +355,8 @@ pub(super) fn combine(
             None => bad.push(*seat),
         }
     }
-    // As a rule all hold: one check of the whole instead of one for each share.
+    // Usually all shares are valid, so verify the combined signature first and the individual
+    // shares only if that fails.
     let whole = good
         .get(..need)
         .and_then(|some| joined(&keys, some, message));
