@@ -1,33 +1,32 @@
-//! What a seat signs beside its votes: what its snapshot is, and at which height it is.
+//! Signed statements that are not consensus votes: checkpoint votes and anchors.
 //!
-//! In: a snapshot's figures, a newcomer's nonce. Out: signed statements and the signatures to
-//! check. Holds: neither promises anything about ordering, so neither needs a record and both may
-//! be signed again. Elsewhere: votes (`ballot`), who gathers them (`consortium`, `bootstrap`).
+//! Neither constrains how the signer votes later. They can therefore be signed repeatedly, and need
+//! no log record before they are sent.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Height, Seat, View, ViewId};
 use crate::crypto::{Check, Digest, SignBytes, Signature, Tag};
 
-/// A snapshot as its taker describes it; equal at every correct member.
+/// The description of a snapshot. All correct members compute the same one for a given height.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Taken {
-    /// The height behind which it was taken.
+    /// The height of the last block that the snapshot includes.
     pub height: Height,
-    /// The digest of the header there.
+    /// The digest of the header at that height.
     pub header: Digest,
-    /// The root of its manifest.
+    /// The root of the snapshot's manifest.
     pub manifest: Digest,
-    /// The digest of the whole state, whatever its segments are.
+    /// The digest of the complete state, independent of how it is split into segments.
     pub state: Digest,
-    /// Bytes of all segments.
+    /// The total size of the segments in bytes.
     pub bytes: u64,
-    /// Segments.
+    /// The number of segments.
     pub segments: u32,
 }
 
 impl Taken {
-    /// What a seat of `view` signs.
+    /// Returns the statement that a CHECKPOINT vote in `view` signs.
     pub fn statement(&self, chain: &Digest, view: ViewId) -> SignBytes {
         SignBytes::new(Tag::Checkpoint, chain)
             .u64(view.0)
@@ -40,45 +39,46 @@ impl Taken {
     }
 }
 
-/// A seat's word on its snapshot.
+/// A committee member's signed description of a snapshot that it has taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointVote {
-    /// The view.
+    /// The view in which the vote was signed.
     pub view: ViewId,
-    /// The snapshot.
+    /// The description of the snapshot.
     pub taken: Taken,
-    /// Who says it.
+    /// The signer's seat.
     pub seat: Seat,
-    /// Its signature.
+    /// The signature by that seat's consensus key.
     pub signature: Signature,
 }
 
 impl CheckpointVote {
-    /// The signature to check; nothing when the view is another or the seat has no key.
+    /// Returns the signature to verify, or `None` if the vote is for another view or the seat has
+    /// no key.
     pub fn check(&self, view: &View) -> Option<Check> {
         let statement = self.taken.statement(view.chain(), self.view);
         check(view, self.view, self.seat, statement, self.signature)
     }
 }
 
-/// What a newcomer makes up, so that nobody can answer it ahead of time.
+/// A random challenge from a bootstrapping member, which prevents the replay of old anchors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Nonce(pub [u8; 32]);
 
-/// A seat's word on where the chain stands, for one newcomer.
+/// A committee member's signed report of its latest certified block, in response to a nonce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AnchorVote {
-    /// The view.
+    /// The view in which the report was signed.
     pub view: ViewId,
-    /// The newcomer's.
+    /// The nonce from the request.
     pub nonce: Nonce,
-    /// The newest certified height that the seat holds.
+    /// The height of the signer's latest certified block.
     pub height: Height,
-    /// The digest of the header there.
+    /// The digest of that block's header.
     pub digest: Digest,
-    /// Who says it.
+    /// The signer's seat.
     pub seat: Seat,
-    /// Its signature.
+    /// The signature by that seat's consensus key.
     pub signature: Signature,
 }
 
@@ -91,7 +91,8 @@ impl AnchorVote {
             .digest(&self.digest)
     }
 
-    /// The signature to check; nothing when the view is another or the seat has no key.
+    /// Returns the signature to verify, or `None` if the report is for another view or the seat has
+    /// no key.
     pub fn check(&self, view: &View) -> Option<Check> {
         let statement = self.statement(view.chain());
         check(view, self.view, self.seat, statement, self.signature)

@@ -1,8 +1,8 @@
-//! What a vote says, byte for byte.
+//! Votes and the bytes that they sign.
 //!
-//! Source: `docs/reference/formats.md`. In: view, regency, height, digest. Out: sign bytes.
-//! Holds: every vote of every kind has the same fields in the same order after its own tag.
-//! Elsewhere: who may sign one (`voter`), how many make a certificate (`certificate`).
+//! All four kinds of vote sign the same fields (view, regency, height and digest) under different
+//! domain tags. `fsm` describes how they are used, and `docs/reference/formats.md` gives the byte
+//! layout.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,18 +13,18 @@ use crate::crypto::{Check, Digest, SignBytes, Signature, Tag, Verified, Verifier
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// The leader names a proposal.
+    /// The leader proposes a value (PBFT's pre-prepare).
     Propose,
-    /// The signer has checked the proposal and holds every byte of it.
+    /// The signer has validated the proposal and durably stored all of its data (PBFT's prepare).
     Write,
-    /// The signer holds a WRITE certificate.
+    /// The signer has locked on a quorum of WRITEs (PBFT's commit).
     Accept,
-    /// The signer has executed and stored the block; its regency is always 0.
+    /// The signer has executed and durably stored the block. The regency of this vote is always 0.
     Persist,
 }
 
 impl Kind {
-    /// The byte that stands for the kind where a certificate is hashed.
+    /// Returns the byte that represents the kind in a certificate's digest.
     pub const fn code(self) -> u8 {
         match self {
             Kind::Propose => 0,
@@ -34,7 +34,7 @@ impl Kind {
         }
     }
 
-    /// Its name, for people.
+    /// Returns the name in upper case, as used in messages.
     pub const fn name(self) -> &'static str {
         match self {
             Kind::Propose => "PROPOSE",
@@ -44,7 +44,7 @@ impl Kind {
         }
     }
 
-    /// The tag that opens the statement.
+    /// Returns the domain tag for signatures of this kind.
     pub const fn tag(self) -> Tag {
         match self {
             Kind::Propose => Tag::Propose,
@@ -55,30 +55,30 @@ impl Kind {
     }
 }
 
-/// What a vote says.
+/// The content of a vote, without its signer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Ballot {
-    /// What is promised.
+    /// The kind of vote.
     pub kind: Kind,
-    /// In which view.
+    /// The view in which the vote is cast.
     pub view: ViewId,
-    /// In which regency of it; 0 for PERSIST.
+    /// The regency in which the vote is cast, or 0 for PERSIST.
     pub regency: Regency,
-    /// About which height.
+    /// The height to which the vote applies.
     pub height: Height,
-    /// The proposal's digest, or the header's for PERSIST.
+    /// The digest of the proposal, or of the header for PERSIST.
     pub digest: Digest,
 }
 
 impl Ballot {
-    /// Whether it has the one form of what it says: a PERSIST names regency 0, height 0 is never
-    /// voted on.
+    /// Returns whether the ballot is well formed: its height is above 0, and a PERSIST has
+    /// regency 0.
     pub fn is_canonical(&self) -> bool {
         let is_regency_right = self.kind != Kind::Persist || self.regency == Regency(0);
         is_regency_right && self.height > Height(0)
     }
 
-    /// The bytes that are signed.
+    /// Returns the statement to sign on the ledger `chain`.
     pub fn sign_bytes(&self, chain: &Digest) -> SignBytes {
         SignBytes::new(self.kind.tag(), chain)
             .u64(self.view.0)
@@ -88,20 +88,20 @@ impl Ballot {
     }
 }
 
-/// A ballot and one seat's signature over it.
+/// A ballot signed by one seat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote {
-    /// What it says.
+    /// The content of the vote.
     pub ballot: Ballot,
-    /// Who says it.
+    /// The signer's seat.
     pub seat: Seat,
-    /// The seat's signature.
+    /// The signature by that seat's consensus key.
     pub signature: Signature,
 }
 
 impl Vote {
-    /// The signature to check, or nothing when the seat does not exist, is dead, the view is
-    /// another, or the ballot is not canonical.
+    /// Returns the signature to verify, or `None` if the ballot is malformed, the view differs or
+    /// the seat has no key.
     pub fn check(&self, view: &View) -> Option<Check> {
         if self.ballot.view != view.id() || !self.ballot.is_canonical() {
             return None;
@@ -115,7 +115,7 @@ impl Vote {
         })
     }
 
-    /// Checks the signature under `view`.
+    /// Verifies the vote against the keys of `view`, and returns `None` if it is invalid.
     pub fn verify(self, view: &View, verifier: &Verifier) -> Option<Verified<Vote>> {
         let check = self.check(view)?;
         let is_valid = verifier.is_valid(&check.key, &check.statement, &check.signature);

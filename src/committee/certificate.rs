@@ -1,9 +1,7 @@
-//! Certificates: the signatures of a quorum of one view over one ballot.
+//! Quorum certificates: the signatures of a quorum of one view over one ballot.
 //!
-//! Source: SmartChain (Bessani et al., 2020), block certificates.
-//! In: verified votes. Out: [`Certificate`], checked against a view.
-//! Holds: signers are distinct by construction; as many signatures as signers, in seat order.
-//! Elsewhere: what the digest names (`blocks`).
+//! A WRITE certificate is a lock, an ACCEPT certificate is a decision, and a PERSIST certificate is
+//! a block certificate. The signers are stored as a bitmap, so no seat can be counted twice.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -11,16 +9,16 @@ use super::{Ballot, Kind, SEATS_MAX, Seat, View, Vote};
 use crate::crypto::{Check, Digest, Domain, Hasher, SIGN_VERSION, Signature, Verified, Verifier};
 use crate::mutants::{self, Mutant};
 
-/// A set of seats as a bitmap, least significant bit first, without trailing zero bytes; hex in
-/// text.
+/// A set of seats, stored as a bitmap with the least significant bit first. Text formats encode it
+/// as hex.
 ///
-/// One set has one form: reading refuses trailing zero bytes and seats beyond the largest
-/// committee.
+/// Deserialization rejects trailing zero bytes and seats beyond the maximum committee size, so each
+/// set has one encoding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SeatSet(Vec<u8>);
 
 impl SeatSet {
-    /// Adds `seat`; whether it is new.
+    /// Adds `seat` and returns whether it was absent.
     pub fn insert(&mut self, seat: Seat) -> bool {
         let (byte, bit) = (seat.index() / 8, 1u8 << (seat.index() % 8));
         if self.0.len() <= byte {
@@ -31,31 +29,30 @@ impl SeatSet {
         is_new
     }
 
-    /// Whether `seat` is in it.
+    /// Returns whether the set contains `seat`.
     pub fn contains(&self, seat: Seat) -> bool {
         self.0
             .get(seat.index() / 8)
             .is_some_and(|byte| byte & (1 << (seat.index() % 8)) != 0)
     }
 
-    /// How many seats.
+    /// Returns the number of seats in the set.
     pub fn count(&self) -> usize {
         self.0.iter().map(|byte| byte.count_ones() as usize).sum()
     }
 
-    /// The seats in order.
+    /// Returns the seats in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = Seat> + '_ {
         let seats = (0..self.0.len() * 8).filter_map(|index| u16::try_from(index).ok());
         seats.map(Seat).filter(|seat| self.contains(*seat))
     }
 
-    /// The bitmap.
+    /// Returns the bitmap.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// Whether one set has one form only: no trailing zero byte, no seat beyond the largest
-    /// committee.
+    /// Returns whether the bitmap has no trailing zero byte and fits the maximum committee size.
     pub fn is_canonical(&self) -> bool {
         self.0.last() != Some(&0) && self.0.len() <= SEATS_MAX.div_ceil(8)
     }
@@ -97,40 +94,40 @@ impl FromIterator<Seat> for SeatSet {
     }
 }
 
-/// Why a certificate proves nothing. Whoever made or relayed it is at fault.
+/// The reason why a certificate is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
-    /// It speaks of another view.
+    /// The certificate belongs to another view.
     #[error("certificate of view {got}, expected view {want}")]
     OtherView {
-        /// The view it names.
+        /// The view in the certificate.
         got: super::ViewId,
-        /// The view it was checked against.
+        /// The view against which it was checked.
         want: super::ViewId,
     },
-    /// Too few distinct seats.
+    /// Fewer than a quorum of seats signed.
     #[error("{have} signatures, the view needs {need}")]
     NoQuorum {
-        /// Distinct signers.
+        /// The number of distinct signers.
         have: usize,
-        /// A quorum.
+        /// The quorum size.
         need: usize,
     },
-    /// Signers and signatures do not match, or the bitmap or the ballot is not canonical.
+    /// The numbers of signers and signatures differ, or the bitmap or ballot is not canonical.
     #[error("{signers} signers with {signatures} signatures, or a form that is not canonical")]
     Malformed {
-        /// Seats in the bitmap.
+        /// The number of seats in the bitmap.
         signers: usize,
-        /// Signatures beside it.
+        /// The number of signatures.
         signatures: usize,
     },
-    /// A signer has no seat or no key.
+    /// A signer is not a seat of the view, or its seat has no key.
     #[error("seat {seat} has no key in this view")]
     NoSeat {
-        /// The seat.
+        /// The seat that the bitmap names.
         seat: Seat,
     },
-    /// A signature does not hold.
+    /// A signature is invalid.
     #[error("a signature does not hold")]
     BadSignature,
 }
@@ -138,17 +135,19 @@ pub enum CertificateError {
 /// The signatures of a quorum over one ballot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
-    /// What is certified.
+    /// The ballot that all signers signed.
     pub ballot: Ballot,
-    /// By whom.
+    /// The seats that signed.
     pub signers: SeatSet,
-    /// Their signatures, in seat order.
+    /// One signature for each signer, in seat order.
     pub signatures: Vec<Signature>,
 }
 
 impl Certificate {
-    /// Puts checked votes of `view` over one ballot together; nothing unless it has a quorum among
-    /// them.
+    /// Builds a certificate from verified votes, or returns `None` if they do not form a quorum of
+    /// `view`.
+    ///
+    /// All votes must be for the same ballot.
     pub fn assemble<'a>(
         view: &View,
         votes: impl IntoIterator<Item = &'a Verified<Vote>>,
@@ -178,7 +177,8 @@ impl Certificate {
         }))
     }
 
-    /// The signatures to check, after everything that needs none.
+    /// Checks the view, the structure and the quorum, and returns the signatures that the caller
+    /// must verify.
     pub fn checks(&self, view: &View) -> Result<Vec<Check>, CertificateError> {
         if self.ballot.view != view.id() {
             return Err(CertificateError::OtherView {
@@ -214,7 +214,7 @@ impl Certificate {
         Ok(checks)
     }
 
-    /// The vote of `seat` in it.
+    /// Returns the vote of `seat`, if it is one of the signers.
     pub fn vote_of(&self, seat: Seat) -> Option<Vote> {
         let place = self.signers.iter().position(|signer| signer == seat)?;
         Some(Vote {
@@ -224,7 +224,7 @@ impl Certificate {
         })
     }
 
-    /// Checks everything under `view`.
+    /// Fully verifies the certificate against `view`.
     pub fn verify(
         self,
         view: &View,
@@ -237,7 +237,8 @@ impl Certificate {
         Ok(Verified::vouch(self))
     }
 
-    /// The digest of all of it: a proposal that carries a certificate is bound to its bytes.
+    /// Returns a digest of the ballot, signers and signatures. A proposal uses it to commit to the
+    /// certificate that it carries.
     pub fn digest(&self) -> Digest {
         let count = |n: usize| u32::try_from(n).expect("bounded inputs are shorter than 4 GiB");
         let bitmap = self.signers.as_bytes();

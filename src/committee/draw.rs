@@ -1,78 +1,82 @@
-//! Draws the next committee: on each ring the first member that has no seat yet.
+//! Samples a committee from the members, by weight and without replacement.
 //!
-//! In: the members that may be drawn with their weights, a fresh seed, a number of seats.
-//! Out: the committee, by seat. Holds: no member has two seats; the committee depends on seed, ids,
-//! weights and seats alone, never on the order of the list; over fresh seeds every draw is uniform
-//! over the positions still free. Elsewhere: how many seats (`risk`), where the seed comes from and
-//! who may be drawn (`fsm::view`).
+//! Each seat has its own *ring*, which is a pseudorandom ordering of the members derived from the
+//! seed. The seat goes to the first member on its ring that does not have a seat yet. `risk`
+//! determines how many seats are needed.
+//!
+//! Invariants:
+//! - No member gets two seats.
+//! - The result depends only on the seed, the member IDs, their weights and the number of seats,
+//!   and not on the order of the input.
 
 use super::{MemberId, SEATS_MAX, positions};
 use crate::crypto::Digest;
 
-/// Members on a list, at most.
+/// The maximum number of members in a ledger.
 pub const MEMBERS_MAX: usize = 4096;
 
-/// The weight of one member, at most.
+/// The maximum weight of one member.
 pub const WEIGHT_MAX: u32 = 256;
 
-/// Virtual positions on one ring, at most: the weights of a list together.
+/// The maximum total weight of all members, which is the number of positions on a ring.
 pub const POSITIONS_MAX: usize = 8 * MEMBERS_MAX;
 
-/// A member that may be drawn.
+/// A member that is eligible for the committee.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Candidate {
-    /// Who.
+    /// The member's ID.
     pub member: MemberId,
-    /// Its virtual positions on each ring; with none it is never drawn.
+    /// The number of positions that the member has on each ring. A member with weight 0 is never
+    /// selected.
     pub weight: u32,
 }
 
-/// Why nobody can be drawn. Whoever wrote the list or the parameters is at fault; nothing changed.
+/// The reason why a committee cannot be sampled.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DrawError {
     /// No member has a weight above zero.
     #[error("no member has a weight above 0")]
     Nobody,
-    /// More than [`MEMBERS_MAX`] members.
+    /// There are more than [`MEMBERS_MAX`] members.
     #[error("{members} members, a list has at most {MEMBERS_MAX}")]
     Members {
-        /// How many there are.
+        /// The number of members.
         members: usize,
     },
-    /// A weight above [`WEIGHT_MAX`].
+    /// A member's weight exceeds [`WEIGHT_MAX`].
     #[error("member {member} weighs {weight}, at most {WEIGHT_MAX} is allowed")]
     Weight {
-        /// Whose.
+        /// The member's ID.
         member: MemberId,
-        /// What it weighs.
+        /// The member's weight.
         weight: u32,
     },
-    /// Together the members weigh more than [`POSITIONS_MAX`].
+    /// The total weight exceeds [`POSITIONS_MAX`].
     #[error("the members weigh {positions} together, at most {POSITIONS_MAX} is allowed")]
     Positions {
-        /// What they weigh.
+        /// The total weight.
         positions: usize,
     },
-    /// A member stands on the list twice.
+    /// A member is listed twice.
     #[error("member {member} is listed twice")]
     Repeated {
-        /// Who.
+        /// The repeated member.
         member: MemberId,
     },
-    /// No seat is asked for, or more than [`SEATS_MAX`].
+    /// The requested committee size is 0 or exceeds [`SEATS_MAX`].
     #[error("a committee has 1 to {SEATS_MAX} seats, not {seats}")]
     Seats {
-        /// How many are asked for.
+        /// The requested size.
         seats: usize,
     },
 }
 
-/// The members that may be drawn: at least one, distinct, each with a weight above zero.
+/// A non-empty list of distinct members with positive weights.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidates(Vec<Candidate>);
 
 impl Candidates {
-    /// Takes a list in any order; members of weight 0 are left out.
+    /// Validates a list that may be in any order, and drops the members with weight 0.
     pub fn new(list: &[Candidate]) -> Result<Self, DrawError> {
         if list.len() > MEMBERS_MAX {
             return Err(DrawError::Members {
@@ -97,34 +101,37 @@ impl Candidates {
         }
     }
 
-    /// How many there are.
+    /// Returns the number of candidates.
     pub fn count(&self) -> usize {
         self.0.len()
     }
 
-    /// Their weights, by ascending member id.
+    /// Returns the weights in ascending order of member ID.
     pub fn weights(&self) -> impl Iterator<Item = u32> + '_ {
         self.0.iter().map(|candidate| candidate.weight)
     }
 
-    /// Draws a committee of `seats` under `seed`; where there are fewer candidates, all of them.
+    /// Samples a committee of `seats` members using `seed`. If there are fewer candidates, all of
+    /// them are selected.
     ///
-    /// There are as many rings as seats. On ring r a candidate of weight w has w virtual positions,
-    /// the first w digests of H(seed, r, id) stretched. Seat r goes to the candidate with the
-    /// earliest position on ring r among those without a seat: the walk starts at position zero.
+    /// A candidate with weight w has w positions on ring r, which are the first w digests of the
+    /// extended hash H(seed, r, id). Seat r goes to the unseated candidate with the lowest position
+    /// on ring r.
     ///
-    /// This is a uniform draw. Take the hash for a random function and the seed for one that nobody
-    /// knew when ids and weights were fixed. Who is free on ring r was settled on other rings,
-    /// whose positions say nothing about those on r; so the W positions of the free candidates on r
-    /// are independent and uniform, each is the earliest with probability 1/W, and a candidate of
-    /// weight w gets the seat with probability w/W. With equal weights each ordered committee is
-    /// therefore as likely as any other. A start elsewhere would change nothing, since positions
-    /// differ with each seed; with positions that do not, the gap before a member would be its
-    /// advantage.
+    /// The sample is unbiased if the hash is modelled as a random function and the seed was unknown
+    /// when the IDs and weights were fixed. The earlier seats were determined by other rings, which
+    /// are independent of ring r. Each of the W positions of the unseated candidates is therefore
+    /// equally likely to be the lowest, and a candidate with weight w gets the seat with
+    /// probability w/W. With equal weights, all ordered committees are equally likely. This relies
+    /// on positions changing with each seed. On a fixed ring, a member that follows a large gap
+    /// would be favoured.
     ///
-    /// Costs one digest per free position and ring: at most [`SEATS_MAX`] times [`POSITIONS_MAX`],
-    /// half a second.
-    /// Errors: [`DrawError::Seats`].
+    /// The cost is one digest for each position and ring, at most [`SEATS_MAX`] ×
+    /// [`POSITIONS_MAX`], which takes about half a second.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`DrawError::Seats`] if `seats` is out of range.
     pub fn draw(&self, seed: &Digest, seats: usize) -> Result<Vec<MemberId>, DrawError> {
         if seats == 0 || seats > SEATS_MAX {
             return Err(DrawError::Seats { seats });
@@ -144,7 +151,7 @@ impl Candidates {
     }
 }
 
-/// Which of the `free` comes first on `ring`.
+/// Returns the index of the candidate in `free` that has the lowest position on `ring`.
 fn earliest(seed: &Digest, ring: u32, free: &[Candidate]) -> usize {
     let place = |candidate: &Candidate| {
         let own = positions(seed, ring, &candidate.member);
@@ -153,7 +160,7 @@ fn earliest(seed: &Digest, ring: u32, free: &[Candidate]) -> usize {
     let first = free
         .iter()
         .enumerate()
-        // Two equal positions are a collision of the hash; the id settles even that.
+        // Equal positions would be a hash collision, but the ID breaks even that tie.
         .min_by_key(|(_, candidate)| (place(candidate), candidate.member));
     first
         .expect("fewer seats were given than there are candidates")

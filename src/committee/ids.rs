@@ -1,8 +1,4 @@
-//! The names of members, seats, views, regencies and heights.
-//!
-//! In: numbers and digests. Out: types that do not mix.
-//! Holds: a height is never taken for a regency or a view.
-//! Elsewhere: what they count.
+//! Newtypes for member IDs, seats, views, regencies and heights, so that they cannot be confused.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::crypto::{Digest, Domain, ParseDigestError, PublicKey};
 
-/// A member: the digest of its identity key.
+/// A member's ID, which is the digest of its identity key.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -19,7 +15,7 @@ use crate::crypto::{Digest, Domain, ParseDigestError, PublicKey};
 pub struct MemberId(pub Digest);
 
 impl MemberId {
-    /// The id of the member that holds `identity`.
+    /// Returns the ID of the member with the identity key `identity`.
     pub fn of(identity: &PublicKey) -> Self {
         Self(Digest::of(Domain::Member, identity.as_bytes()))
     }
@@ -49,10 +45,10 @@ macro_rules! counter {
         pub struct $name(pub u64);
 
         impl $name {
-            /// The one that follows.
+            /// Returns the next value.
             ///
-            /// A count that starts at zero and grows by one never reaches the end of 64 bits; what
-            /// a peer sends is bounded before it is stepped, and saturates here all the same.
+            /// A real counter never reaches `u64::MAX`. The addition saturates so that a value from
+            /// a peer cannot cause an overflow.
             pub const fn next(self) -> Self {
                 Self(self.0.saturating_add(1))
             }
@@ -67,31 +63,32 @@ macro_rules! counter {
 }
 
 counter! {
-    /// A view: a committee with keys and f, made by a genesis or a reconfiguration block.
+    /// The number of a view. A view is a period with a fixed committee and fixed keys, which other
+    /// systems call an epoch.
     ViewId
 }
 counter! {
-    /// A leader's number inside a view.
+    /// The number of a leader's term within a view. PBFT calls this a view, and Raft a term.
     Regency
 }
 counter! {
-    /// A position in the chain; the genesis block stands at 0.
+    /// The position of a block in the chain. Genesis is at height 0.
     Height
 }
 
 impl Height {
-    /// The height `n` above.
+    /// Returns the height `n` blocks higher.
     pub const fn plus(self, n: u64) -> Self {
         Self(self.0.saturating_add(n))
     }
 
-    /// The height `n` below, not below genesis.
+    /// Returns the height `n` blocks lower, or 0 if that would be negative.
     pub const fn minus(self, n: u64) -> Self {
         Self(self.0.saturating_sub(n))
     }
 }
 
-/// A place in a view's committee, counted from 0.
+/// A member's zero-based index in the committee of a view.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -99,7 +96,7 @@ impl Height {
 pub struct Seat(pub u16);
 
 impl Seat {
-    /// As an index.
+    /// Returns the seat as an array index.
     pub const fn index(self) -> usize {
         self.0 as usize
     }

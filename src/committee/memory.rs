@@ -1,10 +1,11 @@
-//! What a member remembers of its own signatures, to tell whether its log was rolled back.
+//! Decides whether one of our own votes proves that our log was rolled back.
 //!
-//! In: a voter as its log made it, votes of its own that others hold. Out: whether the log knows
-//! them. Holds: votes leave only when durable, so a log that was not rolled back knows every vote
-//! that anybody holds: a vote is never called unknown where a certificate settled it, where it was
-//! forgotten after one, or where a later regency replaced it.
-//! Elsewhere: who is asked and when (`fsm::rollback_check`).
+//! A vote is sent only after it is durable, so an intact log accounts for every vote that another
+//! member holds from us. A vote that the log cannot account for proves data loss, for example a
+//! restore from an old backup. `fsm::rollback_check` collects such votes at startup.
+//!
+//! There must be no false alarms. A vote therefore also counts as known if a block certificate
+//! covers its height, or if we have cast the same kind of vote in a later regency.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,12 +15,12 @@ use serde::{Deserialize, Serialize};
 use super::{Ballot, Height, Kind, Lock, Promise, Regency, Seat, StopData, Vote, Voter};
 use crate::crypto::Digest;
 
-/// Something that a member signed.
+/// A statement that a member has signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Promised {
-    /// A vote.
+    /// A PROPOSE, WRITE, ACCEPT or PERSIST.
     Vote(Ballot),
-    /// A STOP-DATA for a regency.
+    /// A STOP-DATA for the given regency.
     StopData(Regency),
 }
 
@@ -41,19 +42,20 @@ impl fmt::Display for Promised {
     }
 }
 
-/// Proof that a member's log was rolled back: it lacks what the member signed.
+/// A record that a member's log was rolled back, because it lacks a statement that the member
+/// signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lapse {
-    /// Who holds it.
+    /// The seat that presented the statement.
     pub holder: Seat,
-    /// What was signed.
+    /// The statement that the log lacks.
     pub promise: Promised,
 }
 
-/// What a voter knew of its own signatures at one moment.
+/// A snapshot of everything that a voter remembers having signed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Memory {
-    /// Below it everything is settled.
+    /// Votes below this height are irrelevant, because a block certificate covers them.
     floor: Height,
     installed: Regency,
     heights: BTreeMap<Height, Promise>,
@@ -62,8 +64,7 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// What `voter` knows, where a block certificate that it holds settles every height up to
-    /// `certified`.
+    /// Takes a snapshot of `voter`, whose latest block certificate is at height `certified`.
     pub fn of(voter: &Voter, certified: Height) -> Self {
         Self {
             floor: voter.floor().max(certified.next()),
@@ -74,7 +75,7 @@ impl Memory {
         }
     }
 
-    /// Whether `vote`, which bears our own signature, is known or settled.
+    /// Returns whether our own `vote` is recorded, superseded or covered by a block certificate.
     pub fn knows(&self, vote: &Vote) -> bool {
         let ballot = vote.ballot;
         if ballot.height < self.floor {
@@ -102,7 +103,8 @@ impl Memory {
         newest.is_some_and(|own| own == named || own.regency > named.regency)
     }
 
-    /// Whether `data`, which bears our own signature, is known or of a regency that ended.
+    /// Returns whether our own STOP-DATA is recorded or belongs to a regency below the installed
+    /// one.
     pub fn knows_stop_data(&self, data: &StopData) -> bool {
         data.regency < self.installed || self.stopped.as_ref() == Some(data)
     }

@@ -1,9 +1,15 @@
-//! Members, views, quorums, certificates and the voter.
+//! Committees, quorums, votes and certificates.
 //!
-//! In: member lists, keys, votes. Out: [`View`], [`Certificate`], the leader order, the next
-//! committee, signed votes. Holds: n, f and q count every seat, and n ≥ 3f + 1; a certificate
-//! counts distinct seats of one view over one ballot.
-//! Elsewhere: blocks and their bodies (`blocks`), timers (`fsm`).
+//! A [`View`] is a period with a fixed committee and fixed consensus keys, which other systems call
+//! an epoch. Each committee member has a [`Seat`]. Within a view, leaders take turns, and each turn
+//! is a [`Regency`].
+//!
+//! A committee of n seats tolerates f = ⌊(n − 1) / 3⌋ Byzantine seats, and a quorum is q = ⌈(n +
+//! f + 1) / 2⌉ seats ([`Sizes`]). These numbers count every seat, even one without a key. A
+//! [`Certificate`] contains q signatures over one [`Ballot`].
+//!
+//! [`Voter`] is the only code that signs votes, and it enforces the local safety rules. In a large
+//! ledger, the committee is a random sample of the members ([`Candidates`], [`Risk`]).
 
 mod attest;
 mod ballot;

@@ -1,8 +1,11 @@
-//! What a voter has promised: read back from the log before the voter's key is at hand.
+//! The durable state of a voter: the votes and locks that it must never contradict.
 //!
-//! In: records, in the order in which they were saved. Out: what may not be contradicted.
-//! Holds: the installed regency never decreases; what lies below the floor is forgotten for good.
-//! Elsewhere: the code that signs (`voter`), rollback (`memory`).
+//! This is separate from `Voter` so that it can be replayed from the log before the secret key is
+//! loaded.
+//!
+//! Invariants:
+//! - The installed regency never decreases.
+//! - The floor, below which promises are discarded, never decreases.
 
 use std::collections::BTreeMap;
 
@@ -10,18 +13,18 @@ use super::{Certificate, Height, Lapse, Lock, Regency, StopData, VoterRecord};
 use crate::crypto::Digest;
 use crate::mutants::{self, Mutant};
 
-/// What a member has signed for one open height.
+/// The votes that a member has signed at one height.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Promise {
-    /// Its newest PROPOSE.
+    /// The latest PROPOSE.
     pub proposed: Option<Lock>,
-    /// Its newest WRITE.
+    /// The latest WRITE.
     pub written: Option<Lock>,
-    /// Its lock: the newest WRITE certificate it has accepted.
+    /// The lock: the latest WRITE certificate for which the member signed ACCEPT.
     pub lock: Option<Certificate>,
 }
 
-/// Everything that was promised in one view.
+/// All promises that a member has made in one view.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Promises {
     pub(super) installed: Regency,
@@ -33,7 +36,7 @@ pub struct Promises {
 }
 
 impl Promises {
-    /// Takes back in a record of an earlier life.
+    /// Replays a record from the log after a restart.
     pub fn resume(&mut self, record: &VoterRecord) {
         let before = self.installed;
         let is_lost = match record {
@@ -53,7 +56,7 @@ impl Promises {
         }
     }
 
-    /// Takes in a record: every one that is made here, and those of an earlier life.
+    /// Applies a new or replayed record.
     pub(super) fn apply(&mut self, record: &VoterRecord) {
         match record {
             VoterRecord::Installed(regency) => self.installed = self.installed.max(*regency),
@@ -84,8 +87,8 @@ impl Promises {
         }
     }
 
-    /// Forgets what was promised below `height`, which a block certificate settles, and signs
-    /// nothing there again.
+    /// Discards the promises below `height`, which a block certificate must cover. The voter never
+    /// signs at those heights again.
     pub fn forget_below(&mut self, height: Height) {
         self.floor = self.floor.max(height);
         let height = self.floor;
@@ -93,7 +96,7 @@ impl Promises {
         self.sealed = self.sealed.split_off(&height);
     }
 
-    /// Everything that is still promised, as records: what a fresh log file starts with.
+    /// Returns records that reproduce the current state, so that older log files can be pruned.
     pub fn records(&self) -> Vec<VoterRecord> {
         let mut records = vec![
             VoterRecord::Forgotten(self.floor),

@@ -1,20 +1,19 @@
-//! Ring orders of a member set.
+//! Pseudorandom orderings of members, called rings.
 //!
-//! In: a seed and members. Out: orders. Holds: a member's position on a ring is H(seed, ring,
-//! member id), so an order depends on seed and ids alone, never on who is reachable.
-//! Elsewhere: drawing a committee for the next view (`draw`).
+//! A member's position on a ring is H(seed, ring, member ID). The order depends only on the seed
+//! and the IDs, so all members compute the same one. Rings determine the leader rotation (`view`)
+//! and committee sampling (`draw`).
 
 use super::MemberId;
 use crate::crypto::{Digest, Domain, Hasher};
 
-/// The place of `member` on `ring` under `seed`.
+/// Returns the position of `member` on `ring` for `seed`.
 pub fn position(seed: &Digest, ring: u32, member: &MemberId) -> Digest {
     digest_of(seed, ring, member).finish()
 }
 
-/// The virtual positions of `member` on `ring` under `seed`; [`position`] is the first.
-///
-/// Never ends; a member of weight w has the first w of them.
+/// Returns an endless sequence of positions for `member` on `ring`, starting with [`position`]. A
+/// member with weight w occupies the first w.
 pub fn positions(
     seed: &Digest,
     ring: u32,
@@ -32,7 +31,7 @@ fn digest_of(seed: &Digest, ring: u32, member: &MemberId) -> Hasher {
     hasher
 }
 
-/// The indices of `members` in the order of `ring` under `seed`.
+/// Returns the indexes of `members`, sorted by their position on `ring` for `seed`.
 pub fn ring_order(seed: &Digest, ring: u32, members: &[MemberId]) -> Vec<usize> {
     let mut order: Vec<(Digest, usize)> = members
         .iter()

@@ -1,10 +1,12 @@
-//! How many seats a drawn committee needs, by the odds of sampling without replacement.
+//! Computes how large a sampled committee must be.
 //!
-//! Source: `docs/internals/committee.md`, 'How many seats'.
-//! In: weights, a share of faulty members, how seldom a draw may give more than f of them.
-//! Out: the least size 3f + 1. Holds: integers only, every rounding upwards, so that all members
-//! find the same size and no chance is understated.
-//! Elsewhere: which members are drawn (`draw`), quorums (`sizes`).
+//! A random sample can contain more than f faulty seats even if less than a third of the members
+//! are faulty. Given the assumed fraction of faulty members and an acceptable failure probability,
+//! this module finds the smallest size 3f + 1 that meets it. `docs/internals/committee.md` has
+//! examples.
+//!
+//! All arithmetic is on integers, so every member gets the same size. Failure probabilities are
+//! rounded up, so the risk is never understated.
 
 use std::num::NonZeroU64;
 
@@ -12,53 +14,55 @@ use serde::{Deserialize, Serialize};
 
 use super::{Candidates, SEATS_MAX, Sizes};
 
-/// Below so many members all of them sit, unless the rules say otherwise: a sample that is safe
-/// would be hardly smaller.
+/// By default, all members form the committee if there are fewer than this, because a safe sample
+/// would hardly be smaller.
 pub const EVERYONE_BELOW: u32 = 100;
 
-/// Parts of a whole.
+/// The denominator for parts per million.
 const PPM: u64 = 1_000_000;
 
-/// What is assumed of the members, and how seldom a committee may turn out worse.
+/// The fault assumptions for sampling a committee, and the acceptable probability of failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Risk {
-    /// The share of all weight that Byzantine members hold, in parts per million.
+    /// The fraction of the total weight that belongs to Byzantine members, in parts per million.
     pub byzantine_ppm: u32,
-    /// The share that crashed members hold besides, in parts per million. A seat that is silent
-    /// takes as much from a quorum as one that lies, so f covers both.
+    /// The additional fraction that belongs to crashed members, in parts per million. A crashed
+    /// seat counts towards f like a Byzantine one.
     pub crashed_ppm: u32,
-    /// Among so many draws one may give more than f faulty seats.
+    /// At most one in this many samples may have more than f faulty seats.
     pub one_in: NonZeroU64,
 }
 
-/// Why no size follows. Whoever set the parameters is at fault; nothing changed.
+/// The reason why no committee size satisfies a [`Risk`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RiskError {
-    /// A third or more is assumed faulty: no committee of any size bears that.
+    /// A third or more of the weight is assumed to be faulty, which no committee can tolerate.
     #[error("{faulty_ppm} ppm of the members are assumed faulty, less than a third must be")]
     Share {
-        /// Byzantine and crashed together.
+        /// The sum of the Byzantine and crashed fractions.
         faulty_ppm: u64,
     },
-    /// No committee of at most [`SEATS_MAX`] seats is that safe.
+    /// The required committee would have more than [`SEATS_MAX`] seats.
     #[error("out of {members} members no {SEATS_MAX} seats or fewer fail only once in {one_in}")]
     OutOfReach {
-        /// How many may be drawn.
+        /// The number of eligible members.
         members: usize,
-        /// The risk that was stated.
+        /// The requested bound, as in [`Risk::one_in`].
         one_in: NonZeroU64,
     },
 }
 
 impl Risk {
-    /// Byzantine and crashed together, in parts per million.
+    /// Returns the sum of the Byzantine and crashed fractions, in parts per million.
     pub fn faulty_ppm(&self) -> u64 {
         u64::from(self.byzantine_ppm) + u64::from(self.crashed_ppm)
     }
 
-    /// Whether any committee could bear what is assumed.
+    /// Checks that less than a third of the weight is assumed to be faulty.
     ///
-    /// Errors: [`RiskError::Share`].
+    /// # Errors
+    ///
+    /// Returns [`RiskError::Share`] otherwise.
     pub fn check(&self) -> Result<(), RiskError> {
         let faulty_ppm = self.faulty_ppm();
         if 3 * faulty_ppm >= PPM {
@@ -67,11 +71,16 @@ impl Risk {
         Ok(())
     }
 
-    /// The seats of a committee drawn from `candidates`: all where there are fewer than
-    /// `everyone_below`, else the least sample that keeps the risk, or all again where none does
-    /// and they have room.
+    /// Returns the committee size for `candidates`.
     ///
-    /// Errors: [`RiskError::Share`]; [`RiskError::OutOfReach`], which a list can also grow into.
+    /// With fewer than `everyone_below` candidates, all of them get a seat. Otherwise the result is
+    /// the smallest sample that meets the bound. If there is none, all candidates get a seat,
+    /// provided that there are at most [`SEATS_MAX`].
+    ///
+    /// # Errors
+    ///
+    /// Returns [`RiskError::Share`] or [`RiskError::OutOfReach`]. The latter can start to occur as
+    /// the membership grows.
     pub fn seats(&self, candidates: &Candidates, everyone_below: u32) -> Result<usize, RiskError> {
         self.check()?;
         let (members, one_in) = (candidates.count(), self.one_in);
@@ -81,73 +90,79 @@ impl Risk {
         let odds = Odds::new(candidates.weights(), self.faulty_ppm());
         match self.least(odds.take(SEATS_MAX)) {
             Some(sample) => Ok(sample.seats),
-            None if members <= SEATS_MAX => Ok(members), // no draw, no risk
+            None if members <= SEATS_MAX => Ok(members), // No sampling, so no risk.
             None => Err(RiskError::OutOfReach { members, one_in }),
         }
     }
 
-    /// The first of `samples` that has 3f + 1 seats and keeps the risk.
+    /// Returns the first of `samples` that has 3f + 1 seats and meets the bound.
     pub fn least(&self, mut samples: impl Iterator<Item = Sample>) -> Option<Sample> {
         let bearable = Chance::one_in(self.one_in);
         samples.find(|sample| sample.seats % 3 == 1 && sample.failure <= bearable)
     }
 }
 
-/// A committee size and what a draw of it risks.
+/// A committee size and its failure probability.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
-    /// Seats.
+    /// The number of seats.
     pub seats: usize,
-    /// The chance that more than f of them are faulty.
+    /// The probability that more than f of the seats are faulty.
     pub failure: Chance,
 }
 
-/// A probability: a count of 2⁻¹⁰⁰.
+/// A probability in fixed point, in units of 2⁻¹⁰⁰.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Chance(u128);
 
 impl Chance {
-    /// Certainty. The 28 bits above it leave room for a product with a number of positions.
+    /// Probability 1. The remaining 28 bits leave room to multiply by a total weight.
     const ONE: u128 = 1 << 100;
 
-    /// Once in so many `draws`.
+    /// Returns the probability 1 / `draws`.
     pub fn one_in(draws: NonZeroU64) -> Self {
         Self(Self::ONE / u128::from(draws.get()))
     }
 
-    /// For people; nothing is decided by it.
+    /// Converts the probability for display. Protocol decisions must not use floating point.
     pub fn as_f64(self) -> f64 {
         self.0 as f64 / Self::ONE as f64
     }
 }
 
-/// What committees of 1, 2, 3, … seats risk: iterates over [`Sample`]s up to all members.
+/// An iterator over the failure probabilities of committees of 1, 2, 3, … seats, up to all members.
 ///
-/// The seats are drawn one after another, and the chance of every count of faulty ones is carried
-/// along. Where k of j seats are faulty, the faulty members have at most their positions less what
-/// the k lightest of all members weigh, and the correct ones at least theirs less what the j − k
-/// heaviest weigh; the next seat is taken to be faulty with the chance that follows. With equal
-/// weights this is exact, the hypergeometric distribution. With others no choice of faulty members
-/// within the share does worse: at an equal count the next seat is never likelier to be faulty than
-/// it is here, so a count that starts level can be drawn so that it never overtakes.
+/// It models drawing one seat at a time and tracks the distribution of the number of faulty seats.
+/// Suppose that k of the first j seats are faulty. The remaining faulty weight is then at most the
+/// faulty total minus the k smallest weights, and the remaining correct weight is at least the
+/// correct total minus the j − k largest weights. These bounds give the probability that the next
+/// seat is faulty.
+///
+/// With equal weights the result is exactly the hypergeometric distribution. With unequal weights
+/// it is an upper bound for every choice of faulty members, by a coupling argument: at the same
+/// count, the real process is never more likely to draw a faulty seat than this model.
 #[derive(Clone, Debug)]
 pub struct Odds {
-    /// Positions of faulty members.
+    /// The total weight of the faulty members.
     faulty: u64,
-    /// Positions of correct ones.
+    /// The total weight of the correct members.
     correct: u64,
-    /// By k, what the k lightest members weigh.
+    /// Element k is the sum of the k smallest weights.
     lightest: Vec<u64>,
-    /// By k, what the k heaviest members weigh.
+    /// Element k is the sum of the k largest weights.
     heaviest: Vec<u64>,
-    /// By k, the chance that k of the seats drawn so far are faulty, in 2⁻¹⁰⁰. Each step rounds up
-    /// by less than two, so n seats add less than n² · 2⁻¹⁰⁰ to the sum.
+    /// Element k is the probability that k of the seats drawn so far are faulty, in units of 2⁻¹⁰⁰.
+    /// Each update rounds up by less than 2 units, so n seats add less than n² units in total.
     chances: Vec<u128>,
 }
 
 impl Odds {
-    /// Of members of these `weights`, of which `faulty_ppm` millionths, rounded up to a position,
-    /// are in faulty hands. All together weigh less than 2²⁸.
+    /// Creates the iterator for members with the given `weights`. The faulty weight is `faulty_ppm`
+    /// millionths of the total, rounded up.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the total weight is 2²⁸ or more.
     pub fn new(weights: impl IntoIterator<Item = u32>, faulty_ppm: u64) -> Self {
         let mut weights: Vec<u64> = weights.into_iter().map(u64::from).collect();
         weights.sort_unstable();
@@ -163,13 +178,13 @@ impl Odds {
         }
     }
 
-    /// Draws the seat that follows `seats` others.
+    /// Updates the distribution for one more seat, after `seats` have been drawn.
     fn draw_after(&mut self, seats: usize) {
         self.chances.push(0);
         for k in (0..=seats).rev() {
             let faulty = self.faulty_left(k);
             if faulty == 0 {
-                continue; // k stays k
+                continue; // No faulty member is left, so the count stays at k.
             }
             let (chance, correct) = (self.chances[k], self.correct_left(seats - k));
             self.chances[k] = (chance * correct).div_ceil(faulty + correct);
@@ -177,8 +192,8 @@ impl Odds {
         }
     }
 
-    /// At most so many positions are left to faulty members who got `k` seats; none where they
-    /// cannot fill one more.
+    /// Returns an upper bound on the faulty weight that remains after `k` faulty seats, or 0 if no
+    /// further faulty seat is possible.
     fn faulty_left(&self, k: usize) -> u128 {
         match self.lightest[k + 1] <= self.faulty {
             true => (self.faulty - self.lightest[k]).into(),
@@ -186,7 +201,7 @@ impl Odds {
         }
     }
 
-    /// At least so many are left to correct members who got `k`.
+    /// Returns a lower bound on the correct weight that remains after `k` correct seats.
     fn correct_left(&self, k: usize) -> u128 {
         self.correct.saturating_sub(self.heaviest[k]).into()
     }
@@ -210,7 +225,7 @@ impl Iterator for Odds {
     }
 }
 
-/// The sums of the first none, one, two, … of `weights`.
+/// Returns the prefix sums of `weights`, starting with 0.
 fn sums<'a>(weights: impl Iterator<Item = &'a u64>) -> Vec<u64> {
     let mut sum = 0;
     let rest = weights.map(|weight| {

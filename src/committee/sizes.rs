@@ -1,24 +1,24 @@
-//! Quorum arithmetic for every committee size.
+//! Quorum arithmetic for any committee size.
 //!
-//! In: a number of seats. Out: [`Sizes`]. Holds: n ≥ 3f + 1 and q = ⌈(n + f + 1) / 2⌉, so two
-//! quorums meet in more than f seats, so in a correct one; n − f correct seats make a quorum.
-//! Elsewhere: which seats (`view`).
+//! With f = ⌊(n − 1) / 3⌋ and q = ⌈(n + f + 1) / 2⌉, any two quorums share more than f seats and
+//! therefore a correct one, which gives safety. The n − f correct seats form a quorum by
+//! themselves, which gives liveness. If n = 3f + 1, then q = 2f + 1.
 
 use crate::mutants::{self, Mutant};
 
-/// What follows from the number of seats.
+/// The fault tolerance and quorum size of a committee.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sizes {
-    /// Seats.
+    /// The number of seats.
     pub n: usize,
-    /// Faulty seats tolerated.
+    /// The number of Byzantine seats that are tolerated.
     pub f: usize,
-    /// Seats in a quorum.
+    /// The number of seats in a quorum.
     pub q: usize,
 }
 
 impl Sizes {
-    /// The sizes of a committee of `n` seats; `n` is at least 1.
+    /// Returns the sizes for a committee of `n` seats. `n` must be at least 1.
     pub fn of(n: usize) -> Self {
         assert!(n > 0, "a committee has a seat");
         let f = (n - 1) / 3;

@@ -1,28 +1,28 @@
-//! A view: a committee with its keys.
+//! A view: a committee, its consensus keys and its leader rotation.
 //!
-//! In: seats. Out: keys by seat, seats by member, leaders by regency.
-//! Holds: seats are distinct members with distinct keys; at most f seats are dead (without a key).
-//! Elsewhere: how the next view comes about (`fsm::view`).
+//! Invariants:
+//! - No two seats have the same member or the same key.
+//! - At most f seats have no key. Such a *dead* seat counts towards n, but cannot vote or lead.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Height, MemberId, Regency, Seat, Sizes, ViewId, ring_order};
 use crate::crypto::{Check, Digest, PublicKey, SecretKey, SignBytes, Signature, Tag};
 
-/// The largest committee.
+/// The maximum number of seats on a committee.
 pub const SEATS_MAX: usize = 256;
 
-/// A consensus key with both proofs: its secret is held, and the identity vouches for it.
+/// A consensus key, with a proof of possession and an endorsement by the member's identity key.
 ///
-/// Founders' proofs speak of no chain, since the chain's name is made of them: `chain` is zero
-/// there.
+/// The founders' proofs are signed with a chain ID of zero, because the real chain ID is derived
+/// from them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyProof {
-    /// The consensus key.
+    /// The public consensus key.
     pub key: PublicKey,
-    /// The consensus key's signature: its secret is held.
+    /// A signature by the consensus key, which proves that the member has its secret.
     pub possession: Signature,
-    /// The identity key's signature over the same fields: the member vouches for it.
+    /// A signature by the identity key over the same fields, which endorses the consensus key.
     pub certified: Signature,
 }
 
@@ -43,8 +43,8 @@ impl KeyProof {
         })
     }
 
-    /// Makes the proofs of a key for `view`, announced by the assemble block `assemble` (zero at
-    /// admission).
+    /// Creates the proofs for a consensus key in `view`. `assemble` is the digest of the block that
+    /// announced the committee, or zero for a key that is registered on admission.
     pub fn make(
         chain: &Digest,
         view: ViewId,
@@ -61,7 +61,7 @@ impl KeyProof {
         }
     }
 
-    /// The two signatures to check.
+    /// Returns the two signatures that the caller must verify.
     pub fn checks(
         &self,
         chain: &Digest,
@@ -85,64 +85,64 @@ impl KeyProof {
     }
 }
 
-/// One seat: a member and its consensus key in this view.
+/// The member and consensus key of one seat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeatKey {
-    /// Who sits.
+    /// The member that occupies the seat.
     pub member: MemberId,
-    /// Its key; a dead seat has none and still counts.
+    /// The seat's consensus key. A seat without one cannot vote, but still counts towards n.
     pub key: Option<PublicKey>,
 }
 
-/// Why seats make no view. Whoever wrote the document or block is at fault.
+/// The reason why a list of seats is not a valid committee.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ViewError {
-    /// No seat, or more than [`SEATS_MAX`].
+    /// There are no seats, or more than [`SEATS_MAX`].
     #[error("a view has 1 to {SEATS_MAX} seats, not {seats}")]
     Size {
-        /// How many there are.
+        /// The number of seats.
         seats: usize,
     },
-    /// A member sits twice or two seats share a key.
+    /// Two seats have the same member or the same key.
     #[error("seat {seat} repeats the member or the key of an earlier one")]
     Repeated {
-        /// The later seat.
+        /// The later of the two seats.
         seat: Seat,
     },
     /// More than f seats have no key.
     #[error("{dead} seats have no key, at most {most} may")]
     TooManyDead {
-        /// Seats without key.
+        /// The number of seats without a key.
         dead: usize,
-        /// f.
+        /// The limit, which is f.
         most: usize,
     },
 }
 
-/// The block that opened a view: nothing at or below it is voted on there, and everybody who votes
-/// in the view holds its certificate. Height 0 and no digest for view 0.
+/// The reconfiguration block that started a view. The view votes only above it, and every voter has
+/// its certificate. For view 0, the height and digest are zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Opening {
-    /// Its height.
+    /// The height of the block.
     pub height: Height,
-    /// Its header's digest.
+    /// The digest of the block's header.
     pub digest: Digest,
 }
 
-/// A committee with its keys.
+/// A committee and its consensus keys for one view (epoch).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
     id: ViewId,
     chain: Digest,
     opening: Opening,
     seats: Vec<SeatKey>,
-    /// Seats that have a key, in the order in which they lead.
+    /// The seats that have a key, in the order in which they lead.
     leaders: Vec<Seat>,
 }
 
 impl View {
-    /// Makes view `id` of `chain`; `seed` orders the leaders and comes from the block that made the
-    /// view.
+    /// Validates `seats` and creates view `id` of `chain`. `seed` determines the leader rotation,
+    /// and comes from the block that started the view.
     pub fn new(
         id: ViewId,
         chain: Digest,
@@ -182,47 +182,47 @@ impl View {
         })
     }
 
-    /// The same view, opened by the reconfiguration block at `opening`.
+    /// Returns the view with `opening` as the block that started it.
     pub fn opened_by(self, opening: Opening) -> Self {
         Self { opening, ..self }
     }
 
-    /// The block that opened it.
+    /// Returns the block that started the view.
     pub fn opening(&self) -> Opening {
         self.opening
     }
 
-    /// Its id.
+    /// Returns the number of the view.
     pub fn id(&self) -> ViewId {
         self.id
     }
 
-    /// The chain it belongs to.
+    /// Returns the chain ID.
     pub fn chain(&self) -> &Digest {
         &self.chain
     }
 
-    /// n, f and q.
+    /// Returns the committee size n, the fault tolerance f and the quorum size q.
     pub fn sizes(&self) -> Sizes {
         Sizes::of(self.seats.len())
     }
 
-    /// The seats in order.
+    /// Returns the seats in order.
     pub fn seats(&self) -> &[SeatKey] {
         &self.seats
     }
 
-    /// The key of `seat`; nothing for a dead or unknown one.
+    /// Returns the consensus key of `seat`, or `None` if the seat has no key or does not exist.
     pub fn key(&self, seat: Seat) -> Option<PublicKey> {
         self.seats.get(seat.index())?.key
     }
 
-    /// Who sits at `seat`.
+    /// Returns the member in `seat`.
     pub fn member(&self, seat: Seat) -> Option<MemberId> {
         Some(self.seats.get(seat.index())?.member)
     }
 
-    /// Where `member` sits.
+    /// Returns the seat of `member`, if it is on the committee.
     pub fn seat_of(&self, member: &MemberId) -> Option<Seat> {
         self.seats
             .iter()
@@ -230,7 +230,8 @@ impl View {
             .map(seat_at)
     }
 
-    /// Who leads `regency`: seats with a key take turns in ring order.
+    /// Returns the leader of `regency`. The seats that have a key take turns in a pseudorandom
+    /// order that is fixed for the view.
     pub fn leader(&self, regency: Regency) -> Seat {
         assert!(
             !self.leaders.is_empty(),

@@ -1,13 +1,19 @@
 //! The voter: the only code that signs votes.
 //!
-//! Source: DiemBFT v4 (2021), whose safety rules are a module of their own. In: what the protocols
-//! want signed. Out: signed votes, each with the records that must be durable before it leaves.
-//! Holds: at most one PROPOSE, WRITE and ACCEPT per (view, regency, height) and one PERSIST
-//! per (view, height); ACCEPT only for the digest of its WRITE certificate; a lock is replaced
-//! only by one of a higher regency; nothing of a regency below the installed one is signed;
-//! the installed regency never decreases; nothing is signed where promises are forgotten, and
-//! nothing at all once the log was found rolled back.
-//! Elsewhere: when to vote (`fsm`), making records durable (the driver).
+//! Like the safety rules of DiemBFT v4 (2021), this small module enforces the local safety rules
+//! separately from the protocol logic in `fsm`, so that a bug there cannot make a member
+//! equivocate. Each signing method returns the vote together with log records. The driver must make
+//! those records durable before it sends the vote, so the rules also hold across crashes.
+//!
+//! Invariants:
+//! - At most one digest is signed for each of PROPOSE, WRITE and ACCEPT in a (view, regency,
+//!   height), and at most one for PERSIST in a (view, height).
+//! - ACCEPT is signed only for the digest of a WRITE certificate, which becomes the lock.
+//! - A lock is replaced only by a lock from a higher regency.
+//! - The installed regency never decreases, and no PROPOSE, WRITE, ACCEPT or STOP-DATA is signed
+//!   for a lower one.
+//! - No vote is signed at a height whose promises have been discarded.
+//! - No vote or STOP-DATA is signed after the log has been found to be rolled back.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -20,50 +26,52 @@ use crate::crypto::threshold::{Party, Terms};
 use crate::crypto::{Check, Digest, PublicKey, SecretKey, SignBytes, Signature, Tag, Verified};
 use crate::mutants::{self, Mutant};
 
-/// A regency and the digest that something was signed for in it.
+/// A proposal digest and the regency in which it was voted for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lock {
-    /// The regency.
+    /// The regency of the vote.
     pub regency: Regency,
-    /// The proposal.
+    /// The digest of the proposal.
     pub digest: Digest,
 }
 
-/// Claims in one STOP-DATA, at most: the heights ordered above a certificate and a window have less
-/// together, whatever the genesis document says. Each claim costs its receivers a quorum of
-/// signatures, so more are refused.
+/// The maximum number of claims in one STOP-DATA. It exceeds `ahead_max + window` for all valid
+/// genesis parameters. The limit matters because each claim makes the receiver verify a
+/// certificate.
 pub const CLAIMS_MAX: usize = 512;
 
-/// What a member says at a regency change of one height above its base.
+/// A member's report, in a leader change, of its decision or lock at one height.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
-    /// The height.
+    /// The height to which the claim applies.
     pub height: Height,
-    /// Whether q ACCEPTs are held; otherwise it is the lock.
+    /// `true` if the member has a quorum of ACCEPTs, and `false` if it only has a lock.
     pub is_decided: bool,
-    /// The regency and the digest.
+    /// The regency and digest of the decision or lock.
     pub lock: Lock,
 }
 
-/// A member's signed claims for a new regency. The certificates that prove them travel beside it.
+/// A member's signed report of its locks and decisions to a new leader (PBFT's view-change
+/// message). The certificates that prove the claims are sent with it, but are not covered by the
+/// signature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopData {
-    /// The view.
+    /// The view in which the leader changes.
     pub view: ViewId,
-    /// The regency it is for, and for no other.
+    /// The new regency. The report is valid for no other.
     pub regency: Regency,
-    /// The height of the newest block certificate that is held; 0 where none is.
+    /// The height of the signer's latest block certificate, or of the block that started the view.
     pub base: Height,
-    /// The certified header's digest; zero where none is held.
+    /// The digest of the header at `base`, or zero if that is genesis.
     pub base_digest: Digest,
-    /// The claimant's progress timeout in microseconds.
+    /// The signer's current progress timeout in microseconds.
     pub timeout_us: u64,
-    /// One claim per height above the base that has a decision or a lock, by height; at most
-    /// [`CLAIMS_MAX`].
+    /// One claim for each height above `base` that has a decision or a lock, in ascending order.
+    /// There are at most [`CLAIMS_MAX`].
     pub claims: Vec<Claim>,
-    /// Who claims.
+    /// The signer's seat.
     pub seat: Seat,
-    /// The seat's signature.
+    /// The signature by that seat's consensus key.
     pub signature: Signature,
 }
 
@@ -86,13 +94,13 @@ impl StopData {
         })
     }
 
-    /// Whether it counts for `regency`; one for another regency counts for nothing.
+    /// Returns whether this report is for `regency`.
     pub fn is_for(&self, regency: Regency) -> bool {
         self.regency == regency || (mutants::is(Mutant::StopDataReused) && self.regency < regency)
     }
 
-    /// Whether the claims have one form: by height, each once, above the base, of regencies below
-    /// the new one.
+    /// Returns whether the claims are within their limit, have strictly ascending heights above the
+    /// base, and come from earlier regencies.
     pub fn is_canonical(&self) -> bool {
         let floor = [self.base];
         let heights = self.claims.iter().map(|claim| claim.height);
@@ -105,8 +113,8 @@ impl StopData {
                 .all(|claim| claim.lock.regency < self.regency)
     }
 
-    /// The signature to check; nothing when the view is another, the seat has no key, or the claims
-    /// are not canonical.
+    /// Returns the signature to verify, or `None` if the claims are malformed, the view differs or
+    /// the seat has no key.
     pub fn check(&self, view: &View) -> Option<Check> {
         if self.view != view.id() || !self.is_canonical() {
             return None;
@@ -121,67 +129,65 @@ impl StopData {
     }
 }
 
-/// What must be durable before the vote that it belongs to leaves.
+/// A change to the voter's state, which must be durable before the associated vote is sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VoterRecord {
-    /// The regency was installed: nothing below it is signed any more.
+    /// A regency was installed, so nothing more is signed for lower regencies.
     Installed(Regency),
     /// A PROPOSE was signed.
     Proposed(Height, Lock),
     /// A WRITE was signed.
     Written(Height, Lock),
-    /// A WRITE certificate became the lock; the ACCEPT that follows from it may leave.
+    /// A WRITE certificate became the lock, and an ACCEPT was signed for it.
     Locked(Certificate),
-    /// A PERSIST was signed for a header.
+    /// A PERSIST was signed for a header digest.
     Persisted(Height, Digest),
-    /// A STOP-DATA was signed; with it the certificates that prove it, for what proves it now may
-    /// be superseded when it must be said again.
+    /// A STOP-DATA was signed. Its certificates are stored too, because they may have been
+    /// superseded by the time it must be retransmitted.
     Stopped(StopData, Vec<Certificate>),
-    /// What was promised below this height is forgotten: nothing is signed there any more.
+    /// The promises below this height were discarded, so nothing more is signed there.
     Forgotten(Height),
-    /// The log was rolled back: what it promised is not known, and nothing is signed any more.
+    /// The log was found to be rolled back, so nothing more is signed.
     Lapsed(Lapse),
 }
 
-/// Why the voter signs nothing. Its state is unchanged.
+/// The reason why the voter refused to sign. Its state is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// The regency lies below the installed one; ours is late.
+    /// The request is for a regency below the installed one.
     #[error("regency {regency} is below the installed {installed}")]
     OldRegency {
-        /// What was asked.
+        /// The requested regency.
         regency: Regency,
-        /// What is installed.
+        /// The installed regency.
         installed: Regency,
     },
-    /// Another digest was signed there already: signing this one would be a fault.
+    /// The vote would conflict with one that was already signed.
     #[error("height {height} has a vote for another digest")]
     Contradiction {
-        /// The height.
+        /// The height of the conflict.
         height: Height,
     },
-    /// What was promised there is forgotten, so nothing more is: a block certificate settled the
-    /// height.
+    /// A block certificate covers the height, and the promises there have been discarded.
     #[error("height {height} lies below {floor}, where promises are forgotten")]
     Forgotten {
-        /// The height.
+        /// The requested height.
         height: Height,
-        /// The lowest height at which promises are remembered.
+        /// The lowest height for which promises are retained.
         floor: Height,
     },
-    /// The claims are not by height, above the base and below the new regency; the caller is at
-    /// fault.
+    /// The claims fail [`StopData::is_canonical`], which is a bug in the caller.
     #[error("claims that are not canonical")]
     BadClaims,
-    /// The log was rolled back: what was promised is not known.
+    /// The log was rolled back, so the voter does not know what it has promised.
     #[error("the log was rolled back")]
     Lapsed,
-    /// The certificate is not one of WRITEs.
+    /// The certificate is not a WRITE certificate of this view.
     #[error("an ACCEPT needs a WRITE certificate")]
     NoWriteCertificate,
 }
 
-/// The holder of one seat's consensus key in one view, and of everything it has promised.
+/// The consensus key of one seat in one view, together with the promises made with it.
 #[derive(Debug)]
 pub struct Voter {
     chain: Digest,
@@ -191,12 +197,12 @@ pub struct Voter {
     kept: Promises,
 }
 
-/// A signed vote and the records that go before it.
+/// The records that must be made durable, and the vote that may be sent afterwards.
 type Signed = (Vec<VoterRecord>, Verified<Vote>);
 
 impl Voter {
-    /// The voter of `secret` in `view`, which has promised nothing; nothing when the key has no
-    /// seat there.
+    /// Creates a voter without any promises, or returns `None` if `secret` is not the key of a seat
+    /// in `view`.
     pub fn new(view: &View, secret: SecretKey) -> Option<Self> {
         let public = secret.public();
         let index = view
@@ -212,23 +218,23 @@ impl Voter {
         })
     }
 
-    /// The same voter with the promises of an earlier life.
+    /// Returns the voter with the promises that were replayed from the log.
     pub fn resumed(self, kept: Promises) -> Self {
         Self { kept, ..self }
     }
 
-    /// Its seat.
+    /// Returns the voter's seat.
     pub fn seat(&self) -> Seat {
         self.seat
     }
 
-    /// Its public key.
+    /// Returns the voter's public consensus key.
     pub fn public(&self) -> PublicKey {
         self.secret.public()
     }
 
-    /// Signs a statement of the committee with its share of the threshold key, which it has at
-    /// `place` among the receivers; nothing where a dealing does not hold.
+    /// Returns this seat's threshold signature share for `statement`. `place` is its index among
+    /// the receivers. Returns `None` if a dealing is malformed.
     pub fn share<'d>(
         &self,
         terms: &Terms<'_>,
@@ -240,17 +246,17 @@ impl Voter {
         Some(share.sign(statement.as_slice()))
     }
 
-    /// The regency below which it signs nothing.
+    /// Returns the installed regency.
     pub fn installed(&self) -> Regency {
         self.kept.installed
     }
 
-    /// What it has promised at `height`.
+    /// Returns the votes signed at `height`.
     pub fn promise(&self, height: Height) -> Option<&Promise> {
         self.kept.heights.get(&height)
     }
 
-    /// What it has promised at every open height.
+    /// Returns the retained votes for all heights, in ascending order.
     pub fn promises(&self) -> impl Iterator<Item = (Height, &Promise)> {
         self.kept
             .heights
@@ -258,12 +264,12 @@ impl Voter {
             .map(|(height, promise)| (*height, promise))
     }
 
-    /// The header for which it signed PERSIST at `height`.
+    /// Returns the header digest for which PERSIST was signed at `height`.
     pub fn persisted(&self, height: Height) -> Option<Digest> {
         self.kept.sealed.get(&height).copied()
     }
 
-    /// Every header for which it signed PERSIST, by height.
+    /// Returns the height and header digest of each retained PERSIST, in ascending order.
     pub fn seals(&self) -> impl Iterator<Item = (Height, Digest)> {
         self.kept
             .sealed
@@ -271,38 +277,39 @@ impl Voter {
             .map(|(height, digest)| (*height, *digest))
     }
 
-    /// The lowest height at which promises are remembered.
+    /// Returns the lowest height for which promises are retained.
     pub fn floor(&self) -> Height {
         self.kept.floor
     }
 
-    /// What its log was found to lack; a voter with one signs nothing any more.
+    /// Returns the evidence that the log was rolled back, if any was found.
     pub fn lapse(&self) -> Option<Lapse> {
         self.kept.lapse
     }
 
-    /// The STOP-DATA it signed last, and what proves it.
+    /// Returns the latest signed STOP-DATA and its certificates.
     pub fn stop_data(&self) -> Option<&(StopData, Vec<Certificate>)> {
         self.kept.stopped.as_ref()
     }
 
-    /// Takes back in a record of an earlier life.
+    /// Replays a record from the log after a restart.
     pub fn resume(&mut self, record: &VoterRecord) {
         self.kept.resume(record);
     }
 
-    /// Forgets what was promised below `height`, which a block certificate settles, and signs
-    /// nothing there again.
+    /// Discards the promises below `height`, which a block certificate must cover. The voter never
+    /// signs at those heights again.
     pub fn forget_below(&mut self, height: Height) {
         self.kept.forget_below(height);
     }
 
-    /// Everything that is still promised, as records: what a fresh log file starts with.
+    /// Returns records that reproduce the current state, so that older log files can be pruned.
     pub fn records(&self) -> Vec<VoterRecord> {
         self.kept.records()
     }
 
-    /// Signs PROPOSE.
+    /// Signs PROPOSE and installs `regency`. Repeating a call returns the same vote without new
+    /// records.
     pub fn propose(
         &mut self,
         regency: Regency,
@@ -317,7 +324,8 @@ impl Voter {
         self.vote_once(Kind::Propose, regency, height, digest, earlier)
     }
 
-    /// Signs WRITE.
+    /// Signs WRITE and installs `regency`. Repeating a call returns the same vote without new
+    /// records.
     pub fn write(
         &mut self,
         regency: Regency,
@@ -356,7 +364,7 @@ impl Voter {
         Ok(self.sign(records, kind, regency, height, digest))
     }
 
-    /// Takes a WRITE certificate as the lock and signs ACCEPT for its digest.
+    /// Locks on the WRITE certificate `writes` and signs ACCEPT for its digest.
     pub fn accept(&mut self, writes: &Verified<Certificate>) -> Result<Signed, Refused> {
         let ballot = writes.ballot;
         if ballot.kind != Kind::Write || ballot.view != self.view {
@@ -392,12 +400,13 @@ impl Voter {
         ))
     }
 
-    /// Signs PERSIST for the header of a sealed height, which must be durable before the vote
-    /// leaves.
+    /// Signs PERSIST for a header. The block must be durable before the vote is sent.
     ///
-    /// [`Refused::Contradiction`] means that execution gave another header than before: the caller
-    /// halts. [`Refused::Forgotten`] means that a block certificate settled the height already: no
-    /// vote is needed any more.
+    /// # Errors
+    ///
+    /// [`Refused::Contradiction`] means that execution produced a different header than before, and
+    /// the caller must halt. [`Refused::Forgotten`] means that the height is already certified and
+    /// needs no vote.
     pub fn persist(&mut self, height: Height, header: Digest) -> Result<Signed, Refused> {
         self.check_floor(height)?;
         let records = match self.kept.sealed.get(&height) {
@@ -408,15 +417,16 @@ impl Voter {
         Ok(self.sign(records, Kind::Persist, Regency(0), height, header))
     }
 
-    /// Installs `regency`, as a valid SYNC for it does; nothing to save when it is installed.
+    /// Installs `regency` after a valid SYNC. Returns no records if it or a higher one is already
+    /// installed.
     pub fn install(&mut self, regency: Regency) -> Vec<VoterRecord> {
         let records = self.install_records(regency).unwrap_or_default();
         records.iter().for_each(|record| self.kept.apply(record));
         records
     }
 
-    /// Signs STOP-DATA for `regency` and installs it; `proofs` prove its claims and its base. Asked
-    /// again for the same regency it gives the same bytes.
+    /// Signs STOP-DATA for `regency` and installs it. `proofs` contains the certificates for the
+    /// base and the claims. A second call for the same regency returns the original message.
     pub fn stop(
         &mut self,
         regency: Regency,
@@ -461,7 +471,7 @@ impl Voter {
         Ok((vec![record], data))
     }
 
-    /// Signs what its snapshot is; nothing once the log was found rolled back.
+    /// Signs a CHECKPOINT vote, or returns `None` if the log was rolled back.
     pub fn vouch_snapshot(&self, taken: Taken) -> Option<Verified<CheckpointVote>> {
         let statement = taken.statement(&self.chain, self.view);
         self.kept.lapse.is_none().then(|| {
@@ -474,8 +484,9 @@ impl Voter {
         })
     }
 
-    /// Signs where it stands for a newcomer: (height, header digest) of the newest block
-    /// certificate that it holds durably. A voter whose log was rolled back still knows that.
+    /// Signs an anchor for a bootstrapping member. The height and digest must be those of the
+    /// latest durable block certificate. This is allowed after a rollback, because it makes no
+    /// promise.
     pub fn vouch_anchor(&self, nonce: Nonce, (height, digest): (Height, Digest)) -> AnchorVote {
         let mut vote = AnchorVote {
             view: self.view,
