@@ -1,32 +1,36 @@
-//! The manifest: an ordered list of segments under one root.
+//! The manifest of a snapshot: a Merkle tree over its segments.
 //!
-//! Source: RFC 6962, whose tree has BLAKE3 under `Domain::Snapshot` here;
-//! `docs/reference/formats.md`. In: leaves. Out: a root, pages with their paths.
-//! Holds: a page that is checked is the manifest's own at its place; every length is bounded before
-//! anything is allocated. Elsewhere: segments on their way (`assembler`).
+//! The tree has the shape of RFC 6962, but uses BLAKE3 in `Domain::Snapshot`. A large manifest does
+//! not fit in one message, so it is transferred in pages of 4096 leaves, each with a Merkle path to
+//! the root.
 //!
-//! Hashes, of a first byte and: `00` section, bytes, digest (a leaf); `01` left, right (a node);
-//! `02` number of leaves, bytes of all segments, node of all leaves (the root). A segment's own
-//! digest is under the same domain with first byte `03`.
+//! The first byte of each hash input separates the cases:
+//!
+//! | Prefix | Hash of | Remaining input |
+//! |---|---|---|
+//! | `00` | A leaf | Section, size and digest of the segment |
+//! | `01` | An inner node | Left and right child |
+//! | `02` | The root | Number of leaves, total size and the top node |
+//! | `03` | A segment | The segment's bytes |
 
 use serde::{Deserialize, Serialize};
 
 use crate::blocks::SEGMENT_BYTES_MAX;
 use crate::crypto::{Digest, Domain, Hasher};
 
-/// Segments of one snapshot, at most: with the smallest segments 16 GiB, with the default 256 GiB.
+/// The maximum number of segments in a snapshot. With the default segment size, that is 256 GiB.
 pub const MANIFEST_LEAVES_MAX: u32 = 1 << 22;
-/// Leaves of one page: a whole subtree, but for the last page.
+/// The number of leaves in a page. Every page except the last is a complete subtree.
 pub const PAGE_LEAVES: u32 = 4096;
-/// Bytes of an encoded leaf.
+/// The size of an encoded leaf.
 pub const LEAF_BYTES: usize = 1 + 4 + 32;
 
-/// What a segment holds.
+/// The part of the state to which a segment belongs. Sections appear in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Section {
-    /// Where the ledger stands, views and members.
+    /// The ledger's own state: its height, views and members.
     Ledger,
-    /// The sequence table: transactions that are remembered.
+    /// The recently executed transactions that are remembered for deduplication.
     Memory,
     /// The application's state.
     Application,
@@ -42,19 +46,19 @@ impl Section {
     }
 }
 
-/// One segment as the manifest has it.
+/// The manifest's entry for one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leaf {
-    /// What it holds.
+    /// The section to which the segment belongs.
     pub section: Section,
-    /// Its length; at least 1 and at most [`SEGMENT_BYTES_MAX`].
+    /// The size of the segment, from 1 to [`SEGMENT_BYTES_MAX`].
     pub bytes: u32,
-    /// Its digest.
+    /// The digest of the segment's bytes.
     pub digest: Digest,
 }
 
 impl Leaf {
-    /// The leaf of a segment.
+    /// Computes the entry for `segment`.
     pub fn of(section: Section, segment: &[u8]) -> Self {
         Self {
             section,
@@ -63,14 +67,14 @@ impl Leaf {
         }
     }
 
-    /// The digest of a segment's bytes.
+    /// Returns the digest of a segment's bytes.
     pub fn digest_of(segment: &[u8]) -> Digest {
         let mut hasher = Hasher::new(Domain::Snapshot);
         hasher.update(&[3]).update(segment);
         hasher.finish()
     }
 
-    /// Whether `segment` is its segment.
+    /// Returns whether `segment` has the size and digest in this entry.
     pub fn is_of(&self, segment: &[u8]) -> bool {
         segment.len() == self.bytes as usize && Self::digest_of(segment) == self.digest
     }
@@ -89,57 +93,61 @@ impl Leaf {
     }
 }
 
-/// Why leaves make no manifest. Whoever gave them is at fault.
+/// The reason why a manifest or one of its pages is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ManifestError {
-    /// No segment, or more than [`MANIFEST_LEAVES_MAX`].
+    /// There are no segments, or more than [`MANIFEST_LEAVES_MAX`].
     #[error("{count} segments, allowed are 1 to {MANIFEST_LEAVES_MAX}")]
     Count {
-        /// How many.
+        /// The number of segments.
         count: u64,
     },
-    /// A segment is empty or too long.
+    /// A segment is empty or too large.
     #[error("segment {index} has {bytes} bytes, allowed are 1 to {SEGMENT_BYTES_MAX}")]
     Size {
-        /// Its place.
+        /// The index of the segment.
         index: u32,
-        /// Its length.
+        /// Its size in bytes.
         bytes: u32,
     },
-    /// Sections stand in another order.
+    /// The sections are out of order.
     #[error("segment {index} stands behind one of a later section")]
     Order {
-        /// Its place.
+        /// The index of the first misplaced segment.
         index: u32,
     },
-    /// There is no such page, or it has another number of leaves.
+    /// The page does not exist or has the wrong number of leaves.
     #[error("page {page} with {leaves} leaves")]
     Page {
-        /// Its number.
+        /// The index of the page.
         page: u32,
-        /// Its leaves.
+        /// The number of leaves in it.
         leaves: usize,
     },
-    /// It leads to another root.
+    /// The page's Merkle path does not lead to the expected root.
     #[error("page {page} is not of this manifest")]
     Root {
-        /// Its number.
+        /// The index of the page.
         page: u32,
     },
 }
 
-/// A whole manifest.
+/// The complete list of a snapshot's segments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manifest {
     leaves: Vec<Leaf>,
-    /// The node of each page, made once: every page that is asked for needs all of them.
+    /// The subtree root of each page. These are cached because every page's path is computed from
+    /// them.
     nodes: Vec<Digest>,
 }
 
 impl Manifest {
-    /// The manifest of these segments, in order.
+    /// Builds a manifest from the entries for all segments, in order.
     ///
-    /// Errors: [`ManifestError::Count`], [`ManifestError::Size`], [`ManifestError::Order`].
+    /// # Errors
+    ///
+    /// Fails if the number or size of the segments is out of range, or the sections are out of
+    /// order.
     pub fn new(leaves: Vec<Leaf>) -> Result<Self, ManifestError> {
         let count = leaves.len() as u64;
         if count == 0 || count > MANIFEST_LEAVES_MAX.into() {
@@ -161,32 +169,32 @@ impl Manifest {
         Ok(Self { leaves, nodes })
     }
 
-    /// Its leaves, in order.
+    /// Returns the entries in order.
     pub fn leaves(&self) -> &[Leaf] {
         &self.leaves
     }
 
-    /// How many segments.
+    /// Returns the number of segments.
     pub fn segments(&self) -> u32 {
         u32::try_from(self.leaves.len()).expect("leaves are bounded")
     }
 
-    /// Bytes of all segments.
+    /// Returns the total size of the segments in bytes.
     pub fn bytes(&self) -> u64 {
         self.leaves.iter().map(|leaf| u64::from(leaf.bytes)).sum()
     }
 
-    /// What a checkpoint names.
+    /// Returns the root hash, which the checkpoint certifies.
     pub fn root(&self) -> Digest {
         root(self.segments(), self.bytes(), &tree(&self.nodes))
     }
 
-    /// How many pages.
+    /// Returns the number of pages.
     pub fn pages(&self) -> u32 {
         pages(self.segments())
     }
 
-    /// Page `page` with its path.
+    /// Returns the page at index `page` with its Merkle path.
     pub fn page(&self, page: u32) -> Option<Page> {
         let chunk = self
             .leaves
@@ -200,27 +208,30 @@ impl Manifest {
     }
 }
 
-/// How many pages a manifest of so many segments has.
+/// Returns the number of pages in a manifest with `segments` segments.
 pub(super) fn pages(segments: u32) -> u32 {
     segments.div_ceil(PAGE_LEAVES)
 }
 
-/// A stretch of a manifest with what leads to its root.
+/// A run of consecutive manifest entries, with a Merkle path to the root.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// Its number.
+    /// The index of the page.
     pub page: u32,
-    /// Its leaves, [`PAGE_LEAVES`] but for the last page.
+    /// The entries. Every page except the last has [`PAGE_LEAVES`].
     pub leaves: Vec<Leaf>,
-    /// Sibling nodes from its own upwards, at most 10.
+    /// The Merkle path from the page's subtree to the root, lowest node first. It has at most 10
+    /// nodes.
     pub path: Vec<Digest>,
 }
 
 impl Page {
-    /// Whether it is the page of the manifest of `segments` segments and `bytes` bytes under
-    /// `wanted`.
+    /// Verifies the page against the manifest root `wanted`, for a snapshot with `segments`
+    /// segments and `bytes` bytes in total.
     ///
-    /// Errors: [`ManifestError`].
+    /// # Errors
+    ///
+    /// Fails if the page is malformed or does not lead to that root.
     pub fn check(&self, wanted: &Digest, segments: u32, bytes: u64) -> Result<(), ManifestError> {
         let (page, count) = (self.page, self.leaves.len());
         let first = u64::from(page) * u64::from(PAGE_LEAVES);
@@ -265,8 +276,8 @@ fn root(segments: u32, bytes: u64, all: &Digest) -> Digest {
     hasher.finish()
 }
 
-/// The node over hashes: pairs from the left, a last one without a partner rises as it is. Where
-/// the left part is a power of two this is the shape of RFC 6962.
+/// Computes the Merkle root of `hashes` by pairing nodes from the left and promoting an unpaired
+/// last node. This yields the tree shape of RFC 6962.
 fn tree(hashes: &[Digest]) -> Digest {
     let mut row = hashes.to_vec();
     while row.len() > 1 {
@@ -281,7 +292,7 @@ fn tree(hashes: &[Digest]) -> Digest {
     row.first().copied().unwrap_or(Digest::ZERO)
 }
 
-/// The siblings of the node at `place` of `row`, from below; one that rises has none.
+/// Returns the Merkle path for the node at index `place` in `row`, lowest node first.
 fn path(row: &[Digest], mut place: usize) -> Vec<Digest> {
     let (mut row, mut path) = (row.to_vec(), Vec::new());
     while row.len() > 1 {
@@ -292,8 +303,8 @@ fn path(row: &[Digest], mut place: usize) -> Vec<Digest> {
     path
 }
 
-/// Where `path` leads from the node at `place` of a row of `count`; nothing where it has another
-/// length.
+/// Computes the root from the node `at`, which is at index `place` in a row of `count` nodes.
+/// Returns `None` if `path` has the wrong length.
 fn lead(mut at: Digest, mut place: usize, mut count: usize, path: &[Digest]) -> Option<Digest> {
     let mut path = path.iter();
     while count > 1 {

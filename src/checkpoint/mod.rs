@@ -1,10 +1,12 @@
-//! Checkpoints: what a snapshot is made of, and how it is put together again.
+//! The structure of a snapshot, and how it is downloaded from untrusted peers.
 //!
-//! In: segments in order, or from anywhere. Out: a manifest, or the whole snapshot.
-//! Holds: a manifest's root binds every segment, its place, its section and its size; a
-//! segment is taken only where the manifest has it.
-//! Elsewhere: when a snapshot is due (`consortium::ledger`), the disk (`storage`), what the bytes
-//! mean (`consortium::checkpoints::snapshot`, `application`).
+//! A snapshot is an ordered list of segments. Its [`Manifest`] is a Merkle tree over their
+//! sections, sizes and digests, and a checkpoint block certifies the root. Each segment can
+//! therefore be verified as soon as it arrives, whoever sent it. The [`Assembler`] uses this to
+//! download from many members in parallel.
+//!
+//! `consortium::ledger` decides when snapshots are taken, and `consortium::checkpoints::snapshot`
+//! defines their contents.
 
 pub mod assembler;
 mod manifest;

@@ -1,12 +1,8 @@
-//! A set of segment numbers as a bitmap.
-//!
-//! Source: `docs/reference/formats.md`, messages of a bootstrap.
-//! In and out: numbers below a length, bytes. Holds: nothing at or above the length is ever in it;
-//! the count is that of its bits. Elsewhere: what the numbers mean (`assembler`).
+//! A fixed-size bitmap of segment indexes.
 
 const WORD: u32 = 64;
 
-/// Numbers below `len`.
+/// A set of integers in `0..len`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bits {
     words: Vec<u64>,
@@ -15,7 +11,7 @@ pub struct Bits {
 }
 
 impl Bits {
-    /// None of `len`.
+    /// Creates an empty set over `0..len`.
     pub fn none(len: u32) -> Self {
         Self {
             words: vec![0; len.div_ceil(WORD) as usize],
@@ -24,7 +20,7 @@ impl Bits {
         }
     }
 
-    /// All of `len`.
+    /// Creates the set that contains all of `0..len`.
     pub fn all(len: u32) -> Self {
         let mut bits = Self::none(len);
         (0..len).for_each(|at| {
@@ -33,8 +29,8 @@ impl Bits {
         bits
     }
 
-    /// Reads a bitmap, least significant bit first; nothing where it has another length or a bit
-    /// at or above `len`.
+    /// Decodes a bitmap with the least significant bit first. Returns `None` if its size is wrong
+    /// or a bit at or above `len` is set.
     pub fn from_bytes(len: u32, bytes: &[u8]) -> Option<Self> {
         if bytes.len() != len.div_ceil(8) as usize {
             return None;
@@ -54,7 +50,7 @@ impl Bits {
         is_clean.then_some(bits)
     }
 
-    /// Its bitmap.
+    /// Encodes the set as a bitmap with the least significant bit first.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes: Vec<u8> = self
             .words
@@ -65,28 +61,28 @@ impl Bits {
         bytes
     }
 
-    /// The length.
+    /// Returns the size of the range, which is not the number of elements.
     pub fn len(&self) -> u32 {
         self.len
     }
 
-    /// How many are in it.
+    /// Returns the number of elements.
     pub fn count(&self) -> u32 {
         self.count
     }
 
-    /// Whether none is.
+    /// Returns whether the set has no elements.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Whether `at` is.
+    /// Returns whether the set contains `at`.
     pub fn contains(&self, at: u32) -> bool {
         let word = self.words.get((at / WORD) as usize);
         word.is_some_and(|word| word & (1 << (at % WORD)) != 0)
     }
 
-    /// Adds `at`; whether it is new. Nothing at or above the length is taken.
+    /// Adds `at` and returns whether the set changed. Values outside the range are ignored.
     pub fn insert(&mut self, at: u32) -> bool {
         let is_new = at < self.len && !self.contains(at);
         if is_new {
@@ -96,7 +92,7 @@ impl Bits {
         is_new
     }
 
-    /// Takes `at` out; whether it was in.
+    /// Removes `at` and returns whether it was present.
     pub fn remove(&mut self, at: u32) -> bool {
         let was = self.contains(at);
         if was {
@@ -106,12 +102,12 @@ impl Bits {
         was
     }
 
-    /// What is in it from `start` on, and then from 0 up to there.
+    /// Iterates over the elements from `start` upwards, and then wraps around to those below it.
     pub fn around(&self, start: u32) -> impl Iterator<Item = u32> + '_ {
         self.between(start, self.len).chain(self.between(0, start))
     }
 
-    /// What is in it from `from` on and below `to`.
+    /// Iterates over the elements in `from..to`.
     fn between(&self, from: u32, to: u32) -> impl Iterator<Item = u32> + '_ {
         let to = to.min(self.len);
         let mut at = from;
@@ -119,7 +115,7 @@ impl Bits {
             while at < to {
                 let word = self.words[(at / WORD) as usize] >> (at % WORD);
                 if word == 0 {
-                    at = (at / WORD + 1) * WORD; // The rest of this word is empty.
+                    at = (at / WORD + 1) * WORD; // Skip the rest of this word, which is empty.
                     continue;
                 }
                 at += word.trailing_zeros();

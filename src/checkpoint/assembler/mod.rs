@@ -1,19 +1,23 @@
-//! Puts a snapshot together from many servers at once.
+//! Schedules and verifies the download of a snapshot from many untrusted servers.
 //!
-//! Source: BitTorrent (Cohen, 2003), rarest first and endgame mode.
-//! In: what a certified checkpoint names, what servers hold, pages, segments.
-//! Out: whom to ask for what; which segments are proved and may be stored.
-//! Holds: a segment is taken only where the manifest has it, and a page only if it leads to the
-//! root; nothing that is held is asked for; segments are never kept here; a server that lies is
-//! banned by what it sent; what is outstanding at one server is bounded.
-//! Elsewhere: messages (`bootstrap`), the disk (the driver), who checked the checkpoint
-//! (`bootstrap`).
+//! The assembler first fetches the pages of the manifest and then the segments. Like BitTorrent
+//! (Cohen, 2003), it prefers the rarest segments, and near the end it requests overdue segments
+//! from a second server.
 //!
-//! First the pages are gathered, then the segments. A server is asked for more the sooner it
-//! answers (`server`); among those that have room the one that has given least is asked first, and
-//! the less is left the smaller asks are, so servers that are equally fast give equal shares. What
-//! is not given in time is asked of another, and once nothing is left to ask for, what is overdue
-//! is asked of a second server. What then comes twice is counted and is nobody's fault.
+//! Each server has a congestion window that grows while it responds quickly (see `server`). Among
+//! the servers with room, the one that has supplied the least is asked first. Requests also shrink
+//! as the download nears completion, so equally fast servers supply equal shares. A request that
+//! times out is sent to another server, and any resulting duplicate is not a fault.
+//!
+//! The assembler only decides what to request. `bootstrap` sends the messages, and the driver
+//! stores the segments.
+//!
+//! Invariants:
+//! - A page is accepted only if it leads to the certified root, and a segment only if it matches
+//!   the manifest.
+//! - A segment that is already held is never requested.
+//! - A server that sends invalid data is banned.
+//! - The requests and bytes outstanding at each server are bounded.
 
 mod bits;
 mod server;
@@ -36,38 +40,39 @@ use crate::crypto::Digest;
 use crate::machine::{Span, Time};
 use crate::mutants::{self, Mutant};
 
-/// Segments in one ask, at most.
+/// The maximum number of segments in one request.
 pub const ASK_SEGMENTS_MAX: usize = 256;
-/// Bytes of the segments in one ask, at most, but for a single segment.
+/// The maximum total size of the segments in one request. A request always has at least one
+/// segment.
 pub const ASK_BYTES_MAX: u64 = 1 << 20;
-/// Servers that are known at once, at most; further ones are not asked.
+/// The maximum number of servers in use. Further ones are ignored.
 pub const SERVERS_MAX: usize = 256;
-/// Answers of one server that nobody asked for, beyond as many as it gave to what was asked, until
-/// it is banned.
+/// A server is banned when its unsolicited responses exceed its solicited ones by more than this.
 pub const STRAYS_MAX: u32 = 64;
-/// Candidates among which the rarest are chosen for one ask.
+/// The number of candidate segments that are scanned to find the rarest ones for a request.
 const SCAN_MAX: usize = 1024;
-/// The rest is cut into so many asks per server: the fewer bytes are left, the smaller asks are.
+/// The remaining bytes are divided into this many requests for each server, so requests shrink
+/// towards the end.
 const CUTS: u64 = 4;
-/// How long a page may take.
+/// The timeout for a page request.
 const PAGE_PATIENCE: Span = Span::from_ms(1_500);
 
-/// A snapshot under way.
+/// The state of one snapshot download.
 pub struct Assembler {
     taken: Taken,
-    /// Digests of segments that are here, whether or not they are of this snapshot.
+    /// The digests of all locally stored segments, including those of other snapshots.
     held: BTreeSet<Digest>,
-    /// Pages that were gathered; empty once the manifest is known.
+    /// The pages received so far. Emptied when the manifest is complete.
     pages: BTreeMap<u32, Page>,
     manifest: Option<Arc<Manifest>>,
-    /// Segments that are not here.
+    /// The segments that are still needed.
     missing: Bits,
-    /// Those of them that nobody is asked for.
+    /// The missing segments that have no outstanding request.
     todo: Bits,
-    /// How many servers that hold a part hold each segment.
+    /// For each segment, how many of the servers with a partial snapshot have it.
     rarity: Vec<u16>,
     servers: BTreeMap<MemberId, Server>,
-    /// Servers that cannot be reached now: what they were asked for may come later.
+    /// Disconnected servers, whose responses may still arrive after they reconnect.
     away: BTreeMap<MemberId, Server>,
     banned: BTreeSet<MemberId>,
     rng: ChaCha12Rng,
@@ -75,10 +80,13 @@ pub struct Assembler {
 }
 
 impl Assembler {
-    /// Starts on what `taken` names; of the segments in `held` none is asked for. `seed` says where
-    /// each server is asked first, so newcomers that differ in it ask for different segments.
+    /// Starts downloading the snapshot `taken`, skipping the segments whose digests are in `held`.
+    /// `seed` randomizes the starting point for each server, so that concurrent downloaders request
+    /// different segments.
     ///
-    /// Errors: [`ManifestError::Count`] where no manifest has so many segments.
+    /// # Errors
+    ///
+    /// Returns [`ManifestError::Count`] if the number of segments is out of range.
     pub fn new(
         taken: Taken,
         seed: [u8; 32],
@@ -104,27 +112,27 @@ impl Assembler {
         })
     }
 
-    /// What is being put together.
+    /// Returns the description of the snapshot.
     pub fn taken(&self) -> &Taken {
         &self.taken
     }
 
-    /// The manifest, once every page is here.
+    /// Returns the manifest once all of its pages have arrived.
     pub fn manifest(&self) -> Option<&Arc<Manifest>> {
         self.manifest.as_ref()
     }
 
-    /// Whether every segment is here.
+    /// Returns whether all segments are held.
     pub fn is_complete(&self) -> bool {
         self.manifest.is_some() && self.missing.is_empty()
     }
 
-    /// Digests of everything that is here, for another snapshot.
+    /// Returns the digests of all held segments, so that another download can reuse them.
     pub fn into_held(self) -> BTreeSet<Digest> {
         self.held
     }
 
-    /// What was received so far.
+    /// Returns the progress counters.
     pub fn tally(&self) -> Tally {
         let held = self.manifest.as_ref().map(|_| self.taken.segments);
         Tally {
@@ -134,12 +142,12 @@ impl Assembler {
         }
     }
 
-    /// Bytes of use that each server gave.
+    /// Returns the number of useful bytes that each connected server has supplied.
     pub fn shares(&self) -> impl Iterator<Item = (MemberId, u64)> + '_ {
         self.servers.iter().map(|(who, server)| (*who, server.gave))
     }
 
-    /// What is here, for other newcomers.
+    /// Returns which segments we hold, for advertising to other bootstrapping members.
     pub fn holding(&self) -> Holding {
         let Some(manifest) = &self.manifest else {
             return Holding::Nothing;
@@ -154,18 +162,20 @@ impl Assembler {
         Holding::Some(held.to_bytes().into())
     }
 
-    /// Servers that may still have something: not banned, and not known to hold nothing.
+    /// Returns the number of connected servers that have segments or have not yet reported what
+    /// they hold.
     pub fn hopeful(&self) -> usize {
         self.servers.keys().filter(|who| self.may_give(who)).count()
     }
 
-    /// Whether `who` is one of those.
+    /// Returns whether `who` is counted by [`Assembler::hopeful`].
     pub(crate) fn may_give(&self, who: &MemberId) -> bool {
         let may = |server: &Server| server.is_useful() || server.holds == Holds::Unknown;
         self.servers.get(who).is_some_and(may)
     }
 
-    /// Servers that have not said yet that they hold all of it: they are asked again.
+    /// Returns the servers that have not reported a complete snapshot, and so should be polled
+    /// again.
     pub fn unsettled(&self) -> impl Iterator<Item = MemberId> + '_ {
         let servers = self.servers.iter();
         servers
@@ -173,7 +183,7 @@ impl Assembler {
             .map(|(who, _)| *who)
     }
 
-    /// A server can be reached.
+    /// Adds a connected server, unless it is banned or the limit has been reached.
     pub fn join(&mut self, who: MemberId) {
         let is_full = self.servers.len() >= SERVERS_MAX;
         if !is_full && !self.banned.contains(&who) && !self.servers.contains_key(&who) {
@@ -184,7 +194,7 @@ impl Assembler {
         }
     }
 
-    /// A server cannot be reached any more: what it was asked for is asked of others.
+    /// Removes a disconnected server and makes its outstanding segments available to others.
     pub fn leave(&mut self, who: &MemberId) {
         let Some(mut server) = self.servers.remove(who) else {
             return;
@@ -199,7 +209,7 @@ impl Assembler {
         }
     }
 
-    /// Never asks `who` again.
+    /// Removes `who` and prevents it from joining again.
     pub fn ban(&mut self, who: MemberId) {
         self.leave(&who);
         if self.banned.len() < MEMBERS_MAX {
@@ -207,9 +217,12 @@ impl Assembler {
         }
     }
 
-    /// A server says what it holds.
+    /// Records which segments a server reports that it has.
     ///
-    /// Errors: [`Lie::Bitmap`]; then it is banned.
+    /// # Errors
+    ///
+    /// Fails if the server is unknown. If the bitmap is malformed, the server is banned with
+    /// [`Lie::Bitmap`].
     pub fn holds(&mut self, who: MemberId, holding: &Holding) -> Result<(), Refused> {
         if !self.servers.contains_key(&who) {
             return Err(Refused::Unknown);
@@ -229,8 +242,8 @@ impl Assembler {
         Ok(())
     }
 
-    /// A server says that it does not have what it was asked for: what it holds is to be asked
-    /// anew, and nothing else until it answers.
+    /// Records that a server cannot supply a requested page or segments. It gets no more requests
+    /// until it reports again what it holds.
     pub fn lacks(&mut self, now: Time, who: &MemberId, page: Option<u32>, segments: &[u32]) {
         let Some(server) = self.servers.get_mut(who) else {
             return;
@@ -251,9 +264,11 @@ impl Assembler {
         self.reopen(&open);
     }
 
-    /// A page arrives; whether the manifest is complete with it.
+    /// Verifies a page from a server, and returns whether the manifest is now complete.
     ///
-    /// Errors: [`Refused`]; [`Lie::Page`] where it is not of the manifest.
+    /// # Errors
+    ///
+    /// Fails if the page was not requested or is invalid. An invalid page gets its sender banned.
     pub fn page(&mut self, who: MemberId, page: &Page) -> Result<bool, Refused> {
         let server = self.servers.get_mut(&who).ok_or(Refused::Unknown)?;
         if !server.was_asked_page(page.page) {
@@ -271,9 +286,12 @@ impl Assembler {
         }
     }
 
-    /// A page that was gathered before; whether the manifest is complete with it.
+    /// Verifies and adds a page, for example one saved before a restart. Returns whether the
+    /// manifest is now complete.
     ///
-    /// Errors: [`ManifestError`] where it is not of the manifest.
+    /// # Errors
+    ///
+    /// Fails if the page does not lead to the root, or the completed manifest is invalid.
     pub fn restore_page(&mut self, page: &Page) -> Result<bool, ManifestError> {
         let Taken {
             manifest,
@@ -291,7 +309,8 @@ impl Assembler {
         }
         let pages = std::mem::take(&mut self.pages).into_values();
         let leaves = pages.flat_map(|page| page.leaves).collect();
-        // The pages lead to the root, so what is wrong with them as a whole a quorum has signed.
+        // Every page leads to the certified root, so an error here means that a quorum signed an
+        // invalid manifest.
         let whole = Manifest::new(leaves)?;
         assert_eq!(
             whole.segments(),
@@ -302,7 +321,8 @@ impl Assembler {
         Ok(true)
     }
 
-    /// Every page is here: what is not held is missing. Equal segments are fetched once.
+    /// Determines the missing segments from the complete manifest. Identical segments are fetched
+    /// only once.
     fn begin(&mut self, whole: Manifest) {
         let mut seen = BTreeSet::new();
         for (index, leaf) in (0_u32..).zip(whole.leaves()) {
@@ -315,9 +335,12 @@ impl Assembler {
         self.manifest = Some(Arc::new(whole));
     }
 
-    /// A segment arrives; what may be stored of it, which is nothing if it came twice.
+    /// Verifies a segment from a server. Returns it for storage, or `None` if it is a duplicate.
     ///
-    /// Errors: [`Refused`]; the sender of a lie is banned.
+    /// # Errors
+    ///
+    /// Fails if the segment was not requested or is invalid. An invalid segment gets its sender
+    /// banned.
     pub fn segment(
         &mut self,
         now: Time,
@@ -364,7 +387,7 @@ impl Assembler {
         Ok(Some(Segment { index, leaf, bytes }))
     }
 
-    /// Gives up what was not given in time.
+    /// Abandons the requests that have timed out, so that they can be sent again.
     pub fn expire(&mut self, now: Time) {
         let mut open = Vec::new();
         for server in self.servers.values_mut() {
@@ -378,12 +401,12 @@ impl Assembler {
         self.reopen(&open);
     }
 
-    /// What to ask for now, and whom.
+    /// Returns the requests to send now, and records them as outstanding.
     pub fn wants(&mut self, now: Time) -> Vec<(MemberId, Want)> {
         self.wants_but(now, BTreeSet::new())
     }
 
-    /// As [`Assembler::wants`], where the servers in `idle` are asked for nothing.
+    /// Like [`Assembler::wants`], but skips the servers in `idle`.
     pub(crate) fn wants_but(
         &mut self,
         now: Time,
@@ -395,7 +418,8 @@ impl Assembler {
         }
     }
 
-    /// Each page of one server, those first that failed us least.
+    /// Assigns each missing page to one server, preferring those with the fewest failed page
+    /// requests.
     fn want_pages(&mut self, now: Time, idle: &BTreeSet<MemberId>) -> Vec<(MemberId, Want)> {
         let asked: BTreeSet<u32> = self
             .servers
@@ -455,8 +479,9 @@ impl Assembler {
         wants
     }
 
-    /// Segments for one server, of `most` bytes together but at least one: the rarest of those that
-    /// follow on its place; once nothing is left to ask for, one that another takes long over.
+    /// Chooses at least one segment and otherwise at most `most` bytes for `who`, taking the rarest
+    /// after its cursor. If none is left, an idle server gets a segment that is overdue at another
+    /// server.
     fn choose(
         &mut self,
         now: Time,
@@ -494,7 +519,8 @@ impl Assembler {
         Some(chosen)
     }
 
-    /// Segments that others were asked for a while ago, and of which only one was asked.
+    /// Returns the segments that are overdue at exactly one other server and requested from no
+    /// second one.
     fn slow(&self, now: Time, who: &MemberId) -> Vec<u32> {
         let others = self.servers.iter().filter(|(other, _)| *other != who);
         let mut asked: BTreeMap<u32, u32> = BTreeMap::new();
@@ -506,7 +532,8 @@ impl Assembler {
             .collect()
     }
 
-    /// What one server does not give any more is open again, unless another is asked for it.
+    /// Makes abandoned segments available again, unless they are still outstanding at another
+    /// server.
     fn reopen(&mut self, segments: &[u32]) {
         for segment in segments {
             let mut others = self.servers.values();
@@ -517,7 +544,7 @@ impl Assembler {
         }
     }
 
-    /// Counts what a server holds in or out.
+    /// Adds a server's segments to the rarity counts if `is_in`, and removes them otherwise.
     fn count(&mut self, holds: &Holds, is_in: bool) {
         let Holds::Some(bits) = holds else { return };
         for segment in bits.around(0) {
@@ -552,7 +579,7 @@ fn bytes_of(whole: &Manifest, segment: u32) -> u64 {
     leaf.map_or(0, |leaf| leaf.bytes.into())
 }
 
-/// What is wrong with a segment that was asked for.
+/// Returns how a segment differs from its manifest entry, if it does.
 fn lie(segment: u32, leaf: &Leaf, bytes: &[u8]) -> Option<Lie> {
     let (got, want) = (u32::try_from(bytes.len()).unwrap_or(u32::MAX), leaf.bytes);
     if got < want {

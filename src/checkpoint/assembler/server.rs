@@ -1,84 +1,84 @@
-//! One server as the assembler sees it: what it holds, what it was asked, how it does.
+//! Flow control and timeouts for one server of a snapshot download.
 //!
-//! Source: RFC 5681, slow start; the window is also bounded by delay.
-//! In: asks, answers, deadlines. Out: how much more it may be asked. Holds: what is outstanding at
-//! a server, and what is remembered of asks that timed out, is bounded.
-//! Elsewhere: which segments are asked of whom (`assembler`).
+//! The number of outstanding bytes is limited by a window, similar to TCP slow start (RFC 5681).
+//! The window grows by the size of each quickly completed request, shrinks by a quarter after a
+//! slow one, and halves after a timeout. The timeout is four times the duration of the last
+//! completed request, and doubles when it expires.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Bits;
 use crate::machine::{Span, Time};
 
-/// Asks that are open at one server, at most.
+/// The maximum number of outstanding requests to one server.
 pub const ASKS_MAX: usize = 16;
-/// Bytes that are outstanding at one server, at most: they find room in what it may have under way
-/// to one peer (`net`), and what finds none would be waited for in vain.
+/// The maximum window. It fits in the server's send queue for one peer (`net`), which would drop
+/// any excess.
 pub const WINDOW_BYTES_MAX: u64 = 6 << 20;
-/// Bytes that may be outstanding at a server of which nothing is known.
+/// The initial window.
 const WINDOW_START: u64 = 64 << 10;
-/// Segments that were asked of a server and given up, and may still arrive, at most; the oldest are
-/// forgotten, and count as not asked for.
+/// The number of abandoned segments that are remembered for each server, so that a late arrival is
+/// not counted as unsolicited. The oldest are forgotten first.
 pub const LATE_MAX: usize = 4096;
-/// What is answered so soon lets the window grow.
+/// A request that completes within this time increases the window.
 const QUICK: Span = Span::from_ms(400);
-/// What takes so long lets it shrink.
+/// A request that takes at least this long decreases the window.
 const SLOW: Span = Span::from_ms(1_500);
-/// How old an ask is, at least, before a second server is asked for what it did not give yet.
+/// The minimum age of a request before its segments are also requested from a second server.
 const SECOND_AFTER: Span = Span::from_ms(400);
-/// The shortest and the longest time that one ask is given.
+/// The bounds on the request timeout.
 const PATIENCE_MIN: Span = Span::from_ms(1_000);
 const PATIENCE_MAX: Span = Span::from_ms(20_000);
-/// How long what a server did not give in time is not asked of it again.
+/// How long to wait before requesting an abandoned segment from the same server again.
 const AGAIN: Span = Span::from_ms(3_000);
 
-/// What a server says that it holds.
+/// The segments that a server claims to have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Holds {
-    /// It was not asked, or has not answered.
+    /// The server has not reported yet.
     Unknown,
-    /// Nothing of this snapshot.
+    /// No segment of this snapshot.
     Nothing,
-    /// Some segments.
+    /// The segments in the bitmap.
     Some(Bits),
-    /// Everything.
+    /// The complete snapshot.
     All,
 }
 
-/// One ask that is open.
+/// An outstanding request.
 #[derive(Clone, Debug)]
 pub(super) struct Open {
-    /// What has not arrived yet.
+    /// The segments that have not arrived.
     pub(super) segments: BTreeSet<u32>,
-    /// Bytes of what has not arrived yet, and of all of it.
+    /// The size of the segments that have not arrived.
     left: u64,
     total: u64,
     asked_at: Time,
     deadline: Time,
 }
 
-/// A member that may hold segments.
+/// The download state for one member.
 #[derive(Clone, Debug)]
 pub(super) struct Server {
     pub(super) holds: Holds,
     pub(super) open: Vec<Open>,
-    /// Segments that were given up here, and when.
+    /// The abandoned segments, each with the time at which it was abandoned.
     late: BTreeMap<u32, Time>,
     window: u64,
     patience: Span,
-    /// Bytes of segments that it gave and that were of use.
+    /// The number of useful bytes received.
     pub(super) gave: u64,
-    /// Where its next ask begins.
+    /// The segment index at which the next search starts.
     pub(super) cursor: u32,
-    /// Segments that it gave and that were asked for.
+    /// The number of solicited segments received.
     pub(super) given: u32,
-    /// Answers that nobody asked for.
+    /// The number of unsolicited responses.
     pub(super) strays: u32,
-    /// The page that it is asked for, and until when.
+    /// The outstanding page request and its deadline.
     pub(super) page: Option<(u32, Time)>,
-    /// The page that was given up here last, and may still come.
+    /// The most recently abandoned page, which may still arrive.
     late_page: Option<u32>,
-    /// Pages that it did not give.
+    /// The number of page requests that failed or timed out.
     pub(super) refused_pages: u32,
 }
 
@@ -100,7 +100,7 @@ impl Server {
         }
     }
 
-    /// Whether it says that it holds this segment.
+    /// Returns whether the server claims to have `segment`.
     pub(super) fn has(&self, segment: u32) -> bool {
         match &self.holds {
             Holds::All => true,
@@ -109,7 +109,7 @@ impl Server {
         }
     }
 
-    /// Whether it holds anything at all.
+    /// Returns whether the server claims to have any segment.
     pub(super) fn is_useful(&self) -> bool {
         match &self.holds {
             Holds::All => true,
@@ -118,12 +118,13 @@ impl Server {
         }
     }
 
-    /// Bytes that are outstanding.
+    /// Returns the number of requested bytes that have not arrived.
     pub(super) fn outstanding(&self) -> u64 {
         self.open.iter().map(|open| open.left).sum()
     }
 
-    /// Bytes that it may be asked for now; one segment where nothing is outstanding, however long.
+    /// Returns how many more bytes may be requested. This is at least 1 if nothing is outstanding,
+    /// so a download never stalls on a small window.
     pub(super) fn room(&self) -> u64 {
         let is_full = self.open.len() >= ASKS_MAX;
         match self.open.is_empty() {
@@ -133,18 +134,18 @@ impl Server {
         }
     }
 
-    /// Whether this segment was given up here a moment ago.
+    /// Returns whether `segment` was abandoned too recently to be requested again.
     pub(super) fn is_late(&self, segment: u32, now: Time) -> bool {
         let given_up = self.late.get(&segment);
         given_up.is_some_and(|at| now - *at < AGAIN)
     }
 
-    /// Whether it was ever asked for this segment, as far as is remembered.
+    /// Returns whether `segment` is outstanding or is remembered as abandoned.
     pub(super) fn was_asked(&self, segment: u32) -> bool {
         self.late.contains_key(&segment) || self.is_asked(segment)
     }
 
-    /// Whether it is asked for this segment now.
+    /// Returns whether `segment` is outstanding.
     pub(super) fn is_asked(&self, segment: u32) -> bool {
         self.open
             .iter()
@@ -165,7 +166,8 @@ impl Server {
         });
     }
 
-    /// A segment of `bytes` arrived that was asked for here.
+    /// Records the arrival of a requested segment, and adapts the window and timeout if that
+    /// completes a request.
     pub(super) fn settle(&mut self, now: Time, segment: u32, bytes: u64) {
         self.late.remove(&segment);
         for open in &mut self.open {
@@ -192,7 +194,8 @@ impl Server {
         }
     }
 
-    /// A segment is not awaited any more, though it may come: a second server gave it.
+    /// Abandons a segment without penalty, for example because another server supplied it. It may
+    /// still arrive.
     pub(super) fn spare(&mut self, now: Time, segment: u32, bytes: u64) {
         if self.is_asked(segment) {
             self.remember(now, segment);
@@ -205,7 +208,8 @@ impl Server {
         self.open.retain(|open| !open.segments.is_empty());
     }
 
-    /// What is given up since its time is over: it is asked for less, and given more time.
+    /// Abandons the requests that have timed out and returns their segments. A timeout halves the
+    /// window and doubles the next timeout.
     pub(super) fn expire(&mut self, now: Time) -> Vec<u32> {
         let mut expired = Vec::new();
         self.open.retain(|open| {
@@ -225,10 +229,11 @@ impl Server {
         expired
     }
 
-    /// The link to it fell: what it was asked for may come on the next one.
+    /// Abandons all requests after a disconnection. Their responses may still arrive after a
+    /// reconnect.
     pub(super) fn close(&mut self) {
         for segment in self.open.drain(..).flat_map(|open| open.segments) {
-            self.late.insert(segment, Time::default()); // It may be asked for again at once.
+            self.late.insert(segment, Time::default()); // It may be requested again at once.
         }
         self.late_page = self.page.take().map(|(page, _)| page).or(self.late_page);
         (self.holds, self.window, self.refused_pages) = (Holds::Unknown, WINDOW_START, 0);
@@ -243,13 +248,13 @@ impl Server {
         }
     }
 
-    /// Its time for a page is over.
+    /// Abandons the outstanding page request.
     pub(super) fn give_up_page(&mut self) {
         self.late_page = self.page.take().map(|(page, _)| page);
         self.refused_pages += 1;
     }
 
-    /// Whether a page was asked for here; then it is so no more.
+    /// Returns whether `page` was requested, and clears that request.
     pub(super) fn was_asked_page(&mut self, page: u32) -> bool {
         let is_open = self.page.is_some_and(|(asked, _)| asked == page);
         let is_late = self.late_page == Some(page);
@@ -261,14 +266,15 @@ impl Server {
         is_open || is_late
     }
 
-    /// Everything that is outstanding here.
+    /// Returns all outstanding segments.
     pub(super) fn all_open(&self) -> impl Iterator<Item = u32> + '_ {
         self.open
             .iter()
             .flat_map(|open| open.segments.iter().copied())
     }
 
-    /// Segments that take twice as long as asks took here of late.
+    /// Returns the segments that have been outstanding for half of the timeout, which is about
+    /// twice the recent response time.
     pub(super) fn overdue(&self, now: Time) -> impl Iterator<Item = u32> + '_ {
         let most = Span(self.patience.0 / 2).max(SECOND_AFTER);
         let old = self.open.iter();

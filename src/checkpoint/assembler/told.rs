@@ -1,7 +1,4 @@
-//! What servers say, what they are asked, and what is wrong with what they give.
-//!
-//! Holds: a lie about a segment names that segment.
-//! Elsewhere: who acts on it (`bootstrap`).
+//! The inputs, outputs and errors of the snapshot assembler.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -9,116 +6,117 @@ use serde::{Deserialize, Serialize};
 use super::STRAYS_MAX;
 use crate::checkpoint::manifest::{Leaf, ManifestError};
 
-/// What a server says that it holds of a snapshot.
+/// The segments of a snapshot that a server claims to have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Holding {
-    /// Nothing, or nothing any more.
+    /// No segments. The server may have pruned the snapshot.
     Nothing,
-    /// The segments of this bitmap, least significant bit first, one bit per segment.
+    /// The segments in this bitmap, which has one bit for each segment, least significant bit
+    /// first.
     Some(Bytes),
-    /// All of it.
+    /// The complete snapshot.
     All,
 }
 
-/// What to ask a server for.
+/// A request to send to a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Want {
-    /// A page of the manifest.
+    /// The manifest page with this index.
     Page(u32),
-    /// Segments by their numbers, at most [`super::ASK_SEGMENTS_MAX`].
+    /// The segments with these indexes, at most [`super::ASK_SEGMENTS_MAX`].
     Segments(Vec<u32>),
 }
 
-/// A proved segment, to be stored.
+/// A verified segment that the caller should store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Segment {
-    /// Its number.
+    /// The index of the segment in the manifest.
     pub index: u32,
-    /// Its place in the manifest.
+    /// The segment's manifest entry.
     pub leaf: Leaf,
-    /// Its bytes.
+    /// The contents of the segment.
     pub bytes: Bytes,
 }
 
-/// Why something from a server was refused. Nothing of it is kept.
+/// The reason why a server's response was discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// It is not known, or it is banned: what it still says is not looked at.
+    /// The sender is not a connected server, or has been banned.
     #[error("not a server that is asked")]
     Unknown,
-    /// Nobody asked for it; the sender is faulty if that happens often.
+    /// The response was not requested. The sender is banned only if this happens often.
     #[error("nobody asked it for this")]
     Unasked,
-    /// What it sent is not what the checkpoint binds. The sender is faulty and banned.
+    /// The response is invalid, and the sender has been banned.
     #[error("{0}")]
     Lie(#[from] Lie),
-    /// The pages lead to the root and are no manifest all the same: a quorum signed what no correct
-    /// member makes. Nobody's segments can be taken.
+    /// The pages match the certified root but do not form a valid manifest. A quorum has signed an
+    /// invalid checkpoint, so the download cannot succeed.
     #[error("what the checkpoint names is no manifest: {0}")]
     Void(ManifestError),
 }
 
-/// What a server did that no correct one does. It is asked nothing any more.
+/// Behaviour that shows that a server is faulty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Lie {
-    /// A segment of the right length with other bytes: forged, swapped, or of another snapshot.
+    /// A segment has the right size but the wrong digest.
     #[error("segment {segment} is not the one that the manifest has")]
     Wrong {
-        /// Its number.
+        /// The index of the segment.
         segment: u32,
     },
-    /// A segment that is cut off.
+    /// A segment is too short.
     #[error("segment {segment} has {got} of {want} bytes")]
     Truncated {
-        /// Its number.
+        /// The index of the segment.
         segment: u32,
-        /// Its length.
+        /// The received size in bytes.
         got: u32,
-        /// The length that the manifest has.
+        /// The size in the manifest.
         want: u32,
     },
-    /// A segment that is too long.
+    /// A segment is too long.
     #[error("segment {segment} has {got} bytes, not {want}")]
     Oversized {
-        /// Its number.
+        /// The index of the segment.
         segment: u32,
-        /// Its length.
+        /// The received size in bytes.
         got: u32,
-        /// The length that the manifest has.
+        /// The size in the manifest.
         want: u32,
     },
-    /// There is no such segment or page.
+    /// The segment or page does not exist.
     #[error("there is no segment or page {number}")]
     Bounds {
-        /// Its number.
+        /// The index that the server sent.
         number: u32,
     },
-    /// A page does not lead to the root.
+    /// A page is malformed or does not lead to the root.
     #[error("{0}")]
     Page(ManifestError),
-    /// A bitmap of another length.
+    /// The bitmap of held segments does not fit the snapshot.
     #[error("a bitmap that is not one of this snapshot")]
     Bitmap,
-    /// It sends what nobody asked for, again and again.
+    /// The server has sent too many unsolicited responses.
     #[error("more than {STRAYS_MAX} answers that nobody asked for")]
     Flood,
 }
 
-/// What was received so far.
+/// The progress counters of a download.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Segments of the snapshot, once the manifest is known.
+    /// The number of segments in the snapshot, or 0 until the manifest is complete.
     pub segments: u32,
-    /// Those that are here.
+    /// The number of those segments that are held.
     pub segments_held: u32,
-    /// Bytes of segments that were not held in the beginning.
+    /// The total size of the segments that were missing at the start.
     pub bytes_needed: u64,
-    /// Bytes of segments that arrived, whatever they were.
+    /// The total size of all received segments, whether useful or not.
     pub bytes_received: u64,
-    /// Bytes of segments that were of no use: wrong, not asked for, or here already.
+    /// The total size of the invalid, unsolicited and duplicate segments.
     pub bytes_wasted: u64,
-    /// Segments that came twice, since two servers were asked.
+    /// The number of duplicate segments, which result from asking a second server.
     pub duplicates: u64,
-    /// Asks that were given up.
+    /// The number of times that requests to a server timed out.
     pub expired: u64,
 }
