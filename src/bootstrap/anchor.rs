@@ -1,9 +1,12 @@
-//! Asks seats of the newest proved view for a fresh block.
+//! The anchor stage: obtains a recent certified block from the newest verified view.
 //!
-//! In: anchors. Out: the highest of a quorum, or that the view is not fresh.
-//! Holds: an anchor counts once per seat, over our nonce of this try, with a header that is
-//! certified; nothing else counts, and one that breaks a rule names its sender.
-//! Elsewhere: who signs (`committee::Voter`), what its checkpoint is (`checkpoint_block`).
+//! A certificate alone does not show that a block is recent. The newcomer therefore sends a random
+//! nonce, and each seat signs it together with its latest certified block. The highest block in a
+//! quorum of responses becomes the anchor. If no quorum responds in time, the view may have ended,
+//! and the walk resumes.
+//!
+//! Each seat counts once, and only for the nonce of the current attempt. An invalid response gets
+//! its sender banned.
 
 use std::collections::BTreeMap;
 
@@ -17,27 +20,27 @@ use crate::committee::{Kind, MemberId, Nonce, Seat, ViewId};
 use crate::machine::{Span, Time};
 use crate::mutants::{self, Mutant};
 
-/// How long the first try for a quorum may take; each further one takes twice as long.
+/// The timeout for the first attempt. It doubles with each failed attempt.
 const PATIENCE: Span = Span::from_ms(1_000);
-/// So often it doubles, at most.
+/// The maximum number of times that the timeout doubles.
 const DOUBLINGS_MAX: u32 = 5;
-/// How often seats that have not answered are asked again within a try; more seldom than a seat
-/// answers one newcomer.
+/// The retransmission interval within an attempt. It is longer than the interval at which a seat is
+/// willing to answer one newcomer.
 const AGAIN: Span = Span::from_ms(300);
 
-/// A try for a quorum.
+/// One attempt to collect a quorum of anchors.
 #[derive(Debug)]
 pub(super) struct Seek {
     view: ViewId,
     nonce: Nonce,
-    /// One per seat.
+    /// The verified response of each seat.
     words: BTreeMap<Seat, Fresh>,
     until: Time,
     again: Time,
 }
 
 impl Bootstrap {
-    /// Asks the newest view, under a nonce that nobody knows.
+    /// Starts an attempt in the newest view with a new random nonce.
     pub(super) fn begin_seek(&mut self, now: Time, out: &mut Out) {
         let is_below = self.is_below_pin();
         assert!(!is_below, "no view before the pinned one is asked");
@@ -53,7 +56,7 @@ impl Bootstrap {
         self.seek_round(now, out);
     }
 
-    /// The seats that have not answered are asked again, or the try is over.
+    /// Retransmits the request, or returns to the walk if the attempt has timed out.
     pub(super) fn seek_on(&mut self, now: Time, out: &mut Out) {
         let State::Anchor(seek) = &mut self.state else {
             return;
@@ -79,7 +82,7 @@ impl Bootstrap {
         }
     }
 
-    /// Asks one member, where it has a seat that has not answered.
+    /// Sends the request to `who` if it has a seat and has not responded.
     pub(super) fn seek_from(&mut self, _now: Time, who: MemberId, out: &mut Out) {
         let State::Anchor(seek) = &self.state else {
             return;
@@ -92,13 +95,13 @@ impl Bootstrap {
         }
     }
 
-    /// A seat says where it stands.
+    /// Handles a seat's anchor, and starts the next stage once there is a quorum.
     pub(super) fn on_anchor(&mut self, now: Time, from: MemberId, anchor: Anchor, out: &mut Out) {
         let State::Anchor(seek) = &self.state else {
-            return; // Late.
+            return; // The stage is over.
         };
         if anchor.vote.nonce != seek.nonce {
-            return; // An answer to an earlier try: old, so it counts for nothing.
+            return; // A response to an earlier attempt does not prove freshness.
         }
         let seat = anchor.vote.seat;
         let fresh = match self.examine_anchor(&from, anchor) {
@@ -126,7 +129,8 @@ impl Bootstrap {
         self.begin_find(now, highest, out);
     }
 
-    /// Words of others that make a quorum of the newest view.
+    /// Returns the number of responses that make a quorum, counting our own seat if we still have
+    /// its key.
     fn anchors_needed(&self) -> usize {
         let view = &self.chain.newest().view;
         let seat = view.seat_of(&self.options.me);
@@ -135,7 +139,7 @@ impl Bootstrap {
         (view.sizes().q - usize::from(is_own)).max(1)
     }
 
-    /// Whether an anchor over our nonce holds; else why not.
+    /// Verifies an anchor. The error is a description of the defect.
     fn examine_anchor(&self, from: &MemberId, anchor: Anchor) -> Result<Fresh, &'static str> {
         let Anchor {
             vote,

@@ -1,8 +1,7 @@
-//! Asks for the checkpoint block that the fresh block names.
+//! The checkpoint stage: fetches the checkpoint block to which the anchor's header links.
 //!
-//! In: a fresh block, blocks from anybody. Out: what to gather, or that blocks are enough.
-//! Holds: the block is the one that the certified header names, by its digest.
-//! Elsewhere: gathering (`gather`).
+//! The link contains the block's digest, so the block can come from any peer and needs no
+//! certificate of its own.
 
 use std::collections::BTreeSet;
 
@@ -16,20 +15,21 @@ use crate::blocks::{Body, Header, Link};
 use crate::committee::{Height, MemberId};
 use crate::machine::{Span, Time};
 
-/// Members that are asked at once.
+/// The number of peers that are asked at once.
 const WIDTH: usize = 2;
-/// How often the next are asked.
+/// The delay before further peers are asked.
 const AGAIN: Span = Span::from_ms(400);
-/// How long nobody may have it before a fresh block is asked for again.
+/// How long to search before starting again from the walk.
 const PATIENCE: Span = Span::from_ms(10_000);
-/// Blocks that were looked for of which late answers are known.
+/// The number of earlier requests that are remembered, so that a late response is not mistaken for
+/// a wrong one.
 const SOUGHT_MAX: usize = 8;
 
-/// The block that is looked for.
+/// The search for one checkpoint block.
 #[derive(Debug)]
 pub(super) struct Find {
     anchor: Fresh,
-    /// Who was asked; forgotten once it is everybody.
+    /// The peers that have been asked. Cleared when all have been.
     asked: BTreeSet<MemberId>,
     again: Time,
     until: Time,
@@ -67,7 +67,7 @@ impl Bootstrap {
         out.emit(Event::Replay(Box::new(anchor)));
     }
 
-    /// Asks the next members.
+    /// Asks further randomly chosen peers, or gives up after the timeout.
     pub(super) fn find_on(&mut self, now: Time, out: &mut Out) {
         let State::Checkpoint(find) = &mut self.state else {
             return;
@@ -91,7 +91,7 @@ impl Bootstrap {
             open = self.peers.keys().copied().collect();
         }
         if open.is_empty() {
-            return; // A link that stands calls this again.
+            return; // This is called again when a peer connects.
         }
         find.again = now + AGAIN;
         for _ in 0..WIDTH.min(open.len()) {
@@ -103,7 +103,8 @@ impl Bootstrap {
         }
     }
 
-    /// A block arrives.
+    /// Verifies a checkpoint block, and chooses between replaying blocks and downloading its
+    /// snapshot.
     pub(super) fn on_checkpoint(
         &mut self,
         now: Time,
@@ -112,12 +113,12 @@ impl Bootstrap {
         out: &mut Out,
     ) {
         let State::Checkpoint(find) = &self.state else {
-            return; // A second answer.
+            return; // Another peer has already responded.
         };
         let link = find.link();
         let is_named = header.height == link.height && header.digest() == link.digest;
         if !is_named {
-            // What an earlier question named is no lie when it comes late.
+            // A late response to an earlier request is not a fault.
             let is_earlier = self.sought.contains(&header.digest());
             match find.asked.contains(&from) && !is_earlier {
                 true => self.ban(now, from, Misdeed::Checkpoint(link), out),

@@ -1,7 +1,5 @@
-//! What a newcomer's machine is made of, told, and tells: options, commands, records, events.
-//!
-//! Holds: what was proved is told together with what proves it.
-//! Elsewhere: who acts on it (`node`, `sim`).
+//! The interface between the bootstrap machine and its driver: options, commands, records and
+//! events.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,12 +16,13 @@ use crate::checkpoint::{Leaf, Lie, Manifest, ManifestError, Page};
 use crate::committee::{Certificate, Height, MemberId, Taken, ViewId};
 use crate::crypto::{Digest, PublicKey, Verifier};
 
-/// A later root of trust: a view, and the block that opened it.
+/// A root of trust that is later than genesis: a view and the block that started it. Its text form
+/// is `VIEW:DIGEST`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pin {
-    /// The view.
+    /// The pinned view, which must be 1 or higher.
     pub view: ViewId,
-    /// The digest of the header of the block that opened it.
+    /// The header digest of the reconfiguration block that started the view.
     pub digest: Digest,
 }
 
@@ -33,7 +32,7 @@ impl fmt::Display for Pin {
     }
 }
 
-/// Why a text is no pin; whoever wrote it is at fault.
+/// The error for parsing text that is not a valid [`Pin`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "'{text}' is no pin: VIEW:DIGEST, the number of a view from 1 on and the 64 hex digits of the \
@@ -50,7 +49,7 @@ impl FromStr for Pin {
         let read = || {
             let (view, digest) = text.split_once(':')?;
             let (view, digest) = (view.parse().ok()?, digest.parse().ok()?);
-            // The genesis document settles what opened view 0.
+            // View 0 cannot be pinned, because the genesis document defines it.
             (view > 0).then_some(Self {
                 view: ViewId(view),
                 digest,
@@ -62,51 +61,51 @@ impl FromStr for Pin {
     }
 }
 
-/// What a newcomer's machine is made of.
+/// The configuration of a bootstrap.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// This member.
+    /// The ID of this member.
     pub me: MemberId,
-    /// The genesis document: the root of trust.
+    /// The genesis document, which is the root of trust.
     pub genesis: Genesis,
-    /// A later one: nothing below it counts before it is known what leads there.
+    /// An optional later root of trust. Earlier views are accepted only if they lead to it.
     pub pin: Option<Pin>,
-    /// The signature scheme.
+    /// The signature verifier.
     pub verifier: Verifier,
-    /// Where all chance comes from, the nonces among it; nobody may know it ahead.
+    /// The seed for all random choices, including nonces. It must be unpredictable.
     pub seed: [u8; 32],
-    /// The height up to which the own ledger stands and is certified; 0 without one.
+    /// The height up to which the local ledger is certified, or 0 if there is none.
     pub local: Height,
-    /// Consensus keys whose secrets are here, with the log that they signed into. Where one of them
-    /// has our seat in the newest proved view, we count in its quorum: while our secret is not
-    /// erased fewer than a quorum of that view can be in wrong hands, so what the others name may
-    /// be old, and is true.
+    /// The consensus keys for which this member still has both the secret and the vote log. If one
+    /// of them has our seat in the newest verified view, we count towards the anchor quorum. As
+    /// long as we have not erased that key, attackers cannot hold a quorum of the view's keys, so
+    /// the anchor may be old but cannot be forged.
     pub own: BTreeSet<PublicKey>,
 }
 
-/// What the disk gave back of an earlier try.
+/// The state saved by an earlier, interrupted bootstrap.
 #[derive(Debug, Default)]
 pub struct Held {
-    /// Steps of the view chain, from view 1 on.
+    /// The steps of the view chain, starting with the one into view 1.
     pub steps: Vec<Step>,
-    /// What is being fetched, where that was settled.
+    /// The snapshot that was being downloaded, if one had been chosen.
     pub target: Option<Box<Target>>,
-    /// Pages of its manifest.
+    /// The saved pages of that snapshot's manifest.
     pub pages: Vec<Page>,
-    /// Digests of segments on the disk, of an earlier try or of an own checkpoint.
+    /// The digests of the segments on disk, from an earlier attempt or a local snapshot.
     pub segments: BTreeSet<Digest>,
 }
 
-/// Why what the disk gave back is of no use.
+/// The reason why the saved state cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeldError {
-    /// The genesis document makes no view.
+    /// The founders in the genesis document do not form a valid committee.
     #[error("the genesis document: {0}")]
     Genesis(#[from] crate::committee::ViewError),
-    /// The steps do not hold: the disk was tampered with, or is another chain's.
+    /// The saved steps are invalid. They have been modified or belong to another ledger.
     #[error("steps on the disk: {0}")]
     Steps(#[from] ViewChainError),
-    /// The steps do not lead past the pin: forget them all, and walk anew.
+    /// The saved steps contradict the pin. The caller should discard them and start again.
     #[error("steps on the disk open view {view} by another block than the pinned one")]
     OtherRoot {
         /// The pinned view.
@@ -114,96 +113,96 @@ pub enum HeldError {
     },
 }
 
-/// What is fetched: a fresh block, and the checkpoint that it names.
+/// The goal of a download: an anchor and the checkpoint to which it links.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
-    /// The fresh block.
+    /// The recent certified block.
     pub anchor: Fresh,
-    /// The checkpoint block that it names.
+    /// The header of the checkpoint block.
     pub checkpoint: Header,
-    /// That block's body.
+    /// The body of the checkpoint block.
     pub body: Checkpoint,
 }
 
 impl Target {
-    /// The snapshot.
+    /// Returns the description of the snapshot to download.
     pub fn taken(&self) -> Taken {
         self.body.taken()
     }
 }
 
-/// A certified block that a quorum of the newest view named over our nonce.
+/// An anchor: the highest certified block that a quorum of the newest view reported for our nonce.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fresh {
-    /// The view.
+    /// The view whose seats responded.
     pub view: ViewId,
-    /// Its header.
+    /// The header of the block.
     pub header: Header,
-    /// What certifies it; none for the block that opened the view.
+    /// The block's certificate, or `None` if it is the block that started the view.
     pub certificate: Option<Certificate>,
 }
 
-/// What the driver tells a newcomer's machine.
+/// An input from the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Begin.
+    /// Start or resume the bootstrap.
     Start,
-    /// A link to this member stands.
+    /// The connection to this member went up.
     Connected(MemberId),
-    /// It fell.
+    /// The connection to this member went down.
     Disconnected(MemberId),
-    /// A member speaks of a certified block of this height, unproved: a hint of how far there is to
-    /// go, of which the highest of each member is kept.
+    /// A member claims to have a certified block at this height. The claim is not verified and only
+    /// affects [`Bootstrap::ahead`](super::Bootstrap::ahead).
     Seen(MemberId, Height),
 }
 
-/// What must be durable: what is behind it is not asked for again.
+/// Progress that is saved so that it need not be fetched again after a restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
-    /// A step that holds; it follows those before. Where the disk has another one for its view,
-    /// that one and those behind it are of a chain that does not lead to the pin.
+    /// The next verified step. If a different step is stored for the same view, that step and all
+    /// later ones contradict the pin and must be discarded.
     Step(Bytes),
-    /// What is fetched from now on; it replaces an earlier one.
+    /// The snapshot to download, replacing any earlier target.
     Target(Box<Target>),
-    /// A page of its manifest.
+    /// A verified page of that snapshot's manifest.
     Page(Box<Page>),
 }
 
-/// What a timer guards; the number is that of the stage, so that one of an earlier stage is
-/// harmless.
+/// The periodic timer of a stage. The number increases with each new stage, so that stale timers
+/// are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// A member was asked for steps.
+    /// The timer of the walk stage.
     Walk(u64),
-    /// Seats were asked where they stand.
+    /// The timer of the anchor stage.
     Anchor(u64),
-    /// A checkpoint block was asked for.
+    /// The timer of the checkpoint stage.
     Checkpoint(u64),
-    /// Pages and segments were asked for.
+    /// The timer of the gather stage.
     Gather(u64),
 }
 
-/// Where a newcomer stands.
+/// The current stage of a bootstrap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
-    /// It was not started.
+    /// Not started.
     Idle,
-    /// The view chain is walked.
+    /// Fetching and verifying the view chain.
     Walk,
-    /// Seats of the newest view are asked for a fresh block.
+    /// Asking the newest committee for a recent block.
     Anchor,
-    /// The checkpoint block is asked for.
+    /// Fetching the checkpoint block.
     Checkpoint,
-    /// Segments are gathered.
+    /// Downloading the snapshot.
     Gather,
-    /// There is nothing more to do here.
+    /// Finished. The driver restores the snapshot or replays blocks.
     Done,
-    /// It cannot go on, see [`Event::Forked`] and [`Event::Void`].
+    /// Unable to continue. See [`Event::Forked`] and [`Event::Void`].
     Stuck,
 }
 
 impl Stage {
-    /// Its word.
+    /// Returns the name of the stage in lower case.
     pub fn name(self) -> &'static str {
         match self {
             Stage::Idle => "idle",
@@ -217,24 +216,24 @@ impl Stage {
     }
 }
 
-/// Whom the chain lists, and where it is reached.
+/// A member's identity and address as recorded in the chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contact {
-    /// Its identity key.
+    /// The member's identity key.
     pub identity: PublicKey,
-    /// Its name.
+    /// The member's human-readable name.
     pub name: String,
-    /// Its address.
+    /// The address at which to connect to it.
     pub address: String,
 }
 
 impl Contact {
-    /// Its id.
+    /// Returns the member's ID.
     pub fn member(&self) -> MemberId {
         MemberId::of(&self.identity)
     }
 
-    /// The founders.
+    /// Returns the contacts of the founders.
     pub(super) fn founders(genesis: &Genesis) -> Vec<Self> {
         let founders = genesis.founders.iter();
         let contact = |founder: &crate::blocks::Founder| Self {
@@ -245,7 +244,7 @@ impl Contact {
         founders.map(contact).collect()
     }
 
-    /// Those that a reconfiguration lists.
+    /// Returns the contacts of the members in a reconfiguration block.
     pub(super) fn listed(body: &Reconfiguration) -> Vec<Self> {
         let members = body.members.iter();
         let contact = |listed: &crate::blocks::body::Listed| Self {
@@ -257,88 +256,90 @@ impl Contact {
     }
 }
 
-/// What a newcomer's machine tells its driver.
+/// An output for the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Members that the newest proved view lists: connect to them.
+    /// Connect to these members of the newest verified view.
     Members(Vec<Contact>),
-    /// Another stage begins.
+    /// A new stage has started.
     Stage(Stage),
-    /// A segment of this manifest: store it under its digest. It need not be durable before what
-    /// follows, but before [`Event::Assembled`] is acted on.
+    /// Store this verified segment of the given manifest under its digest. It must be durable
+    /// before the driver acts on [`Event::Assembled`].
     Segment(Digest, Leaf, Bytes),
-    /// A member did what no correct one does; nothing it says is heard any more.
+    /// A member misbehaved, and its messages are ignored from now on.
     Banned(MemberId, Misdeed),
-    /// A member asks for what the disk may have: see [`super::snapshot_source`].
+    /// Another member sent a request, which the driver may answer with [`super::snapshot_source`].
     Serve(MemberId, Ask),
-    /// Too few seats of the newest proved view answered: either it is not the newest, or too many
-    /// of its seats are away. The walk goes on.
+    /// Too few seats of the newest verified view sent an anchor. Either a newer view exists or too
+    /// many seats are unreachable, and the walk resumes.
     NotFresh {
-        /// The view.
+        /// The view that was asked.
         view: ViewId,
-        /// Seats that answered.
+        /// The number of seats that responded.
         have: usize,
-        /// A quorum.
+        /// The number of responses required.
         need: usize,
     },
-    /// Nobody has the snapshot any more: a fresh block is asked for again. What was fetched stays.
+    /// The snapshot is no longer available, so the bootstrap looks for a newer one. Downloaded
+    /// segments are kept.
     Gone(Taken),
-    /// One quorum has signed two steps: more members are faulty than a chain bears, or old keys
-    /// were not erased. Nothing tells which one is true but people: pin a view, and start again.
+    /// One committee certified two different reconfigurations, because more than f seats were
+    /// faulty or old keys were not erased. An operator must pin the correct view and restart.
     Forked {
-        /// The view that both make.
+        /// The view that both blocks start.
         view: ViewId,
-        /// The block that makes it here.
+        /// The digest of the block that we accepted first.
         ours: Digest,
-        /// The other one.
+        /// The digest of the conflicting block.
         theirs: Digest,
-        /// Who sent it.
+        /// The member that sent the conflicting block.
         from: MemberId,
     },
-    /// A quorum has signed a checkpoint that names no manifest. Nothing can be taken from it.
+    /// A quorum certified a checkpoint with an invalid manifest, so its snapshot cannot be
+    /// downloaded.
     Void(Taken, ManifestError),
-    /// Blocks are enough: there is no checkpoint, or it lies at or below the own ledger. Replay
-    /// from the own ledger, or from genesis, at least up to this block.
+    /// No snapshot is needed, because there is none above the local ledger. Fetch and replay blocks
+    /// at least up to this anchor.
     Replay(Box<Fresh>),
-    /// Every segment of the snapshot was told of or held before: make them durable, restore, and
-    /// replay at least up to the fresh block.
+    /// All segments have been delivered or were already held. Make them durable, restore the
+    /// snapshot, and replay blocks at least up to the anchor.
     Assembled(Box<Assembled>),
 }
 
-/// A whole snapshot, and what proves it.
+/// A completely downloaded snapshot and the blocks that authenticate it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assembled {
-    /// The fresh block and the checkpoint.
+    /// The anchor and the checkpoint block.
     pub target: Target,
-    /// Which segments, in order; their bytes are on the disk by digest.
+    /// The ordered list of segments, whose contents are stored on disk by digest.
     pub manifest: Arc<Manifest>,
 }
 
-/// What a member did that no correct one does.
+/// Behaviour that gets a peer banned.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Misdeed {
-    /// A message breaks a bound or does not decode.
+    /// A message exceeds a limit or cannot be decoded.
     #[error("a message that breaks a bound")]
     Malformed,
-    /// A step does not hold.
+    /// A step of the view chain is invalid.
     #[error("a step that does not hold: {0}")]
     Step(#[from] ViewChainError),
-    /// A step opens the pinned view, or one before, by a block that does not lead past the pin.
+    /// A step into the pinned view or an earlier one contradicts the pin.
     #[error("a step that opens view {view} by another block than the pin allows")]
     OtherRoot {
-        /// The view.
+        /// The view that the step starts.
         view: ViewId,
     },
-    /// Its word on where the chain stands does not hold.
+    /// An anchor is invalid.
     #[error("an anchor: {0}")]
     Anchor(&'static str),
-    /// A block that is not the checkpoint that was asked for.
+    /// A block is not the requested checkpoint.
     #[error("a block that is not the checkpoint at height {}", .0.height)]
     Checkpoint(Link),
-    /// A page or segment.
+    /// A page, segment or bitmap is invalid.
     #[error("{0}")]
     Segments(#[from] Lie),
-    /// It answers what nobody asked, again and again.
+    /// The peer has sent too many unsolicited responses.
     #[error("more than {} answers that nobody asked for", super::STRAYS_MAX)]
     Flood,
 }

@@ -1,9 +1,11 @@
-//! Gathers the snapshot that the checkpoint names, from all members at once.
+//! The gather stage: downloads the snapshot from all peers in parallel.
 //!
-//! In: what members hold, pages, segments. Out: asks, segments to store, the whole snapshot.
-//! Holds: a member that is asked again and again keeps the snapshot for us; a newer checkpoint is
-//! taken up only once all but f seats have deleted this one.
-//! Elsewhere: whom to ask for what (`checkpoint::Assembler`).
+//! `checkpoint::Assembler` schedules the requests and verifies the responses. This module exchanges
+//! the messages, renews our lease on the snapshot at each peer, and decides when to give up.
+//!
+//! A newer checkpoint does not interrupt the download, because a slow newcomer would then never
+//! finish. The snapshot is abandoned only if the download stalls, no peer has it, or all but f
+//! seats have pruned it.
 
 use std::collections::BTreeSet;
 
@@ -18,36 +20,36 @@ use crate::committee::{MemberId, View};
 use crate::crypto::Digest;
 use crate::machine::{Span, Time};
 
-/// How often members that do not hold all of it are asked what they hold.
+/// How often to poll the peers that have not reported a complete snapshot.
 const HOLDING: Span = Span::from_ms(1_000);
-/// How often everybody is asked: it keeps the lease.
+/// How often to poll all peers, which renews our leases.
 const RENEW: Span = Span::from_ms(10_000);
-/// How long nobody may have the snapshot before another one is looked for.
+/// How long the snapshot may be unavailable before we look for another one.
 const GONE: Span = Span::from_ms(5_000);
-/// How long nothing of use may come, whatever members say that they have.
+/// How long the download may make no progress before we give up, whatever peers claim to have.
 const STALLED: Span = Span::from_ms(60_000);
-/// How much of the time between two looks counts, at most: looks come many times as often, and what
-/// lies further apart is a pause of this process, in which the others were not silent.
+/// A longer gap between two ticks means that this process was paused. The excess does not count
+/// towards the timeouts, because the peers are not to blame.
 const AWAKE: Span = Span::from_ms(1_000);
 
-/// A snapshot under way.
+/// The state of a snapshot download.
 pub(super) struct Gather {
     pub(super) assembler: Assembler,
     target: Box<Target>,
     holding: Time,
     renew: Time,
-    /// When somebody was known to have it, or may have been.
+    /// The last time at which the snapshot may have been available from some peer.
     hope: Time,
-    /// When something of use came last, or nobody was there to give it.
+    /// The last time at which we received useful data or had no peers.
     pub(super) progress: Time,
-    /// When it was looked after last.
+    /// The time of the last tick.
     looked: Time,
-    /// Seats that said last that they hold nothing of it, and ourselves.
+    /// The seats that last reported having none of the snapshot, and this member.
     bare: BTreeSet<MemberId>,
 }
 
 impl Gather {
-    /// What a pause of this process took counts for nothing.
+    /// Shifts the timeouts by any time for which this process was paused.
     fn wake(&mut self, now: Time) {
         let slept = Span((now - self.looked).0.saturating_sub(AWAKE.0));
         self.hope = (self.hope + slept).min(now);
@@ -55,8 +57,8 @@ impl Gather {
         self.looked = now;
     }
 
-    /// Whether nobody but faulty seats of `view` may hold anything of it, however much they say
-    /// that they do and give: all others have a newer one.
+    /// Returns whether at most f seats of `view` still claim to have the snapshot. They may all be
+    /// faulty, and could prolong the download indefinitely.
     fn is_stale(&self, view: &View) -> bool {
         let seats = view.seats().iter();
         let bare = seats.filter(|seat| self.bare.contains(&seat.member));
@@ -65,7 +67,7 @@ impl Gather {
 }
 
 impl Bootstrap {
-    /// Goes on where an earlier try left off.
+    /// Resumes a download from its saved target and pages.
     pub(super) fn resume(
         &mut self,
         now: Time,
@@ -76,7 +78,7 @@ impl Bootstrap {
         self.open_gather(now, target, pages, out);
     }
 
-    /// The target is settled.
+    /// Saves `target` and starts downloading its snapshot.
     pub(super) fn begin_gather(&mut self, now: Time, target: Box<Target>, out: &mut Out) {
         out.save(Record::Target(target.clone()));
         self.open_gather(now, target, Vec::new(), out);
@@ -88,7 +90,7 @@ impl Bootstrap {
             Ok(assembler) => assembler,
             Err(error) => return self.void(&target, error, out),
         };
-        // A page of an earlier try that is none any more is asked for again.
+        // A saved page that fails verification is simply fetched again.
         for page in pages {
             let _ = assembler.restore_page(&page);
         }
@@ -107,13 +109,13 @@ impl Bootstrap {
         self.gather_on(now, out);
     }
 
-    /// A quorum has signed what cannot be.
+    /// Stops the bootstrap because the certified checkpoint is invalid.
     fn void(&mut self, target: &Target, error: ManifestError, out: &mut Out) {
         self.enter(State::Stuck, out);
         out.emit(Event::Void(target.taken(), error));
     }
 
-    /// A link to a member stands.
+    /// Adds a newly connected peer to the download and asks what it holds.
     pub(super) fn gather_from(&mut self, now: Time, who: MemberId, out: &mut Out) {
         let State::Gather(gather) = &mut self.state else {
             return;
@@ -126,7 +128,7 @@ impl Bootstrap {
         self.ask(who, Ask::Holding(manifest), out);
     }
 
-    /// Gives up what is overdue and asks for what is open.
+    /// Handles timeouts and sends the next requests, or finishes if the snapshot is complete.
     pub(super) fn gather_on(&mut self, now: Time, out: &mut Out) {
         let passed_over = self.passed_over(now);
         let State::Gather(gather) = &mut self.state else {
@@ -185,8 +187,7 @@ impl Bootstrap {
         })));
     }
 
-    /// Nobody has it any more, or faulty seats alone: what was fetched stays, and another one is
-    /// looked for.
+    /// Abandons an unavailable snapshot and returns to the walk, keeping the downloaded segments.
     fn gone(&mut self, now: Time, out: &mut Out) {
         let state = std::mem::replace(&mut self.state, State::Done);
         if let State::Gather(gather) = state {
@@ -197,7 +198,8 @@ impl Bootstrap {
         self.begin_walk(now, out);
     }
 
-    /// The snapshot under way, where it is the one that is spoken of; anything else is late.
+    /// Returns the assembler if we are downloading the snapshot with `manifest`. Responses about
+    /// any other snapshot are late.
     fn gathers(&mut self, manifest: &Digest) -> Option<&mut Assembler> {
         match &mut self.state {
             State::Gather(gather) if gather.target.body.manifest == *manifest => {
@@ -224,7 +226,8 @@ impl Bootstrap {
         self.settle(now, from, said, out);
     }
 
-    /// Others than seats are not counted, so what is remembered is bounded.
+    /// Tracks which seats have none of the snapshot. Other members are ignored, which bounds the
+    /// set.
     fn note_bare(&mut self, from: MemberId, holding: &Holding) {
         let is_seat = self.chain.newest().view.seat_of(&from).is_some();
         if let State::Gather(gather) = &mut self.state {
@@ -255,7 +258,7 @@ impl Bootstrap {
         self.settle(now, from, said, out);
     }
 
-    /// Something of use came from a member, so it answers, whatever the overlay says.
+    /// Records useful data from a peer, which also overrides any suspicion from the overlay.
     fn progressed(&mut self, now: Time, from: &MemberId) {
         self.suspected.remove(from);
         if let State::Gather(gather) = &mut self.state {
@@ -301,7 +304,7 @@ impl Bootstrap {
         self.gather_on(now, out);
     }
 
-    /// What an answer led to.
+    /// Acts on the assembler's verdict on a response.
     fn settle<T>(&mut self, now: Time, from: MemberId, said: Result<T, Refused>, out: &mut Out) {
         match said {
             Ok(_) => self.gather_on(now, out),

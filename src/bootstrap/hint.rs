@@ -1,9 +1,7 @@
-//! What the overlay of a newcomer says of the members from which it gathers.
+//! Uses the overlay's failure detector to choose download peers.
 //!
-//! In: [`Hint`]. Out: who is passed over, and who gets a place.
-//! Holds: a hint narrows whom segments are asked of and never widens it; it changes nothing about
-//! what is believed; wrong hints delay a gathering and never stop it.
-//! Elsewhere: the overlay (`consortium`), whom to ask for what (`checkpoint::Assembler`).
+//! Hints are not trusted. They affect only which connected peers are asked, and never which data is
+//! accepted. Wrong hints can delay a download but cannot stop it.
 
 use std::collections::BTreeSet;
 
@@ -12,24 +10,25 @@ use super::machine::{Bootstrap, State};
 use crate::committee::{MEMBERS_MAX, MemberId};
 use crate::machine::{Outbox, Span, Time};
 
-/// When nothing of use has come for so long, suspects are asked too: one may be the only holder.
+/// After this long without progress, suspected peers are asked too, because one of them may be the
+/// only source.
 const DOUBT: Span = Span::from_ms(2_000);
 
-/// What an overlay says. None of it is proved.
+/// Unverified information from the overlay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Hint {
-    /// This member does not answer.
+    /// This member appears to be unreachable.
     Suspect(MemberId),
-    /// It answers again.
+    /// This member is reachable again.
     Trust(MemberId),
-    /// Some that answer, drawn by the overlay. Where there are more members than
-    /// [places](super::PEERS_MAX), they take those of members that give nothing.
+    /// A random sample of reachable members. If all [peer slots](super::PEERS_MAX) are taken, they
+    /// replace peers that have nothing to offer.
     Sample(Vec<MemberId>),
 }
 
 impl Bootstrap {
-    /// Takes a hint at `now`, as an input is taken.
+    /// Processes a hint at time `now`, like any other input.
     pub fn hint(&mut self, now: Time, hint: Hint, out: &mut Outbox<Self>) {
         match hint {
             Hint::Suspect(who) if self.suspected.len() < MEMBERS_MAX => {
@@ -48,7 +47,8 @@ impl Bootstrap {
         }
     }
 
-    /// Who has a place and gives nothing. Seats keep theirs: they say where the chain stands.
+    /// Returns the peers that have nothing to offer and can be replaced. Committee members are
+    /// kept, because we may need their anchors.
     fn idle(&self) -> Vec<MemberId> {
         let State::Gather(gather) = &self.state else {
             return Vec::new();
@@ -58,8 +58,10 @@ impl Bootstrap {
         self.peers.keys().filter(is_idle).copied().collect()
     }
 
-    /// Who is asked for nothing now. Nobody is where no other gives anything, or where more than a
-    /// third is suspected: then the fault is ours, or liars want to be asked alone.
+    /// Returns the suspected peers that should get no requests now. Suspicions are ignored if the
+    /// download is stalled, no other peer can serve, or more than a third of the peers are
+    /// suspected. In the last case, either our own network is at fault or attackers are trying to
+    /// isolate us.
     pub(super) fn passed_over(&self, now: Time) -> BTreeSet<MemberId> {
         let State::Gather(gather) = &self.state else {
             return BTreeSet::new();

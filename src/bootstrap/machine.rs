@@ -1,9 +1,8 @@
-//! The machine of a newcomer: one place where every input arrives and goes to its stage.
+//! The bootstrap state machine: manages peers and dispatches each input to the current stage.
 //!
-//! In: messages, timers, commands. Out: asks, records, events.
-//! Holds: one stage at a time; a message counts only while as much was asked of its sender.
-//! Elsewhere: the order of the stages (`bootstrap`), each of them (`walk`, `anchor`,
-//! `checkpoint_block`, `gather`).
+//! The stages are implemented in `pinned_view`, `walk`, `anchor`, `checkpoint_block` and `gather`.
+//! Each request gives its peer credit for the expected responses. A peer that keeps responding
+//! without credit is banned, which limits the verification work that it can cause.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -25,32 +24,32 @@ use crate::committee::{Height, MEMBERS_MAX, MemberId, ViewId};
 use crate::crypto::Digest;
 use crate::machine::{Input, Machine, Outbox, Span, Time, To};
 
-/// Members that are asked, at most; further ones wait for a place, [`MEMBERS_MAX`] of them.
+/// The maximum number of active peers. Up to [`MEMBERS_MAX`] more can wait for a slot.
 pub const PEERS_MAX: usize = 256;
-/// Answers of one member that nobody asked for, beyond as many as it gave to what was asked, until
-/// it is banned: a link may carry one twice.
+/// A peer is banned when its unsolicited responses exceed its solicited ones by more than this.
+/// Some are tolerated, because a connection may deliver a response twice.
 pub const STRAYS_MAX: u32 = 64;
-/// How often a stage looks whether something is overdue.
+/// The interval at which a stage checks its timeouts.
 const TICK: Span = Span::from_ms(100);
 
-/// A member that can be reached.
+/// The state of a connected peer.
 #[derive(Debug, Default)]
 pub(super) struct Peer {
-    /// Answers that it may give.
+    /// The number of responses that we still expect from it.
     pub(super) credit: u32,
-    /// Answers that it gave and that were asked for.
+    /// The number of solicited responses that it has sent.
     answers: u32,
     strays: u32,
-    /// The view that was named when it was asked for steps, and when; until it answers.
+    /// The view and time of our outstanding request for steps.
     pub(super) steps: Option<(ViewId, Time)>,
-    /// The highest certified height that it spoke of.
+    /// The highest certified height that it has claimed.
     seen: Height,
 }
 
-/// What is under way.
+/// The current stage and its data.
 pub(super) enum State {
     Idle,
-    /// The walk, before a pin is come to.
+    /// The part of the walk that searches for a chain to the pinned view.
     Guide(Box<Guide>),
     Walk(Walk),
     Anchor(Seek),
@@ -60,47 +59,49 @@ pub(super) enum State {
     Stuck,
 }
 
-/// What one input leads to.
 pub(super) type Out = Outbox<Bootstrap>;
 
-/// A newcomer.
+/// The state machine that brings a new or lagging member up to a recent snapshot.
 pub struct Bootstrap {
     pub(super) options: Options,
-    /// The views that are proved; under a pin that lies above what the disk has, none after view 0
-    /// before it is known that they lead there.
+    /// The verified views. If the saved steps do not reach the pin, this starts again from view 0.
     pub(super) chain: ViewChain,
-    /// The views up to the pinned one, where they had to be looked for.
+    /// The views up to the pin, once a peer has shown them.
     pub(super) trail: Option<ViewChain>,
-    /// What the disk has below the pin, until that is known to lead there.
+    /// Saved views below the pin, set aside until they are known to lead to it.
     pub(super) aside: Option<ViewChain>,
     pub(super) contacts: Vec<Contact>,
     pub(super) peers: BTreeMap<MemberId, Peer>,
-    /// Members whose link fell: what they were asked for may come on the next one.
+    /// Former peers, whose responses may still arrive after they reconnect.
     away: BTreeMap<MemberId, Peer>,
-    /// The checkpoint blocks that were looked for last.
+    /// The digests of the most recently requested checkpoint blocks.
     pub(super) sought: VecDeque<Digest>,
-    /// Members that can be reached while all places are taken.
+    /// Connected members that are waiting for a peer slot.
     pub(super) waiting: BTreeSet<MemberId>,
-    /// Whom the overlay suspects.
+    /// The members that the overlay suspects to be unreachable.
     pub(super) suspected: BTreeSet<MemberId>,
     banned: BTreeSet<MemberId>,
     pub(super) rng: ChaCha12Rng,
     pub(super) state: State,
-    /// The number of the stage.
+    /// Increases with each new stage, to identify stale timers.
     pub(super) round: u64,
-    /// Tries for an anchor without one that succeeded.
+    /// The number of consecutive failed anchor attempts.
     pub(super) tries: u32,
-    /// Digests of segments that are held, while none are gathered.
+    /// The digests of the stored segments. The assembler owns them during a download.
     pub(super) held: BTreeSet<Digest>,
     resumed: Option<(Box<Target>, Vec<Page>)>,
-    /// What was received, once there is nothing to gather any more.
+    /// The counters of the last finished or abandoned download.
     pub(super) tally: Tally,
 }
 
 impl Bootstrap {
-    /// A newcomer with what the disk gave back; it does nothing before [`Command::Start`].
+    /// Creates the machine from its options and saved state. It does nothing until
+    /// [`Command::Start`].
     ///
-    /// Errors: [`HeldError`] where the steps on the disk do not hold.
+    /// # Errors
+    ///
+    /// Fails if the genesis document or the saved steps are invalid, or the steps contradict the
+    /// pin.
     pub fn new(options: Options, held: Held) -> Result<Self, HeldError> {
         let root = ViewChain::of(&options.genesis)?;
         let mut chain = root.clone();
@@ -127,7 +128,7 @@ impl Bootstrap {
             true => (root, Some(chain)),
             false => (chain, None),
         };
-        // Keys of a view before the pinned one may have signed it when they were in wrong hands.
+        // Discard a target from a view before the pin, whose keys may have been compromised.
         let is_led = |target: &Target| options.pin.is_none_or(|pin| target.anchor.view >= pin.view);
         let target = held.target.filter(|target| is_led(target));
         Ok(Self {
@@ -152,7 +153,7 @@ impl Bootstrap {
         })
     }
 
-    /// Where it stands.
+    /// Returns the current stage.
     pub fn stage(&self) -> Stage {
         match &self.state {
             State::Idle => Stage::Idle,
@@ -165,12 +166,12 @@ impl Bootstrap {
         }
     }
 
-    /// The views that are proved.
+    /// Returns the verified views.
     pub fn views(&self) -> &ViewChain {
         &self.chain
     }
 
-    /// What was received of the snapshot.
+    /// Returns the progress counters of the current or last download.
     pub fn tally(&self) -> Tally {
         match &self.state {
             State::Gather(gather) => gather.assembler.tally(),
@@ -180,7 +181,8 @@ impl Bootstrap {
         }
     }
 
-    /// What is gathered now, for whoever offers it to other newcomers.
+    /// Returns the download in progress, so that the driver can serve its segments to other
+    /// newcomers.
     pub fn gathering(&self) -> Option<&crate::checkpoint::Assembler> {
         match &self.state {
             State::Gather(gather) => Some(&gather.assembler),
@@ -190,29 +192,29 @@ impl Bootstrap {
         }
     }
 
-    /// The highest height that anybody spoke of: a hint, proved by nothing.
+    /// Returns the highest height that any peer has claimed. It is not verified.
     pub fn ahead(&self) -> Height {
         let seen = self.peers.values().map(|peer| peer.seen);
         seen.max().unwrap_or_default()
     }
 
-    /// Whether a member is banned.
+    /// Returns whether `who` is banned.
     pub fn is_banned(&self, who: &MemberId) -> bool {
         self.banned.contains(who)
     }
 
-    /// How many things are kept that members make grow: for those who watch bounds.
+    /// Returns the total size of the peer tables, for checking that they stay bounded.
     pub fn kept(&self) -> usize {
         self.peers.len() + self.waiting.len() + self.away.len() + self.banned.len()
     }
 
-    /// Asks `who`, which may then give so many answers.
+    /// Sends a request to the peer `who` and gives it credit for the responses.
     pub(super) fn ask(&mut self, who: MemberId, ask: Ask, out: &mut Out) {
         let answers = match &ask {
             Ask::Segments(_, segments) => u32::try_from(segments.len()).unwrap_or(u32::MAX),
             Ask::Steps(..) | Ask::Anchor(..) | Ask::Checkpoint(_) => 1,
             Ask::Holding(_) | Ask::Page(..) => 1,
-            Ask::Blocks(_) | Ask::Batches(_) => 0, // A replica hears those.
+            Ask::Blocks(_) | Ask::Batches(_) => 0, // The machine does not handle these responses.
         };
         if let Some(peer) = self.peers.get_mut(&who) {
             peer.credit = peer.credit.saturating_add(answers);
@@ -220,7 +222,7 @@ impl Bootstrap {
         }
     }
 
-    /// Another stage begins.
+    /// Switches to a new stage.
     pub(super) fn enter(&mut self, state: State, out: &mut Out) {
         self.round += 1;
         self.state = state;
@@ -228,7 +230,7 @@ impl Bootstrap {
         self.arm(out);
     }
 
-    /// Looks again in a moment.
+    /// Schedules the next tick of the current stage.
     fn arm(&self, out: &mut Out) {
         let timer = match &self.state {
             State::Guide(_) | State::Walk(_) => Timer::Walk(self.round),
@@ -240,7 +242,7 @@ impl Bootstrap {
         out.arm(timer, TICK);
     }
 
-    /// Never asks `who` again, nor hears it.
+    /// Bans `who`, so that it gets no more requests and its messages are ignored.
     pub(super) fn ban(&mut self, now: Time, who: MemberId, misdeed: Misdeed, out: &mut Out) {
         if self.banned.len() < MEMBERS_MAX {
             self.banned.insert(who);
@@ -249,7 +251,7 @@ impl Bootstrap {
         self.lose(now, who, out);
     }
 
-    /// A member that answers what nobody asked.
+    /// Counts an unsolicited response, and bans the sender if there have been too many.
     pub(super) fn stray(&mut self, now: Time, who: MemberId, out: &mut Out) {
         let Some(peer) = self.peers.get_mut(&who) else {
             return;
@@ -260,14 +262,14 @@ impl Bootstrap {
         }
     }
 
-    /// A member cannot be reached, or is not to be: another one takes its place.
+    /// Removes a disconnected or banned member and gives its slot to another.
     fn lose(&mut self, now: Time, who: MemberId, out: &mut Out) {
         self.waiting.remove(&who);
         self.leave(now, who, out);
         self.fill_places(now, out);
     }
 
-    /// Those who wait take places: seats of the newest view first, that of others if need be.
+    /// Admits waiting members as peers. Committee members come first, and may displace others.
     pub(super) fn fill_places(&mut self, now: Time, out: &mut Out) {
         let view = &self.chain.newest().view;
         let seats = view.seats().iter().map(|seat| seat.member);
@@ -282,7 +284,7 @@ impl Bootstrap {
         }
     }
 
-    /// The place of a member is free.
+    /// Frees the slot of `who` and lets the current stage reassign its requests.
     pub(super) fn leave(&mut self, now: Time, who: MemberId, out: &mut Out) {
         if let Some(peer) = self.peers.remove(&who) {
             self.away.insert(who, peer);
@@ -317,7 +319,8 @@ impl Bootstrap {
             self.wait(who);
             return;
         }
-        // What was asked before the link fell is asked again, and may come twice.
+        // Keep its credit, because responses to requests from before the disconnection may still
+        // arrive.
         let peer = self.peers.remove(&who).or_else(|| self.away.remove(&who));
         let mut peer = peer.unwrap_or_default();
         peer.steps = None;
@@ -333,12 +336,12 @@ impl Bootstrap {
             }
             State::Idle | State::Done | State::Stuck => return,
         }
-        // It was not there when all were asked: it may know of a newer view, or of a fork.
+        // This peer missed the walk, and may know of a newer view or a fork.
         self.ask_steps(now, who, self.chain.newest().view.id(), out);
     }
 
-    /// Whether there is a place for `who`: a seat of the newest view takes that of a member without
-    /// one, for only seats say where the chain stands.
+    /// Returns whether `who` can have a slot. A committee member displaces a peer without a seat,
+    /// because only seats can send anchors.
     fn has_place(&mut self, now: Time, who: MemberId, out: &mut Out) -> bool {
         if self.peers.len() < PEERS_MAX || self.peers.contains_key(&who) {
             return true;
@@ -354,7 +357,7 @@ impl Bootstrap {
         gives_way.is_some()
     }
 
-    /// A member waits for a place; once so many do, one more has to come again.
+    /// Queues `who` for a slot. If the queue is full, it is ignored until it reconnects.
     pub(super) fn wait(&mut self, who: MemberId) {
         if self.waiting.len() < MEMBERS_MAX {
             self.waiting.insert(who);
@@ -374,7 +377,7 @@ impl Bootstrap {
         }
     }
 
-    /// Begins: with the walk, or where an earlier try left off.
+    /// Starts the walk, or resumes a saved download.
     fn start(&mut self, now: Time, out: &mut Out) {
         if !matches!(self.state, State::Idle) {
             return;
@@ -412,7 +415,7 @@ impl Bootstrap {
                 let is_light = matches!(answer, Answer::Segment(..) | Answer::Page(..));
                 if !is_light || !self.peers.contains_key(&from) {
                     return;
-                } // It may be the one that was asked for, behind another that came twice.
+                } // A duplicate may have used up the credit, so let the assembler decide.
             }
         }
         match answer {
@@ -438,7 +441,7 @@ impl Bootstrap {
         | Timer::Checkpoint(round)
         | Timer::Gather(round)) = timer;
         if round != self.round {
-            return; // It guarded an earlier stage.
+            return; // The timer belongs to an earlier stage.
         }
         match &self.state {
             State::Guide(_) => self.guide_on(now, out),
@@ -449,7 +452,7 @@ impl Bootstrap {
             State::Idle | State::Done | State::Stuck => {}
         }
         if round == self.round {
-            self.arm(out); // A new stage has armed its own.
+            self.arm(out); // A new stage would have started its own timer.
         }
     }
 }

@@ -1,8 +1,7 @@
-//! What a newcomer asks, and what members answer.
+//! The requests and responses of the bootstrap protocol.
 //!
-//! Source: `docs/reference/formats.md`, messages of a bootstrap. In and out: the types of this
-//! file. Holds: every list and every string of bytes has a named bound, and an answer fits a frame.
-//! Elsewhere: what is believed of an answer (the machine), who answers (`snapshot_source`).
+//! Every variable-length field has a limit, so that a response fits in one network frame. The
+//! encoding is in `docs/reference/formats.md`.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -14,90 +13,91 @@ use crate::checkpoint::{Holding, MANIFEST_LEAVES_MAX, PAGE_LEAVES, Page};
 use crate::committee::{AnchorVote, Certificate, Height, Nonce, ViewId};
 use crate::crypto::Digest;
 
-/// Steps of the view chain in one answer, at most.
+/// The maximum number of view-chain steps in one response.
 pub const ANSWER_STEPS_MAX: usize = 64;
-/// Bytes of the steps in one answer after which no further one is added.
+/// No more steps are added to a response once it has reached this size.
 pub const ANSWER_STEPS_BYTES: usize = 2 << 20;
-/// Batches in one ask, at most.
+/// The maximum number of batches in one request.
 pub const ASK_BATCHES_MAX: usize = 256;
-/// Nodes of a page's path, at most: one per level above the pages.
+/// The maximum length of a page's Merkle path.
 pub const PATH_NODES_MAX: usize = (MANIFEST_LEAVES_MAX / PAGE_LEAVES).ilog2() as usize;
 
-/// A message of a bootstrap.
+/// A message of the bootstrap protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// From a newcomer.
+    /// A request from a newcomer.
     Ask(Ask),
-    /// To a newcomer.
+    /// A response to a newcomer.
     Answer(Answer),
 }
 
-/// What a newcomer asks for.
+/// A request from a newcomer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ask {
-    /// The steps of the view chain that follow this view; the digest is of the block that opened
-    /// it. Whoever has another block there sends its own steps up to that view instead.
+    /// Requests the steps after this view, which the block with this digest started. A peer with a
+    /// different block sends its own steps up to that view instead, so that the fork can be
+    /// located.
     Steps(ViewId, Digest),
-    /// Where the chain stands, said by a seat of this view over this nonce. Whoever stands in a
-    /// later view sends what led there.
+    /// Requests an anchor for this nonce from a seat of this view. A peer in a later view sends the
+    /// steps that lead there instead.
     Anchor(ViewId, Nonce),
-    /// The checkpoint block at this height, with this digest.
+    /// Requests the checkpoint block with this height and digest.
     Checkpoint(Link),
-    /// What is held of the snapshot with this manifest. It stays a while for whoever asks.
+    /// Asks which segments of this manifest the peer has. It also takes or renews a lease on the
+    /// snapshot.
     Holding(Digest),
-    /// A page of a manifest.
+    /// Requests a page of this manifest.
     Page(Digest, u32),
-    /// Segments of the snapshot with this manifest.
+    /// Requests segments of this manifest, by ascending index.
     Segments(Digest, Vec<u32>),
-    /// Certified blocks from this height on, which lie above a snapshot. The answer is the one that
-    /// members give each other.
+    /// Requests certified blocks from this height on. The response is an ordinary catch-up message.
     Blocks(Height),
-    /// Batches that such blocks name; likewise.
+    /// Requests the batches with these digests. The response is an ordinary catch-up message.
     Batches(Vec<Digest>),
 }
 
-/// What a member answers.
+/// A response to a newcomer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// Encoded steps in order; none where nothing follows on what was asked.
+    /// Encoded steps in order. The list is empty if the peer knows of no later view.
     Steps(Vec<Bytes>),
-    /// Where a seat stands.
+    /// A seat's latest certified block.
     Anchor(Box<Anchor>),
-    /// A checkpoint block.
+    /// The header and body of a checkpoint block.
     Checkpoint(Box<(Header, Checkpoint)>),
-    /// What is held of a snapshot.
+    /// The segments of this manifest that the peer has.
     Holding(Digest, Holding),
-    /// A page of a manifest.
+    /// A page of this manifest.
     Page(Digest, Box<Page>),
-    /// A segment, by its number.
+    /// A segment of this manifest, with its index.
     Segment(Digest, u32, Bytes),
-    /// What was asked for and is not there.
+    /// The requested parts of this manifest that the peer does not supply.
     Lacks(Digest, Lacking),
 }
 
-/// What a member does not have.
+/// The parts of a request that a peer does not supply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Lacking {
-    /// This page.
+    /// The page with this index.
     Page(u32),
-    /// These segments.
+    /// The segments with these indexes.
     Segments(Vec<u32>),
 }
 
-/// A seat's word on where the chain stands, with what proves that the block is one.
+/// A seat's signed report of its latest block, with the proof that the block is certified.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Anchor {
-    /// Its word.
+    /// The signed report, which includes the nonce.
     pub vote: AnchorVote,
-    /// The header that it names.
+    /// The header of the reported block.
     pub header: Header,
-    /// The block certificate of that header; none for the block that opened the view, which the
-    /// view chain certifies.
+    /// The block's certificate, or `None` for the block that started the view, which the view chain
+    /// already proves.
     pub certificate: Option<Certificate>,
 }
 
 impl Message {
-    /// Whether it keeps the bounds that need no state.
+    /// Returns whether the message is within its size limits.
     pub fn is_bounded(&self) -> bool {
         match self {
             Message::Ask(ask) => ask.is_bounded(),
@@ -107,7 +107,7 @@ impl Message {
 }
 
 impl Ask {
-    /// How many things it asks for: each may be answered by itself.
+    /// Returns the number of requested items, by which the quota charges for the request.
     pub fn things(&self) -> usize {
         match self {
             Ask::Segments(_, segments) => segments.len(),
@@ -151,7 +151,7 @@ impl Answer {
         }
     }
 
-    /// The steps in an answer to [`Ask::Steps`]; nothing where one of them is none.
+    /// Decodes the steps in a response, or returns `None` if any is malformed.
     pub(super) fn decode_steps(steps: &[Bytes]) -> Option<Vec<Step>> {
         let steps = steps.iter().map(|bytes| Step::from_bytes(bytes).ok());
         steps.collect()

@@ -1,43 +1,50 @@
-//! Bootstrap: from a genesis document to a whole snapshot, believing nobody.
+//! State transfer for a new or lagging member that trusts only the genesis document.
 //!
-//! In: links, answers of members, timers. Out: asks, proved steps and segments, and whether to
-//! restore or to replay. Holds: nothing is taken that certificates do not chain to the root of
-//! trust; no answer is taken because many members give it; what is held is not asked for again; a
-//! member that lies is banned and named; all that a member can make grow is bounded.
-//! Elsewhere: putting segments together (`checkpoint`), the disk, restoring and replay (`node`,
-//! `sim`, `consortium`).
+//! The *newcomer* must find the current committee, obtain a recent certified block and download the
+//! snapshot to which that block refers. Any peer may be Byzantine, and attackers may control the
+//! members of old committees.
 //!
-//! # How a driver runs it
+//! # Protocol
 //!
-//! [`Bootstrap::new`] takes [`Options`] and what the disk gave back ([`Held`]); then
-//! [`Command::Start`]. Links are told by [`Command::Connected`] and [`Command::Disconnected`]. A
-//! [`Message`] that came over a link is given as it was decoded: the machine checks bounds and
-//! signatures itself, since a member that bootstraps does nothing else. [`Record`]s are saved in
-//! order, and are a barrier as everywhere; [`Event::Segment`]s are stored under their digests
-//! without one, and are made durable before [`Event::Assembled`] is acted on.
+//! 1. *Root of trust.* This is the genesis document, or a later view that the operator has pinned
+//!    ([`Pin`]). With a pin, no earlier view is trusted or saved until it is known to lead to the
+//!    pinned one.
+//! 2. *Walk.* The newcomer fetches and verifies the reconfiguration blocks (*steps*) up to the
+//!    newest view, and then asks all peers for newer or different ones. Two valid steps from the
+//!    same view are a fork that only an operator can resolve ([`Event::Forked`]). Old keys that
+//!    were not erased therefore cannot mislead a newcomer that hears from at least one correct
+//!    member.
+//! 3. *Anchor.* The seats of that view sign their latest certified block together with a random
+//!    nonce. A quorum of responses shows that the view is current, because the keys of an ended
+//!    view are erased. The highest of these blocks is the *anchor*. Without a quorum, the walk
+//!    resumes.
+//! 4. *Checkpoint.* The anchor's header links to the latest checkpoint block by digest, so any peer
+//!    can supply it. If there is none, or the local ledger already reaches its snapshot, replaying
+//!    blocks is enough ([`Event::Replay`]).
+//! 5. *Gather.* The snapshot is downloaded from all peers in parallel and verified segment by
+//!    segment ([`Event::Assembled`]). If the peers prune it in the meantime, the newcomer returns
+//!    to step 2 and reuses the segments that it has.
 //!
-//! # The steps
+//! # Invariants
 //!
-//! 1. *Root*: the genesis document, or a later [`Pin`]. Until a member has shown the way to the
-//!    pinned view nothing below it counts: no step is saved, none on the disk is used, and no
-//!    target. Then the walk begins along the views that lead there, and no others.
-//! 2. *Walk*: one member after another is asked for the steps after the newest proved view; at the
-//!    end all are, and one that has another step there sends it: two that both hold are a fork, and
-//!    the end ([`Event::Forked`]), as nothing but people can tell which is true. So keys of an old
-//!    view that were not erased lead a newcomer nowhere, as long as one correct member is heard.
-//! 3. *Anchor*: seats of the newest proved view sign their height, over our nonce. A quorum is
-//!    fresh, since it can sign no more once the view ended; fewer are not, and the walk goes on.
-//!    The highest is the least that is acceptable.
-//! 4. *Checkpoint*: the anchor's header names the checkpoint block by height and digest, so anybody
-//!    may send it. Without one, or with a ledger of our own that reaches its snapshot, blocks are
-//!    enough ([`Event::Replay`]).
-//! 5. *Gather*: pages and segments from everybody at once. A newer checkpoint changes nothing; if
-//!    nobody has this one any more, step 3 follows again. The overlay may give [`Hint`]s.
-//! 6. [`Event::Assembled`].
+//! - Data is accepted only if certificates connect it to the root of trust, and never because many
+//!   peers agree on it.
+//! - Saved steps, pages and segments are reused after a restart.
+//! - A peer that sends invalid data is banned and reported.
+//! - All state that peers can cause to grow is bounded.
 //!
-//! This machine does not fetch blocks above the snapshot: its driver does so meanwhile
-//! (`consortium::PrefetchedBlocks`). Of each member the highest height that it spoke of is kept, as
-//! a hint of how far there is to go ([`Bootstrap::ahead`]).
+//! # Driving the machine
+//!
+//! Create it with [`Bootstrap::new`] from [`Options`] and the saved state ([`Held`]), and send
+//! [`Command::Start`]. Report connections with [`Command::Connected`] and
+//! [`Command::Disconnected`], and optionally pass [`Hint`]s from the overlay. Pass each decoded
+//! [`Message`] without verifying it. Unlike the other machines, this one verifies signatures
+//! itself, because a newcomer has no other work.
+//!
+//! Save [`Record`]s in order, as barriers. Store each [`Event::Segment`] under its digest, and make
+//! all segments durable before acting on [`Event::Assembled`]. The driver also fetches the blocks
+//! above the snapshot (`consortium::PrefetchedBlocks`), for which [`Bootstrap::ahead`] gives an
+//! estimate of the chain's height.
 
 mod anchor;
 mod checkpoint_block;

@@ -1,10 +1,13 @@
-//! Reaches a pinned view: one member at a time shows the way there from genesis.
+//! Finds the chain of views from genesis to a pinned view.
 //!
-//! In: steps. Out: asks, the trail. Holds: keys of old views may be in wrong hands, so steps below
-//! the pin count for nothing until the pinned one fits: none is saved, and nobody is asked for a
-//! fresh block; a member whose way does not lead there is asked again once all others were; each
-//! member has a bounded time, which doubles with every round, so that a slow one gets there as
-//! well. Elsewhere: the walk along the trail, whose steps are saved (`walk`).
+//! An operator pins a view if the keys of earlier views may be compromised. A valid-looking step
+//! below the pin then proves nothing until the chain reaches the pinned block, whose digest
+//! authenticates all earlier steps.
+//!
+//! One peer at a time, the *guide*, supplies a complete chain from genesis. If it stalls, the next
+//! peer starts over. The time limits double after all peers have been tried, so a slow correct peer
+//! eventually succeeds. Nothing is saved in this stage. `walk` then fetches and saves the same
+//! steps, and rejects any that deviate from this *trail*.
 
 use std::collections::BTreeSet;
 
@@ -18,39 +21,39 @@ use crate::blocks::{Step, ViewChain};
 use crate::committee::{MEMBERS_MAX, MemberId};
 use crate::machine::{Span, Time};
 
-/// How long a guide may take for a stretch in the first round, and how long a new round is put off.
+/// A guide's time limit for one response in the first round. It is also the pause between rounds.
 const PULL: Span = Span::from_ms(1_000);
-/// How long a guide may take for the whole way in the first round.
+/// A guide's time limit for the whole chain in the first round.
 const LEASE: Span = Span::from_ms(10_000);
-/// So often it doubles, at most.
+/// The maximum number of times that the limits double.
 const DOUBLINGS_MAX: u32 = 10;
 
-/// A way that is shown.
+/// The state of the search for the pinned view.
 pub(super) struct Guide {
     pin: Pin,
-    /// The views that the guide has shown.
+    /// The views that the current guide has supplied.
     shown: ViewChain,
-    /// Who shows the way.
+    /// The current guide.
     who: Option<MemberId>,
-    /// Who did not lead to the pin in this round; a link that falls changes nothing about it.
+    /// The peers that have failed in this round. Reconnecting does not give a peer another turn.
     tried: BTreeSet<MemberId>,
     rounds: u32,
-    /// When the next stretch is overdue, or nobody is asked before.
+    /// The deadline for the guide's next response, or the end of the pause between rounds.
     until: Time,
-    /// When the whole way is overdue.
+    /// The deadline for the whole chain.
     lease: Time,
 }
 
 impl Guide {
-    /// `first` as it has grown: a link may need longer than anybody thought of.
+    /// Scales the first round's time limit `first` to the current round.
     fn patience(&self, first: Span) -> Span {
         Span(first.0 << self.rounds.min(DOUBLINGS_MAX))
     }
 
-    /// The guide does not lead to the pin.
+    /// Ends the current guide's turn.
     fn give_up(&mut self) {
         if self.tried.len() >= MEMBERS_MAX {
-            self.tried.clear(); // As if a round was over.
+            self.tried.clear(); // Keep the set bounded, as if a new round had started.
         }
         self.tried.extend(self.who.take());
         self.until = Time(0);
@@ -64,7 +67,7 @@ impl Guide {
 }
 
 impl Bootstrap {
-    /// Whether the pinned view is not proved yet.
+    /// Returns whether there is a pin that the verified views have not reached.
     pub(super) fn is_below_pin(&self) -> bool {
         let newest = self.chain.newest().view.id();
         self.options.pin.is_some_and(|pin| newest < pin.view)
@@ -84,7 +87,7 @@ impl Bootstrap {
         self.guide_on(now, out);
     }
 
-    /// Takes the next guide once there is none, or the one that there is took too long.
+    /// Chooses a new guide if there is none or the current one has timed out.
     pub(super) fn guide_on(&mut self, now: Time, out: &mut Out) {
         let State::Guide(guide) = &mut self.state else {
             return;
@@ -96,7 +99,7 @@ impl Bootstrap {
         let untried = self.peers.keys().filter(|who| !guide.tried.contains(who));
         let untried: Vec<MemberId> = untried.copied().collect();
         if self.peers.is_empty() {
-            return; // A link that stands calls this again.
+            return; // This is called again when a peer connects.
         }
         if untried.is_empty() {
             guide.tried.clear();
@@ -110,7 +113,7 @@ impl Bootstrap {
         self.ask_guide(now, out);
     }
 
-    /// Asks for the next stretch.
+    /// Asks the guide for the next steps.
     fn ask_guide(&mut self, now: Time, out: &mut Out) {
         let State::Guide(guide) = &mut self.state else {
             return;
@@ -123,13 +126,13 @@ impl Bootstrap {
         }
     }
 
-    /// Steps arrive while the way to the pin is looked for.
+    /// Handles steps that arrive during the search.
     pub(super) fn on_way(&mut self, now: Time, from: MemberId, steps: &[Bytes], out: &mut Out) {
         let State::Guide(guide) = &mut self.state else {
             return;
         };
         if guide.who != Some(from) {
-            return; // Late.
+            return; // The sender is no longer the guide.
         }
         let Some(steps) = Answer::decode_steps(steps) else {
             self.ban(now, from, Misdeed::Malformed, out);
@@ -144,7 +147,7 @@ impl Bootstrap {
         let is_open = |step: &Step| (newest..pin.view).contains(&step.header.view);
         let open: Vec<Step> = steps.into_iter().filter(is_open).collect();
         let Some(last) = open.last().filter(|_| open[0].header.view == newest) else {
-            return; // An answer to what was asked before.
+            return; // This is a response to an earlier request.
         };
         if last.header.view.next() == pin.view && last.header.digest() != pin.digest {
             let view = pin.view;
@@ -159,14 +162,14 @@ impl Bootstrap {
             self.arrive(now, out);
             return;
         }
-        // Nobody is given up for whom it lists: they may be there for a fork alone.
+        // Keep the existing contacts too, because the listed members may belong to a forged chain.
         let mut contacts = Contact::listed(&last.body);
         contacts.extend(self.contacts.iter().cloned());
         out.emit(Event::Members(contacts));
         self.ask_guide(now, out);
     }
 
-    /// The pinned step fits, and with it all that it names: steps on the disk are of use, or not.
+    /// Starts the walk after reaching the pin, and reuses the saved steps if they lie on the trail.
     fn arrive(&mut self, now: Time, out: &mut Out) {
         let State::Guide(guide) = &self.state else {
             return;

@@ -1,39 +1,41 @@
-//! How much one newcomer gets, and for how long something is kept for it.
+//! The server-side limits for bootstrap: bandwidth quotas and snapshot leases.
 //!
-//! In: who asks, bytes that were sent, the time. Out: whether to answer, and below which height
-//! nothing may go. Holds: a token bucket for each sender keeps what it pulls within its share,
-//! however short its asks are; a lease ends by itself, and no member holds one for ever; both
-//! tables are bounded. Elsewhere: who is a member (the driver), pruning (the driver).
+//! [`Quota`] gives each newcomer a token bucket, so that serving snapshots cannot exhaust a
+//! member's disk or network. [`Leases`] prevents a snapshot and the blocks above it from being
+//! pruned during a download. Leases expire, and their total duration for one snapshot is limited,
+//! so faulty members cannot prevent pruning indefinitely.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::committee::{Height, MemberId};
 use crate::machine::{Span, Time};
 
-/// Newcomers whose share is counted, at most; a further one waits until another is forgotten.
+/// The maximum number of newcomers with a token bucket. Others must wait until one is released.
 pub const QUOTA_PEERS_MAX: usize = 256;
-/// Leases, at most; a further newcomer gets none, and may find nothing any more.
+/// The maximum number of leases. Further newcomers are served without one, so their snapshot may be
+/// pruned.
 pub const LEASES_MAX: usize = 64;
-/// How long a lease lasts behind the last ask, at least; see [`lasting`].
+/// The minimum duration of a lease after the last request. Large snapshots get additional time for
+/// restoring.
 pub const LEASE: Span = Span::from_ms(60_000);
-/// Bytes of a snapshot that the slowest newcomer makes into tables in a second.
+/// The assumed minimum speed at which a newcomer restores a snapshot, in bytes per second.
 const RESTORED_PER_SECOND: u64 = 16 << 20;
-/// How long one newcomer may hold one snapshot in all.
+/// The maximum total time for which one snapshot can be leased.
 pub const LEASE_TOTAL_MAX: Span = Span::from_ms(6 * 3_600_000);
 
-/// What each thing that is asked for costs where the answer is shorter: whoever asks for much that
-/// is not here makes work all the same.
+/// The minimum charge for each requested item, because even a request for missing data causes work.
 pub const ASK_BYTES: usize = 4 << 10;
 
-/// The size of shares.
+/// The bandwidth limits for serving newcomers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaOptions {
-    /// Bytes per second for one newcomer, at most and about.
+    /// The approximate limit for one newcomer, in bytes per second.
     pub bytes_per_second: u64,
-    /// Bytes per second for all of them together, about; those who ask now have equal parts of it.
+    /// The approximate limit for all newcomers together, in bytes per second. The active ones share
+    /// it equally.
     pub total_bytes_per_second: u64,
-    /// Bytes that one may get at once after a pause, where that is not more than a quarter of what
-    /// all get in a second.
+    /// The capacity of each token bucket in bytes. It is capped at a quarter of
+    /// `total_bytes_per_second`.
     pub burst_bytes: u64,
 }
 
@@ -47,23 +49,23 @@ impl Default for QuotaOptions {
     }
 }
 
-/// What one newcomer may still get; below zero after an answer that was larger.
+/// A newcomer's token bucket. A large response can make the balance negative.
 #[derive(Clone, Copy, Debug)]
 struct Share {
     bytes: i64,
     at: Time,
 }
 
-/// What newcomers may get.
+/// The token buckets of all active newcomers.
 #[derive(Debug)]
 pub struct Quota {
     options: QuotaOptions,
-    /// Of those who asked not long ago.
+    /// The buckets that are not full.
     shares: BTreeMap<MemberId, Share>,
 }
 
 impl Quota {
-    /// Nobody has asked yet.
+    /// Creates a quota with no active newcomers.
     pub fn new(options: QuotaOptions) -> Self {
         Self {
             options,
@@ -71,8 +73,8 @@ impl Quota {
         }
     }
 
-    /// Whether to answer `who` now; else how long it has to wait: an ask may be kept that long, or
-    /// be dropped, as it is made again.
+    /// Checks whether `who` may be served now. The error is the time to wait. The caller may delay
+    /// the request or drop it, because the newcomer retries.
     pub fn admit(&mut self, now: Time, who: MemberId) -> Result<(), Span> {
         self.refill(now);
         if !self.shares.contains_key(&who) && self.shares.len() >= QUOTA_PEERS_MAX {
@@ -91,7 +93,7 @@ impl Quota {
         Err(Span(u64::try_from(wait).unwrap_or(u64::MAX).max(1)))
     }
 
-    /// So many bytes were sent to `who`, who asked for so many things.
+    /// Charges `who` for a response of `bytes` bytes to a request for `things` items.
     pub fn spend(&mut self, who: &MemberId, things: usize, bytes: usize) {
         if let Some(share) = self.shares.get_mut(who) {
             let price = bytes.max(things.max(1).saturating_mul(ASK_BYTES));
@@ -100,12 +102,13 @@ impl Quota {
         }
     }
 
-    /// Newcomers whose share is counted.
+    /// Returns the number of newcomers that have a token bucket.
     pub fn count(&self) -> usize {
         self.shares.len()
     }
 
-    /// Bytes per second by which each share grows: nobody's haste makes another wait.
+    /// Returns the refill rate of each bucket in bytes per second. It is an equal share, so a
+    /// greedy newcomer cannot starve the others.
     fn rate(&self) -> u64 {
         let part = self.options.total_bytes_per_second / self.shares.len().max(1) as u64;
         part.min(self.options.bytes_per_second).max(1)
@@ -116,7 +119,7 @@ impl Quota {
         i64::try_from(self.options.burst_bytes.min(most).max(1)).unwrap_or(i64::MAX)
     }
 
-    /// Shares grow; one that is whole again is forgotten.
+    /// Refills the buckets and releases those that are full.
     fn refill(&mut self, now: Time) {
         let (rate, full) = (self.rate(), self.full());
         self.shares.retain(|_, share| {
@@ -131,20 +134,21 @@ impl Quota {
     }
 }
 
-/// How long a lease on a snapshot of so many bytes lasts behind the last ask: whoever has all of it
-/// asks for nothing while it makes its tables, and then needs the blocks above it.
+/// Returns the duration of a lease on a snapshot of size `bytes`. It includes the time to restore
+/// the snapshot, during which the newcomer sends no requests but still needs the later blocks to be
+/// retained.
 fn lasting(bytes: u64) -> Span {
     let restored = Span::from_ms(bytes.saturating_mul(1_000) / RESTORED_PER_SECOND);
     Span(LEASE.0.saturating_add(restored.0)).min(LEASE_TOTAL_MAX)
 }
 
-/// A snapshot that is kept for one newcomer.
+/// One newcomer's lease on a snapshot.
 #[derive(Clone, Copy, Debug)]
 struct Lease {
     height: Height,
     since: Time,
     last: Time,
-    /// Behind the last ask.
+    /// The duration of the lease after the last request.
     lasts: Span,
 }
 
@@ -154,27 +158,30 @@ impl Lease {
     }
 }
 
-/// Which snapshots are kept for newcomers.
+/// The snapshots that must be retained for newcomers.
 #[derive(Debug, Default)]
 pub struct Leases {
     held: BTreeMap<MemberId, Lease>,
-    /// When each height was held first: members that take turns hold it no longer than one does.
+    /// When each snapshot height was first leased. The total limit runs from then, so members
+    /// cannot extend it by taking turns.
     first: BTreeMap<Height, Time>,
-    /// The highest that went from there: none up to it is let in again, or its time would begin
-    /// anew.
+    /// The highest height evicted from `first`. Evicted heights cannot be leased again, because
+    /// that would restart their limit.
     spent: Height,
 }
 
 impl Leases {
-    /// None.
+    /// Creates an empty set of leases.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// `who` asks for the snapshot of `height`, which is here and has so many bytes; whether it is
-    /// kept for it. A newcomer that asks for a higher one gives the lower one up.
+    /// Takes or renews a lease for `who` on the local snapshot with the given height and size, and
+    /// returns whether the lease is in force. A lease on a higher snapshot replaces the previous
+    /// one.
     pub fn hold(&mut self, now: Time, who: MemberId, (height, bytes): (Height, u64)) -> bool {
-        // One that was held too long stays in the table as long as it is asked for.
+        // A lease that has exceeded the total limit stays in the table for as long as it is
+        // renewed.
         self.held.retain(|_, lease| now - lease.last < lease.lasts);
         let is_open = match self.held.get(&who) {
             Some(lease) => lease.height <= height,
@@ -196,8 +203,8 @@ impl Leases {
         lease.is_alive(now)
     }
 
-    /// When `height` was held first, which may be now; nothing where it had its time. What nobody
-    /// holds any more makes room.
+    /// Returns when `height` was first leased, recording `now` if it is new. Returns `None` if it
+    /// was evicted or there is no room.
     fn since(&mut self, now: Time, height: Height) -> Option<Time> {
         if let Some(since) = self.first.get(&height) {
             return Some(*since);
@@ -216,13 +223,14 @@ impl Leases {
         Some(now)
     }
 
-    /// The lowest snapshot that is kept for somebody: it, and every block above it, must stay.
+    /// Returns the height of the lowest leased snapshot. It and all later blocks must not be
+    /// pruned.
     pub fn floor(&self, now: Time) -> Option<Height> {
         let alive = self.held.values().filter(|lease| lease.is_alive(now));
         alive.map(|lease| lease.height).min()
     }
 
-    /// How many there are.
+    /// Returns the number of leases in the table, which may include expired ones.
     pub fn count(&self) -> usize {
         self.held.len()
     }

@@ -1,15 +1,11 @@
-//! Answers newcomers from what a member keeps.
+//! The server side of bootstrap: builds responses from a member's stored data.
 //!
-//! Source: `docs/reference/formats.md`, messages of a bootstrap.
-//! In: an ask, what a member keeps. Out: answers. Holds: an answer keeps its bounds whatever is
-//! asked; what is not there is said to be lacking, or not answered at all.
-//! Elsewhere: where the bytes lie (`node`, `sim`), how much one newcomer gets (`quota`), the votes
-//! for an anchor (`consortium`).
+//! For each [`Ask`], the driver checks its [`Quota`](super::Quota) and sends the result of
+//! [`answer`]. For an [`Ask::Holding`] about a snapshot that it has, it also records a
+//! [lease](super::Leases). An anchor must be signed by the replica, and [`anchor`] then turns it
+//! into a response.
 //!
-//! A driver that is handed an [`Ask`] asks its [`Quota`](super::Quota) first, keeps a
-//! [lease](super::Leases) for a newcomer that asks by [`Ask::Holding`] for a snapshot that it
-//! has, and sends what [`answer`] gives. A vote of the member's own replica becomes an answer
-//! by [`anchor`].
+//! Responses stay within their size limits for any request.
 
 use bytes::Bytes;
 
@@ -21,44 +17,44 @@ use crate::checkpoint::{Holding, Page};
 use crate::committee::{AnchorVote, Certificate, Height, ViewId};
 use crate::crypto::Digest;
 
-/// Bytes of the segments in one answer after which no further one is added.
+/// No more segments are read for a request once the response has reached this size.
 pub const ANSWER_SEGMENTS_BYTES: usize = 2 << 20;
-/// Own steps that are sent to whoever stands on another fork, at most.
+/// The maximum number of our own steps that are sent to a newcomer that is on another fork.
 const EARLIER_STEPS: u64 = 32;
 
-/// What a member keeps for newcomers.
+/// Read access to the data that a member serves to newcomers.
 pub trait SnapshotSource {
-    /// The newest view whose step is kept; 0 before the first.
+    /// Returns the newest view whose step is stored, or view 0 if there is none.
     fn newest(&self) -> ViewId;
 
-    /// The digest of the block that opened `view`: genesis for view 0.
+    /// Returns the header digest of the block that started `view`, which is genesis for view 0.
     fn opened(&self, view: ViewId) -> Option<Digest>;
 
-    /// The encoded step that made `view`.
+    /// Returns the encoded step that started `view`.
     fn step(&self, view: ViewId) -> Option<Bytes>;
 
-    /// The header at `height`.
+    /// Returns the header at `height`.
     fn header(&self, height: Height) -> Option<Header>;
 
-    /// The checkpoint block at `height`.
+    /// Returns the checkpoint block at `height`.
     fn checkpoint(&self, height: Height) -> Option<(Header, Checkpoint)>;
 
-    /// What is held of the snapshot with this manifest.
+    /// Returns which segments of the snapshot with this manifest are stored.
     fn holding(&self, manifest: &Digest) -> Holding;
 
-    /// A page of this manifest.
+    /// Returns the page at index `page` of this manifest.
     fn page(&self, manifest: &Digest, page: u32) -> Option<Page>;
 
-    /// A segment of the snapshot with this manifest.
+    /// Returns the segment at `index` of the snapshot with this manifest.
     fn segment(&self, manifest: &Digest, index: u32) -> Option<Bytes>;
 }
 
-/// The messages that answer `ask`; empty where there is nothing to say.
+/// Returns the responses to `ask`, of which there may be none.
 pub fn answer(source: &dyn SnapshotSource, ask: &Ask) -> Vec<Message> {
     let answers = match ask {
         Ask::Steps(view, opened) => vec![steps_for(source, *view, opened)],
-        // Signed by the replica where it stands in that view. From a later one: what led there,
-        // with the step before, so that a newcomer that parted from us sees where.
+        // The replica signs anchors for the current view. For an older view, send the steps since
+        // then, including the one into that view so that the newcomer can detect a fork.
         Ask::Anchor(view, _) if *view < source.newest() => {
             vec![steps(source, ViewId(view.0.max(1)), source.newest())]
         }
@@ -75,14 +71,14 @@ pub fn answer(source: &dyn SnapshotSource, ask: &Ask) -> Vec<Message> {
             None => Answer::Lacks(*manifest, Lacking::Page(*page)),
         }],
         Ask::Segments(manifest, wanted) => segments(source, manifest, wanted),
-        // Whoever keeps a chain gives those as to its like: `consortium::serve`.
+        // `consortium::serve` answers these like ordinary catch-up requests.
         Ask::Blocks(_) | Ask::Batches(_) => Vec::new(),
     };
     answers.into_iter().map(Message::Answer).collect()
 }
 
-/// The answer to [`Ask::Anchor`]: our vote, with the header that it names; nothing where the disk
-/// lacks it.
+/// Builds the response to [`Ask::Anchor`] from our signed `vote`, or returns `None` if its header
+/// is not stored.
 pub fn anchor(
     source: &dyn SnapshotSource,
     vote: AnchorVote,
@@ -97,7 +93,8 @@ pub fn anchor(
     }))))
 }
 
-/// What follows `view`, or, where another block opened it here, what led to it.
+/// Returns the steps after `view`. If a different block started that view here, returns our steps
+/// up to it instead.
 fn steps_for(source: &dyn SnapshotSource, view: ViewId, opened: &Digest) -> Answer {
     if source.opened(view) == Some(*opened) {
         return steps(source, view.next(), source.newest());
@@ -125,7 +122,7 @@ fn steps(source: &dyn SnapshotSource, first: ViewId, last: ViewId) -> Answer {
 fn segments(source: &dyn SnapshotSource, manifest: &Digest, wanted: &[u32]) -> Vec<Answer> {
     let (mut answers, mut lacking, mut bytes) = (Vec::new(), Vec::new(), 0);
     for index in wanted.iter().take(ASK_SEGMENTS_MAX).copied() {
-        // Beyond the budget nothing is read: the disk is the votes'.
+        // Limit the reads for one request, because consensus depends on the same disk.
         let has_room = bytes < ANSWER_SEGMENTS_BYTES;
         match has_room.then(|| source.segment(manifest, index)).flatten() {
             Some(segment) => {

@@ -1,9 +1,11 @@
-//! Walks the view chain: asks one member after another, and at the end all of them.
+//! The walk stage: fetches and verifies the view chain up to the newest view.
 //!
-//! In: steps. Out: proved steps, whom they list, forks.
-//! Holds: a step is told of only when it holds; an honest member that is on another fork, lags, or
-//! answers late is not taken for a liar: it is asked where its chain parts from ours.
-//! Elsewhere: what a step must satisfy (`blocks::ViewChain`).
+//! One peer at a time is asked for the next steps. When a peer has no more, all peers are asked as
+//! a cross-check, so that one peer cannot hide a newer view or a fork.
+//!
+//! A step is saved only after `blocks::ViewChain` has verified it. A peer that lags, responds late
+//! or is on another fork is not banned for that. In the last case, it is asked for earlier steps
+//! until we find the one at which the chains diverge.
 
 use std::collections::BTreeSet;
 
@@ -17,23 +19,23 @@ use crate::blocks::Step;
 use crate::committee::{MemberId, ViewId};
 use crate::machine::{Span, Time};
 
-/// How long one member is asked before the next is.
+/// How long to wait for one peer before asking the next.
 const PULL: Span = Span::from_ms(1_000);
-/// How long all members have to say that there is nothing newer.
+/// How long to wait for the responses to the cross-check.
 const CROSS: Span = Span::from_ms(1_000);
-/// How long an answer may take before the same member is asked again.
+/// How long a request is outstanding before it may be repeated to the same peer.
 const STALE: Span = Span::from_ms(900);
 
-/// A walk under way.
+/// The state of a walk.
 #[derive(Debug)]
 pub(super) struct Walk {
-    /// Who is asked for the next stretch; nobody while all are asked whether there is one.
+    /// The peer that is being asked for the next steps, or `None` during the cross-check.
     puller: Option<MemberId>,
-    /// Whether all are asked.
+    /// Whether the cross-check is running.
     is_cross: bool,
-    /// Who gave nothing in its turn. Bounded by the members that can be reached.
+    /// The connected peers that have had their turn.
     tried: BTreeSet<MemberId>,
-    /// Who knows of nothing newer. Bounded likewise.
+    /// The connected peers that know of no newer view.
     agreed: BTreeSet<MemberId>,
     until: Time,
 }
@@ -58,17 +60,17 @@ impl Walk {
     }
 }
 
-/// What a member's steps are to us.
+/// The result of comparing a peer's steps with our chain.
 enum Found {
-    /// Nothing that we lack.
+    /// They contain nothing new.
     Nothing,
-    /// So many steps were walked.
+    /// They extended our chain.
     Walked,
-    /// It parted from us at or before this view: what stands before is asked for.
+    /// The chains diverge at or before this view, so earlier steps must be requested.
     Earlier(ViewId),
-    /// The sender is at fault.
+    /// They are invalid, and the sender is faulty.
     Lie(Misdeed),
-    /// Two steps that both hold.
+    /// This step is valid but conflicts with ours.
     Fork(Box<Step>),
 }
 
@@ -83,7 +85,7 @@ impl Bootstrap {
         self.walk_on(now, out);
     }
 
-    /// Asks whoever is to be asked now; goes on to the anchor once there is nobody.
+    /// Sends the next request, or starts the anchor stage once the cross-check is complete.
     pub(super) fn walk_on(&mut self, now: Time, out: &mut Out) {
         let State::Walk(walk) = &mut self.state else {
             return;
@@ -91,14 +93,14 @@ impl Bootstrap {
         if self.peers.is_empty() {
             walk.puller = None;
             walk.is_cross = false;
-            return; // A link that stands calls this again.
+            return; // This is called again when a peer connects.
         }
         if walk.is_cross {
             let peers = self.peers.keys();
             let until = walk.until;
             let is_agreed = peers.clone().all(|who| walk.agreed.contains(who));
             match self.is_below_pin() {
-                // Whoever knows the views up to the pin is away.
+                // No connected peer has supplied the views up to the pin, so start over.
                 true if now >= until => self.begin_walk(now, out),
                 false if is_agreed || now >= until => self.begin_seek(now, out),
                 true | false => {}
@@ -113,7 +115,7 @@ impl Bootstrap {
             return;
         }
         let untried = self.peers.keys().filter(|who| !walk.tried.contains(who));
-        // Seats first: they are few, and have all that there is.
+        // Prefer committee members, because they are few and have the whole view chain.
         let view = &self.chain.newest().view;
         let (seats, others): (Vec<MemberId>, Vec<MemberId>) = untried
             .copied()
@@ -128,7 +130,7 @@ impl Bootstrap {
         }
     }
 
-    /// Asks one member for the next stretch.
+    /// Asks `who` for the next steps.
     fn pull(&mut self, now: Time, who: MemberId, out: &mut Out) {
         if let State::Walk(walk) = &mut self.state {
             walk.puller = Some(who);
@@ -138,7 +140,7 @@ impl Bootstrap {
         self.ask_steps(now, who, self.chain.newest().view.id(), out);
     }
 
-    /// Asks all whether they know of anything newer, or of anything else.
+    /// Starts the cross-check by asking all peers for newer or conflicting steps.
     fn cross(&mut self, now: Time, out: &mut Out) {
         let State::Walk(walk) = &mut self.state else {
             return;
@@ -156,7 +158,7 @@ impl Bootstrap {
         self.walk_on(now, out);
     }
 
-    /// Asks `who` for what follows `view`, unless it owes an answer.
+    /// Asks `who` for the steps after `view`, unless a recent request to it is outstanding.
     pub(super) fn ask_steps(&mut self, now: Time, who: MemberId, view: ViewId, out: &mut Out) {
         let Some(opened) = self.chain.opened(view) else {
             return;
@@ -171,7 +173,7 @@ impl Bootstrap {
         self.ask(who, Ask::Steps(view, opened.digest), out);
     }
 
-    /// Steps arrive; they are looked at in every stage, for a walk may have to go on.
+    /// Handles steps in any stage, because they may reveal a newer view or a fork.
     pub(super) fn on_steps(&mut self, now: Time, from: MemberId, steps: &[Bytes], out: &mut Out) {
         if matches!(self.state, State::Guide(_)) {
             self.on_way(now, from, steps, out);
@@ -179,7 +181,7 @@ impl Bootstrap {
         }
         let asked = self.peers.get_mut(&from).and_then(|peer| peer.steps.take());
         let Some((asked, _)) = asked else {
-            // Asked for by the question for an anchor, or late.
+            // These steps answer an anchor request, or are late.
             self.take_steps(now, from, (self.chain.newest().view.id(), steps), out);
             return;
         };
@@ -214,7 +216,7 @@ impl Bootstrap {
         }
     }
 
-    /// What the steps are that a member sent, who was asked for those behind `asked`.
+    /// Compares our chain with a peer's response to a request for the steps after view `asked`.
     fn judge(&mut self, asked: ViewId, steps: &[Bytes], out: &mut Out) -> Found {
         let Some(steps) = Answer::decode_steps(steps) else {
             return Found::Lie(Misdeed::Malformed);
@@ -230,19 +232,20 @@ impl Bootstrap {
         let newest = self.chain.newest().view.id();
         let makes = first.header.view.next();
         if makes > newest.next() && self.is_below_pin() {
-            return Found::Nothing; // It was asked as a guide, and answers late.
+            return Found::Nothing; // This is a late response from a former guide.
         }
         if makes > newest {
             return self.follow(&steps[common..], out);
         }
-        // Ours leads past the pin, so it is the true one up to there.
+        // Our chain leads to the pin, so it is the correct one up to that view.
         let pinned = self.options.pin;
         if pinned.is_some_and(|pin| makes <= pin.view) {
             return Found::Lie(Misdeed::OtherRoot { view: makes });
         }
         match self.chain.examine(first, &self.options.verifier) {
             Ok(()) => Found::Fork(Box::new(first.clone())),
-            // It parted from us before this step, unless it has the step before too.
+            // The step may be valid on a chain that diverged earlier, unless the peer also sent a
+            // preceding step that matches ours.
             Err(_) if common == 0 && makes <= asked && makes > ViewId(1) => {
                 Found::Earlier(ViewId(makes.0 - 1))
             }
@@ -250,7 +253,7 @@ impl Bootstrap {
         }
     }
 
-    /// Walks on along steps that nobody gave before.
+    /// Verifies, appends and saves steps that extend our chain.
     fn follow(&mut self, steps: &[Step], out: &mut Out) -> Found {
         let strays = |step: &&Step| {
             let trail = self.trail.as_ref();
@@ -274,7 +277,7 @@ impl Bootstrap {
         Found::Walked
     }
 
-    /// A member knows of nothing newer.
+    /// Records that `from` knows of no newer view.
     fn agree(&mut self, now: Time, from: MemberId, out: &mut Out) {
         let State::Walk(walk) = &mut self.state else {
             return;
@@ -288,9 +291,8 @@ impl Bootstrap {
         }
     }
 
-    /// The chain is longer now: there may be more, and what was asked of the view before is void.
-    /// Whoever gave this is not asked again before the others, where there are any: it may give a
-    /// step at a time, and slowly.
+    /// Restarts the walk from the new view. Other peers are asked before `from`, because a faulty
+    /// peer could otherwise delay us by slowly supplying one step at a time.
     fn walked(&mut self, now: Time, from: MemberId, out: &mut Out) {
         self.fill_places(now, out);
         let mut next = Walk::new();
@@ -300,7 +302,7 @@ impl Bootstrap {
         match &mut self.state {
             State::Walk(walk) => *walk = next,
             State::Anchor(_) => self.enter(State::Walk(next), out),
-            State::Checkpoint(_) | State::Gather(_) => return, // What is fetched is fresh enough.
+            State::Checkpoint(_) | State::Gather(_) => return, // Our anchor is recent enough.
             State::Idle | State::Guide(_) | State::Done | State::Stuck => return,
         }
         self.walk_on(now, out);
