@@ -1,10 +1,7 @@
-//! What a member does in a regency change: STOP, STOP-DATA, SYNC, and installing the regency.
+//! The actions of a leader change: running the progress timer, sending STOP, installing a regency,
+//! and sending or processing STOP-DATA and SYNC.
 //!
-//! Source: Mod-SMaRt (Sousa and Bessani, 2012), synchronisation phase; each act names its
-//! step. In: what a transition of `regency` asks for.
-//! Out: STOP, STOP-DATA, SYNC, the progress timer, the state.
-//! Holds: what is claimed is durable before it leaves; a regency is installed once.
-//! Elsewhere: which event leads to which act (`regency`).
+//! `regency` describes the protocol and decides which event triggers which action.
 
 use statig::prelude::*;
 
@@ -18,11 +15,13 @@ use crate::committee::{Regency, Voter};
 use crate::machine::Span;
 use crate::mutants::{self, Mutant};
 
-/// A complaint stands for so many timeouts, though blocks flow; others have seen the same by then.
+/// For this many timeouts, new blocks do not retract a complaint about censorship or a slow leader.
+/// That gives the other seats time to notice the same problem.
 const COMPLAINT_TIMEOUTS: u64 = 8;
 
 impl RegencyChange {
-    /// Learns from what was ordered and watches for more; whether the leader is too slow.
+    /// Updates the timeout after progress and restarts the timer. Returns whether to complain that
+    /// the leader is too slow.
     pub(super) fn progress(&mut self, ordered: u64, oldest: Span, context: &mut Scene<'_>) -> bool {
         let slowest = context.core.slowest.take();
         self.pace
@@ -44,7 +43,7 @@ impl RegencyChange {
 
     pub(super) fn on_work(&mut self, has_work: bool, context: &mut Scene<'_>) {
         if context.core.seat().is_none() {
-            return; // Who has no seat replaces nobody.
+            return; // Only committee members can ask for a new leader.
         }
         let is_asking = context.core.asked > context.core.regency;
         let is_open = context.core.has_open() || !context.core.is_synchronised;
@@ -84,20 +83,23 @@ impl RegencyChange {
             .arm(Timer::Progress(context.core.regency), after);
     }
 
-    /// Half of the timeout. While no link to the leader stands it runs twice as fast: fewer than
-    /// f + 1 seats replace nobody, and without f + 1 a leader of 3f + 1 or 3f + 2 seats has no
-    /// quorum. One of 3f + 3 may have just a quorum left and is replaced as it would be later.
+    /// Returns the duration of one half of the progress timer. The timer runs twice as fast while
+    /// the leader is disconnected.
+    ///
+    /// This does not endanger a working leader. A change needs f + 1 seats, and a leader that has
+    /// lost f + 1 seats has no quorum if n is 3f + 1 or 3f + 2. If n is 3f + 3 it may have exactly
+    /// a quorum left, and may be replaced early.
     fn half(&self, context: &Scene<'_>) -> Span {
         let is_lost = context.core.presence.has_lost(context.core.leader());
         let parts = if is_lost { 4 } else { 2 };
         Span(self.pace.timeout().0.div_ceil(parts))
     }
 
-    /// Links to the leader fell: what is left of the present half is cut short. A link that stands
-    /// again gives nothing back, so that a leader that lets it flap gains no time.
+    /// Shortens the running timer after the connection to the leader is lost. Reconnecting does not
+    /// extend it again, so a leader gains no time from a flapping connection.
     pub(super) fn hurry(&mut self, context: &mut Scene<'_>) {
         if self.watch == Watch::Off {
-            self.pace.earn(context.now); // What was earned until now counts.
+            self.pace.earn(context.now); // Apply the decay so far before pausing it.
         }
         self.pace.doubt(context.now);
         let is_on = self.watch != Watch::Off && context.core.seat().is_some();
@@ -106,8 +108,9 @@ impl RegencyChange {
         }
     }
 
-    /// Half of the timer ran out: after the first we ask where the others stand and wait on; after
-    /// the second it runs anew, whatever comes of it. Gives whether it was the first.
+    /// Handles the end of one half of the timer and starts the next half. After the first half, it
+    /// asks all seats for their status, in case we only missed messages. Returns whether it was the
+    /// first half.
     pub(super) fn pass_half(&mut self, context: &mut Scene<'_>) -> bool {
         let is_first = self.watch == Watch::First;
         if is_first {
@@ -123,7 +126,7 @@ impl RegencyChange {
         is_first
     }
 
-    /// Complains of the leader, once in its regency.
+    /// Asks for a leader change because of censorship or slowness, at most once in a regency.
     pub(super) fn complain(&mut self, context: &mut Scene<'_>) -> Outcome<State> {
         if !self.insist(context) {
             return Handled;
@@ -157,7 +160,7 @@ impl RegencyChange {
         Transition(State::Steady {})
     }
 
-    /// Says what we ask for; our own word counts like another's.
+    /// Broadcasts STOP for the regency that we want, and counts it as our own vote.
     pub(super) fn say_stop(&mut self, context: &mut Scene<'_>) {
         let Some(seat) = context.core.seat() else {
             return;
@@ -179,7 +182,8 @@ impl RegencyChange {
         self.say_stop_data(context);
     }
 
-    /// Sends the leader our claims, byte for byte what they were before.
+    /// Sends our stored STOP-DATA to the leader. A retransmission must be identical, or it would be
+    /// equivocation.
     pub(super) fn say_stop_data(&mut self, context: &mut Scene<'_>) {
         let leader = context.core.leader();
         let own = context.core.seat().filter(|own| *own != leader);
@@ -189,8 +193,8 @@ impl RegencyChange {
         }
     }
 
-    /// Paper: f + 1 STOPs make us join; one is from a correct seat, so no liar starts a change
-    /// alone.
+    /// Joins a leader change that f + 1 seats want. At least one of them is correct, so faulty
+    /// seats cannot start a change alone.
     pub(super) fn join(&mut self, context: &mut Scene<'_>) {
         let f1 = match mutants::is(Mutant::EagerJoin) {
             true => 1,
@@ -203,7 +207,8 @@ impl RegencyChange {
         }
     }
 
-    /// Paper: q STOPs install; with fewer the state is `otherwise`, or stays what it is.
+    /// Installs the highest regency that q seats want. If there is none, moves to `otherwise` or
+    /// stays in the current state.
     pub(super) fn count(
         &mut self,
         context: &mut Scene<'_>,
@@ -211,7 +216,7 @@ impl RegencyChange {
     ) -> Outcome<State> {
         let q = context.core.view.sizes().q;
         let wanted = self.stops.wanted_by(q, None, context.now);
-        // STOP-DATA is a promise: none is made before others have said what they hold of ours.
+        // STOP-DATA is a promise, so it must wait for the rollback check.
         let may_promise = context.core.seat().is_some() && context.core.is_cleared();
         if wanted > context.core.regency && may_promise {
             return Transition(self.install(wanted, context));
@@ -222,7 +227,7 @@ impl RegencyChange {
         otherwise.map_or(Handled, Transition)
     }
 
-    /// Installs a regency durably and claims what we hold to its leader.
+    /// Durably installs `regency` and submits our STOP-DATA to its leader.
     pub(super) fn install(&mut self, regency: Regency, context: &mut Scene<'_>) -> State {
         assert!(regency > context.core.regency, "a regency never goes back");
         self.unwatch(context);
@@ -251,7 +256,8 @@ impl RegencyChange {
         self.gather(context)
     }
 
-    /// The regency is over; replacing its leader took `change`.
+    /// Updates the timeout at the end of a regency. `change` is the time from our STOP to the
+    /// quorum of STOPs.
     fn end(&mut self, change: Span, context: &Scene<'_>) {
         let was_silent = context.core.leader_heard < self.questioned_at;
         self.pace
@@ -260,7 +266,7 @@ impl RegencyChange {
         self.guard.rest();
     }
 
-    /// Our own STOP-DATA of before a restart counts as it did, and is said again.
+    /// Resumes a leader change after a restart by resending our STOP and our stored STOP-DATA.
     pub(super) fn resume(&mut self, context: &mut Scene<'_>) -> State {
         let voter = context.core.voter.as_ref();
         if let Some((data, proofs)) = voter.and_then(Voter::stop_data) {
@@ -270,8 +276,8 @@ impl RegencyChange {
         self.gather(context)
     }
 
-    /// Waits for the SYNC of the installed regency, or for what it is made of. Claims that came
-    /// before we installed may make the set already.
+    /// Starts waiting for SYNC or, as the new leader, for STOP-DATA. The leader may already have
+    /// enough, because they can arrive before it installs the regency.
     pub(super) fn gather(&mut self, context: &mut Scene<'_>) -> State {
         self.arm(context);
         context.arm_resend();
@@ -297,12 +303,13 @@ impl RegencyChange {
             self.ignored += 1;
             return Handled;
         }
-        // Who sent a void one is not known here: a true set may have been stripped of its proofs on
-        // the way.
+        // An invalid SYNC is ignored here. It does not incriminate the leader, because a forwarder
+        // may have removed the certificates.
         self.start(sync, context).map_or(Handled, Transition)
     }
 
-    /// Starts the regency from what its SYNC settles; nothing when the SYNC is void.
+    /// Validates `sync` and starts its regency with the payloads that it binds. Returns `None` if
+    /// it is invalid.
     pub(super) fn start(&mut self, sync: Sync, context: &mut Scene<'_>) -> Option<State> {
         let settled = settle(&sync, &context.core.view).ok()?;
         let regency = sync.regency;
@@ -310,7 +317,7 @@ impl RegencyChange {
             let records = voter.install(regency);
             context.save(records);
         }
-        self.unwatch(context); // It runs again as soon as there is work.
+        self.unwatch(context); // The timer restarts as soon as there is work.
         if regency > context.core.regency {
             self.end(Span(0), context);
         }
@@ -319,7 +326,7 @@ impl RegencyChange {
         context.core.sync = Some(sync);
         context.resume_votes();
         self.pace.adopt(context.now, settled.timeout_us);
-        // The leader whom we gave up while we waited is there after all.
+        // If we had already given up on this leader, retract that STOP.
         let has_given_up = context.core.asked > regency;
         context.core.asked = regency;
         if has_given_up {

@@ -1,17 +1,14 @@
-//! The claims that a new leader collects, and the SYNC that they make.
+//! Builds our STOP-DATA and, at the new leader, collects n − f of them into a SYNC.
 //!
-//! Source: Mod-SMaRt (Sousa and Bessani, 2012), synchronisation phase.
-//! In: checked STOP-DATA. Out: a SYNC over n − f of them. Holds: one seat has one STOP-DATA here,
-//! its newest; one without all its certificates counts for nothing.
-//! Elsewhere: what a SYNC settles (`sync`), when claims are made and sent (`regency`).
+//! Only the latest STOP-DATA from each seat is kept, and only if it comes with all of its
+//! certificates.
 //!
-//! A leader that loses its memory collects again and may make a second SYNC for its regency, over
-//! other claims. That is safe: every set of n − f binds what may have been decided below the
-//! regency; a seat follows the first SYNC that it sees, and were it to follow another after a
-//! crash, its voter still signs one PROPOSE, WRITE and ACCEPT per height in this regency. At worst
-//! seats wait for different values at a height and the next regency settles it. So a SYNC need not
-//! be durable: n − f seats keep their STOP-DATA with its certificates and say it again after a
-//! power loss of all.
+//! The SYNC is not made durable. Seats store their STOP-DATA and resend it after a restart, so the
+//! leader can collect again, but it may then build a different SYNC for the same regency. That is
+//! safe, because every set of n − f STOP-DATA binds all payloads that may have been decided in
+//! earlier regencies. A seat that follows a different SYNC after a crash still signs at most one
+//! PROPOSE, WRITE and ACCEPT for each height in the regency. At worst, seats expect different
+//! payloads at an undecided height until the next leader change.
 
 use std::collections::BTreeMap;
 
@@ -20,12 +17,12 @@ use super::message::{Message, Sync};
 use super::sync::{is_proved, needed};
 use crate::committee::{Certificate, Claim, Height, Lock, Regency, Seat, StopData, View, Voter};
 
-/// The newest claims of each seat.
+/// The latest STOP-DATA from each seat, with its certificates.
 #[derive(Debug, Default)]
 pub(super) struct Collected(BTreeMap<Seat, (StopData, Vec<Certificate>)>);
 
 impl Collected {
-    /// Keeps claims that are newer than those of the same seat and proved.
+    /// Stores `data` if it is fully proved and newer than the seat's previous STOP-DATA.
     pub(super) fn keep(&mut self, data: &StopData, proofs: &[Certificate], view: &View) {
         let held = self.0.get(&data.seat);
         let is_newer = held.is_none_or(|(held, _)| held.regency < data.regency);
@@ -34,19 +31,19 @@ impl Collected {
         }
     }
 
-    /// Forgets claims for regencies below `regency`.
+    /// Discards the STOP-DATA for regencies below `regency`.
     pub(super) fn forget_below(&mut self, regency: Regency) {
         self.0.retain(|_, (held, _)| held.regency >= regency);
     }
 
-    /// What `seat` claimed for `regency`, byte for byte.
+    /// Returns the stored STOP-DATA of `seat` for `regency` as a message.
     pub(super) fn message(&self, seat: Seat, regency: Regency) -> Option<Message> {
         let (data, proofs) = self.0.get(&seat)?;
         let is_asked = data.regency == regency;
         is_asked.then(|| Message::StopData(data.clone(), proofs.clone()))
     }
 
-    /// The SYNC of `regency`, once n − f seats have claimed.
+    /// Builds the SYNC for `regency`, or returns `None` until n − f seats have reported.
     pub(super) fn sync(&self, view: &View, regency: Regency) -> Option<Sync> {
         let count = Sync::set_len(view);
         let fitting = self.0.values().filter(|(data, _)| data.is_for(regency));
@@ -66,20 +63,22 @@ impl Collected {
 }
 
 impl Core {
-    /// What we claim at a regency change: per height above the base the decision, or else the lock.
+    /// Returns the claims and certificates for our STOP-DATA. For each height above the base, we
+    /// claim the decision if we have one and otherwise the lock.
     pub(super) fn claims(&self, regency: Regency) -> (Vec<Claim>, Vec<Certificate>) {
         let base = self.certified();
         let mut held: BTreeMap<Height, (bool, Certificate)> = BTreeMap::new();
         for (height, promise) in self.voter.iter().flat_map(Voter::promises) {
-            // Above the view's last height too: whoever heard our ACCEPT there asks for its lock.
+            // Include heights above the end of the view. Omitting a lock for which we sent ACCEPT
+            // would be evidence of a fault.
             if let Some(lock) = promise.lock.as_ref().filter(|_| height > base) {
                 held.insert(height, (false, lock.clone()));
             }
         }
         for (height, instance) in self.instances.range(base.next()..) {
-            // A decision of this regency or a later one follows from its SYNC and cannot be claimed
-            // for it: what it decided is bound by q seats that vote in no regency below it any
-            // more.
+            // A STOP-DATA may only claim earlier regencies. Omitting a decision from this or a
+            // later regency is safe, because the q seats that accepted it no longer vote in any
+            // lower regency.
             let decision = instance.decision().filter(|c| c.ballot.regency < regency);
             if let Some(decision) = decision {
                 held.insert(*height, (true, decision.clone()));

@@ -1,11 +1,10 @@
-//! What the normal and the regency machine share: the window of open heights, the voter, the
-//! regency.
+//! The state that the `normal` and `regency` machines share: the voter, the installed regency and
+//! the window of consensus instances.
 //!
-//! Source: Mod-SMaRt (Sousa and Bessani, 2012), here over a window of independent instances.
-//! In: what the disk gave back. Out: what follows from the shared state: who leads, which
-//! heights are open, who lags. Holds: the decided prefix only grows, and so does the regency; no
-//! height more than W above the decided prefix is open.
-//! Elsewhere: the acts of ordering (`voting`), roles (`normal`), leaders that fail (`regency`).
+//! Invariants:
+//! - The installed regency never decreases.
+//! - The decided prefix only grows, except that the end of the view voids the decisions above it.
+//! - No height more than W above the decided prefix is open for voting.
 
 use std::collections::BTreeMap;
 
@@ -20,54 +19,54 @@ use crate::crypto::Digest;
 use crate::machine::{Outbox, Span, Time, To};
 use crate::mutants::{self, Mutant};
 
-/// The shared state.
+/// The shared consensus state of one member.
 #[derive(Debug)]
 pub(super) struct Core {
     pub(super) view: View,
     pub(super) voter: Option<Voter>,
     pub(super) options: Options,
-    /// Whether these machines order. Where an engine does, they keep roles, the voter and the view.
+    /// Whether the committee has a leader. If not, another engine does the ordering.
     pub(super) is_led: bool,
     /// The installed regency.
     pub(super) regency: Regency,
-    /// Whether its SYNC was seen; regency 0 needs none.
+    /// Whether we have processed the SYNC of the installed regency. Regency 0 needs none.
     pub(super) is_synchronised: bool,
-    /// The SYNC that started it, for those who missed it.
+    /// That SYNC, kept for seats that missed it.
     pub(super) sync: Option<Sync>,
-    /// The regency that we ask for; the installed one when we ask for no other.
+    /// The regency for which we are sending STOP, or the installed one if we want no change.
     pub(super) asked: Regency,
-    /// The newest block certificate: everything up to its height is closed.
+    /// The latest block certificate, which covers all heights up to its own.
     pub(super) base: Option<Certificate>,
-    /// Everything up to here is decided.
+    /// The end of the decided prefix.
     pub(super) decided: Height,
     pub(super) instances: BTreeMap<Height, Instance>,
-    /// The highest regency that each seat was heard to vote in.
+    /// The highest regency above ours in which each seat has been seen to vote.
     pub(super) rumours: BTreeMap<Seat, Regency>,
-    /// Which SYNC each seat was given last, and when.
+    /// The regency and time of the last SYNC that we forwarded to each seat, for rate limiting.
     pub(super) sync_given: BTreeMap<Seat, (Regency, Time)>,
-    /// The last height of the view, once it is known: nothing above it is voted on.
+    /// The height of the reconfiguration block that ends the view, once it has been applied.
     pub(super) last: Option<Height>,
-    /// What the last SYNC bound.
+    /// The digest that the last SYNC requires at each bound height.
     pub(super) bound: BTreeMap<Height, Digest>,
-    /// Where each seat stood when it said so last.
+    /// The latest status from each seat.
     pub(super) heard: BTreeMap<Seat, Status>,
-    /// When the leader of the installed regency said something last.
+    /// The time of the last message from the leader.
     pub(super) leader_heard: Time,
-    /// Who can vote, as far as is known here.
+    /// Which seats are known to be able to vote.
     pub(super) presence: Presence,
-    /// Whether the normal machine is in a state that votes.
+    /// Whether the `normal` machine is in a voting state.
     pub(super) may_vote: bool,
-    /// What the slowest height took to be decided, among those since the last progress.
+    /// The longest time that a height took to decide since progress was last reported.
     pub(super) slowest: Option<Span>,
-    /// Counts what happened, so that a resend timer sees whether anything did.
+    /// An activity counter, by which the resend timer detects that nothing has happened.
     pub(super) moves: u64,
-    /// When the resend timer runs out, while it runs.
+    /// The deadline of the resend timer, if it is running.
     pub(super) resend_due: Option<Time>,
-    /// What is held of others' words, and what they still have to say of ours.
+    /// The state of our own rollback check, and the votes that we keep for those of other seats.
     pub(super) recall: Recall,
 }
 
-/// A machine's hand on the shared state while it takes one input.
+/// The context for handling one input: the shared state, the time and the outbox.
 pub(super) struct Scene<'a> {
     pub(super) core: &'a mut Core,
     pub(super) now: Time,
@@ -84,7 +83,7 @@ impl Core {
             presence: Presence::new(view.sizes().q),
             view,
             recall: Recall::new(resumed.voter.as_ref(), certified, resumed.is_fresh),
-            // A log that was once found rolled back signs nothing any more.
+            // A member whose log was rolled back must not vote again in this view.
             voter: resumed.voter.filter(|voter| voter.lapse().is_none()),
             options,
             is_led: true,
@@ -110,10 +109,10 @@ impl Core {
         core
     }
 
-    /// Promises, payloads and decisions that a start would need.
+    /// Returns the promises, payloads and decisions that recovery would need.
     pub(super) fn holdings(&self) -> Vec<Record> {
         let promises = self.voter.iter().flat_map(Voter::records);
-        // A voter whose log was rolled back is none any more, and must not become one again.
+        // The voter is dropped after a rollback, so add this record separately to keep it disabled.
         let lapse = self.recall.lapse().map(VoterRecord::Lapsed);
         let mut records: Vec<Record> = promises.chain(lapse).map(Record::Voter).collect();
         for (height, instance) in &self.instances {
@@ -124,18 +123,18 @@ impl Core {
         records
     }
 
-    /// Takes up what the disk had above what is applied or certified.
+    /// Restores the payloads and decisions for heights that are not yet both applied and certified.
     fn resume(&mut self, payloads: Vec<(Height, Payload)>, decisions: &[Certificate]) {
         let closed = self.certified().min(self.decided);
         for (height, payload) in payloads.into_iter().filter(|(h, _)| *h > closed) {
-            // One height may have been written in many regencies: what is locked or decided stays.
+            // A height may have payloads from many regencies. Never evict a locked or decided one.
             let mut kept = self.kept(height);
             let decided = decisions.iter().map(|decision| &decision.ballot);
             let decided = decided.filter(|ballot| ballot.height == height);
             kept.extend(decided.map(|ballot| ballot.digest));
             let instance = self.instance(height);
             instance.add_payload(&payload, &kept);
-            // It was written, so it was valid before the restart.
+            // A payload is stored only if it was validated or decided.
             instance.mark_valid(&payload.digest);
         }
         for decision in decisions.iter().filter(|c| c.ballot.height > closed) {
@@ -149,7 +148,7 @@ impl Core {
         }
     }
 
-    /// Whether the normal machine may vote from now on.
+    /// Enables or disables voting.
     pub(super) fn allow(&mut self, may_vote: bool, now: Time) {
         self.may_vote = may_vote;
         if let Some(own) = self.seat() {
@@ -157,30 +156,30 @@ impl Core {
         }
     }
 
-    /// Our seat, where we have one.
+    /// Returns our seat, if we have a voter.
     pub(super) fn seat(&self) -> Option<Seat> {
         self.voter.as_ref().map(Voter::seat)
     }
 
-    /// Who leads the installed regency.
+    /// Returns the leader of the installed regency.
     pub(super) fn leader(&self) -> Seat {
         self.view.leader(self.regency)
     }
 
-    /// Whether we lead and may propose.
+    /// Returns whether we are the leader and the regency has been synchronised.
     pub(super) fn is_leading(&self) -> bool {
         self.is_led && self.is_synchronised && self.seat() == Some(self.leader())
     }
 
-    /// The height of the newest block certificate.
+    /// Returns the height of the latest block certificate, or of the block that started the view.
     pub(super) fn certified(&self) -> Height {
         self.base
             .as_ref()
             .map_or(self.view.opening().height, |base| base.ballot.height)
     }
 
-    /// The highest height on which we vote: at most W above what is decided, and not so far above
-    /// what is certified that a STOP-DATA could not claim it all.
+    /// Returns the highest height on which we may vote. It is at most W above the decided prefix,
+    /// and at most E + W above the latest certificate so that one STOP-DATA can report every lock.
     pub(super) fn top(&self) -> Height {
         let window = self.options.window;
         let reach = self
@@ -190,7 +189,7 @@ impl Core {
         self.decided.plus(window).min(reach).min(last)
     }
 
-    /// What a SYNC bound; what lies above the view's last height is void.
+    /// Stores the digests that a SYNC binds, except those above the end of the view.
     pub(super) fn bind(&mut self, mut bound: BTreeMap<Height, Digest>) {
         if let Some(last) = self.last {
             drop(bound.split_off(&last.next()));
@@ -198,7 +197,7 @@ impl Core {
         self.bound = bound;
     }
 
-    /// The view ends with the block at `last`, which is applied: decisions above it are void.
+    /// Ends the view at the applied reconfiguration block `last`, and discards all state above it.
     pub(super) fn end_at(&mut self, last: Height) {
         assert!(last > self.view.opening().height, "a view has a block");
         self.last = Some(last);
@@ -207,12 +206,13 @@ impl Core {
         drop(self.bound.split_off(&last.next()));
     }
 
-    /// Whether we vote on `height` now.
+    /// Returns whether `height` is within the voting window.
     pub(super) fn is_open(&self, height: Height) -> bool {
         height > self.decided && (height <= self.top() || mutants::is(Mutant::NoWindow))
     }
 
-    /// Whether a height at or below one that is known of is undecided.
+    /// Returns whether any height above the decided prefix is in progress, bound or decided, so
+    /// that the prefix is expected to grow.
     pub(super) fn has_open(&self) -> bool {
         let mut above = self
             .instances
@@ -223,8 +223,8 @@ impl Core {
         is_bound || above.any(|instance| instance.is_open(join) || instance.decision().is_some())
     }
 
-    /// Whether `seat`, which stands in our regency, has no vote at the height that is open here
-    /// next: perhaps nothing of it arrived there, and who knows of nothing asks for nothing.
+    /// Returns whether `seat` is in our regency but has not voted at the next undecided height. It
+    /// may have missed all messages for that height, in which case it would never ask for them.
     pub(super) fn is_unheard_by(&self, seat: Seat, status: &Status) -> bool {
         let next = self.instances.get(&self.decided.next());
         let is_silent = next.is_some_and(|instance| instance.votes_of(seat).next().is_none());
@@ -232,16 +232,15 @@ impl Core {
         is_silent && stands_here && status.decided <= self.decided
     }
 
-    /// Whether something that others sent may be missing here: a decision, a block certificate, the
-    /// SYNC of our regency, a STOP, or a whole regency.
+    /// Returns whether we may be missing a message: a vote, a block certificate, a STOP or a SYNC.
     pub(super) fn is_unsettled(&self) -> bool {
         let is_changing = !self.is_synchronised || self.asked > self.regency;
         let is_late = is_changing || self.is_regency_over();
         self.has_open() || self.decided > self.certified() || is_late
     }
 
-    /// Whether f + 1 seats say that they have decided more than we, so at least one correct seat
-    /// has and will give it: we lag, which is no fault of the leader.
+    /// Returns whether f + 1 seats report a longer decided prefix than ours. One of them is
+    /// correct, so we are lagging and should not blame the leader.
     pub(super) fn is_behind(&self) -> bool {
         let ahead = self
             .heard
@@ -250,15 +249,15 @@ impl Core {
         ahead.count() > self.view.sizes().f
     }
 
-    /// Whether f + 1 seats vote above our regency: one of them is correct, and a SYNC was missed
-    /// here.
+    /// Returns whether f + 1 seats vote in a higher regency. One of them is correct, so we have
+    /// missed a SYNC.
     fn is_regency_over(&self) -> bool {
         let above = self.rumours.values().filter(|heard| **heard > self.regency);
         above.count() > self.view.sizes().f
     }
 
-    /// The digests whose bytes others may still ask us for at `height`: what is proposed, locked,
-    /// bound or decided.
+    /// Returns the digests whose payloads must not be evicted at `height`, because they are
+    /// proposed, locked, bound or decided.
     pub(super) fn kept(&self, height: Height) -> Vec<Digest> {
         let promise = self.voter.as_ref().and_then(|voter| voter.promise(height));
         let locked = promise.and_then(|promise| Some(promise.lock.as_ref()?.ballot.digest));
@@ -278,16 +277,16 @@ impl Core {
             .is_some_and(|i| i.decision().is_some())
     }
 
-    /// Whether we proposed something for `height` in the installed regency, in this life or an
-    /// earlier one.
+    /// Returns whether we have proposed at `height` in the installed regency, even before a
+    /// restart.
     pub(super) fn has_proposed(&self, height: Height) -> bool {
         let promise = self.voter.as_ref().and_then(|voter| voter.promise(height));
         let proposed = promise.and_then(|promise| promise.proposed);
         proposed.is_some_and(|lock| lock.regency == self.regency)
     }
 
-    /// The lowest height that we, leading, may propose, and whether a bound height above it waits
-    /// for it.
+    /// Returns the lowest height at which we may propose a new payload, and whether a higher height
+    /// is bound.
     pub(super) fn next_height(&self) -> Option<(Height, bool)> {
         if !self.is_leading() {
             return None;
@@ -310,7 +309,7 @@ impl Core {
         None
     }
 
-    /// Where we stand.
+    /// Returns our status. If `is_question` is set, the receiver responds with its own.
     pub(super) fn status(&self, is_question: bool) -> Status {
         Status {
             view: self.view.id(),
@@ -322,8 +321,8 @@ impl Core {
         }
     }
 
-    /// Enters `regency`: its WRITEs count from nothing, what the last SYNC bound binds no more
-    /// until the next says so.
+    /// Switches to `regency`, discarding the WRITEs counted so far and the bindings of the previous
+    /// SYNC.
     pub(super) fn enter(&mut self, regency: Regency, is_synchronised: bool) {
         assert!(regency >= self.regency, "a regency never goes back");
         self.regency = regency;

@@ -1,9 +1,9 @@
-//! One height: its proposals, its votes, its decision.
+//! The state of one consensus instance: the payloads, votes and decision at one height.
 //!
-//! Source: Mod-SMaRt (Sousa and Bessani, 2012), one consensus instance (VP-Consensus).
-//! In: checked votes and payloads. Out: certificates. Holds: one WRITE per seat and regency counts,
-//! the first; one ACCEPT per seat counts, that of the highest regency; a decision never changes.
-//! Elsewhere: when to vote (`voting`), what to sign (`committee::voter`).
+//! Invariants:
+//! - At most one WRITE and one ACCEPT are counted for each seat. A vote from a higher regency
+//!   replaces an older one, and a conflicting vote in the same regency is reported as evidence.
+//! - A decision never changes.
 
 use std::collections::BTreeMap;
 
@@ -15,42 +15,42 @@ use crate::crypto::{Digest, Verified};
 use crate::machine::Time;
 use crate::mutants::{self, Mutant};
 
-/// Payloads kept per height: the leader's, a bound one, and one decided elsewhere. Beyond it the
-/// oldest that nothing refers to is dropped.
+/// The maximum number of payloads held for one height. Different regencies can propose, lock, bind
+/// or decide different payloads. At the limit, the oldest one without such a role is evicted.
 pub const PAYLOADS_MAX: usize = 6;
 
-/// Whether the replica found a payload valid.
+/// The result of the replica's validation of a payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Validity {
-    /// Asked, not yet answered.
+    /// The replica has not confirmed that it is valid.
     Unknown,
-    /// It may be written.
+    /// We may send WRITE for it.
     Valid,
 }
 
-/// What one vote did to the count.
+/// The result of adding a vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Counted {
-    /// It was counted.
+    /// The vote was counted.
     New,
-    /// The same was counted before, or a newer one of its seat.
+    /// The same vote, or a later one from that seat, was already counted.
     Known,
-    /// The seat voted for another digest in the same regency: both votes are evidence.
+    /// The seat voted for another digest in the same regency. The two votes prove equivocation.
     Conflict(Box<(Vote, Vote)>),
 }
 
-/// What a decision did.
+/// The result of adding a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Decided {
-    /// The height is decided now.
+    /// The height is newly decided.
     New,
-    /// It was, for the same digest.
+    /// The height was already decided for the same digest.
     Known,
-    /// It was, for another: more than f seats are faulty.
+    /// The height was already decided for another digest, so more than f seats are faulty.
     Split,
 }
 
-/// One height of the window.
+/// The consensus state of one height.
 #[derive(Debug, Default)]
 pub(super) struct Instance {
     payloads: Vec<(Digest, Bytes, Validity)>,
@@ -58,13 +58,13 @@ pub(super) struct Instance {
     writes: BTreeMap<Seat, Verified<Vote>>,
     accepts: BTreeMap<Seat, Verified<Vote>>,
     decision: Option<Certificate>,
-    /// When this regency first spoke of it here.
+    /// When we first saw a proposal or vote for this height in the current regency.
     opened: Option<Time>,
 }
 
 impl Instance {
-    /// Takes a payload; whether it is new.
-    /// The payloads of `kept` are never dropped for it: votes may still ask for them.
+    /// Adds a payload and returns whether it was added. The payloads in `kept` are never evicted to
+    /// make room.
     pub(super) fn add_payload(&mut self, payload: &Payload, kept: &[Digest]) -> bool {
         if self.payload(&payload.digest).is_some() {
             return false;
@@ -81,7 +81,7 @@ impl Instance {
         true
     }
 
-    /// The payload of `digest`, where it is held.
+    /// Returns the payload with `digest`, if it is held.
     pub(super) fn payload(&self, digest: &Digest) -> Option<Payload> {
         let (digest, bytes, _) = self.payloads.iter().find(|(held, ..)| held == digest)?;
         Some(Payload {
@@ -90,7 +90,7 @@ impl Instance {
         })
     }
 
-    /// The payloads that are held and may be written for, or are decided.
+    /// Returns the payloads that are valid or decided.
     pub(super) fn payloads(&self) -> impl Iterator<Item = Payload> + '_ {
         let decided = self.decision().map(|decision| decision.ballot.digest);
         let wanted = self.payloads.iter();
@@ -103,12 +103,12 @@ impl Instance {
         })
     }
 
-    /// Bytes of the payloads that are held.
+    /// Returns the total size of the held payloads.
     pub(super) fn bytes(&self) -> usize {
         self.payloads.iter().map(|(_, bytes, _)| bytes.len()).sum()
     }
 
-    /// Marks a payload valid.
+    /// Records that the replica has validated the payload with `digest`.
     pub(super) fn mark_valid(&mut self, digest: &Digest) {
         for (held, _, validity) in &mut self.payloads {
             if held == digest {
@@ -117,13 +117,13 @@ impl Instance {
         }
     }
 
-    /// Whether the payload of `digest` is held and valid.
+    /// Returns whether the payload with `digest` is held and has been validated.
     pub(super) fn is_valid(&self, digest: &Digest) -> bool {
         let mut payloads = self.payloads.iter();
         payloads.any(|(held, _, validity)| held == digest && *validity == Validity::Valid)
     }
 
-    /// Takes the leader's PROPOSE of its regency.
+    /// Records a leader's PROPOSE.
     pub(super) fn propose(&mut self, vote: Verified<Vote>) -> Counted {
         match &self.proposal {
             Some(held) if held.ballot.regency > vote.ballot.regency => Counted::Known,
@@ -138,7 +138,7 @@ impl Instance {
         }
     }
 
-    /// The newest proposal: its regency and digest.
+    /// Returns the regency and digest of the latest PROPOSE.
     pub(super) fn proposed(&self) -> Option<Lock> {
         let ballot = self.proposal.as_ref()?.ballot;
         Some(Lock {
@@ -147,22 +147,22 @@ impl Instance {
         })
     }
 
-    /// The newest PROPOSE itself, to pass on.
+    /// Returns the latest PROPOSE, for forwarding.
     pub(super) fn proposal(&self) -> Option<&Vote> {
         self.proposal.as_deref()
     }
 
-    /// Counts a WRITE of the present regency.
+    /// Counts a WRITE from the current regency.
     pub(super) fn write(&mut self, vote: Verified<Vote>) -> Counted {
         count(&mut self.writes, vote)
     }
 
-    /// Counts an ACCEPT.
+    /// Counts an ACCEPT from any regency.
     pub(super) fn accept(&mut self, vote: Verified<Vote>) -> Counted {
         count(&mut self.accepts, vote)
     }
 
-    /// The WRITE certificate of `regency`, once a quorum wrote one digest.
+    /// Returns a WRITE certificate for `regency` if a quorum has voted for one digest.
     pub(super) fn written(&self, view: &View, regency: Regency) -> Option<Verified<Certificate>> {
         let need = match mutants::is(Mutant::BlindAccept) {
             true => 1,
@@ -174,13 +174,12 @@ impl Instance {
         certificate(view, need, of_regency)
     }
 
-    /// The ACCEPT certificate, once a quorum accepted one digest in one regency.
+    /// Returns an ACCEPT certificate if a quorum has voted for one digest in one regency.
     pub(super) fn accepted(&self, view: &View) -> Option<Verified<Certificate>> {
         certificate(view, view.sizes().q, self.accepts.values())
     }
 
-    /// Takes the decision. A second one for another digest proves more than f faults, and changes
-    /// nothing.
+    /// Records a decision. An earlier decision is never replaced.
     pub(super) fn decide(&mut self, certificate: &Certificate) -> Decided {
         match &self.decision {
             Some(held) if held.ballot.digest == certificate.ballot.digest => Decided::Known,
@@ -192,13 +191,13 @@ impl Instance {
         }
     }
 
-    /// The decision.
+    /// Returns the ACCEPT certificate that decided this height.
     pub(super) fn decision(&self) -> Option<&Certificate> {
         self.decision.as_ref()
     }
 
-    /// Whether this height must be decided: its leader proposed, or `join` seats voted, of which
-    /// one is correct and has seen a proposal. A vote of fewer opens nothing.
+    /// Returns whether this height is undecided and in progress. That requires a PROPOSE or votes
+    /// from `join` (f + 1) seats, so that faulty followers cannot start the progress timer alone.
     pub(super) fn is_open(&self, join: usize) -> bool {
         let voters: SeatSet = self
             .writes
@@ -209,23 +208,24 @@ impl Instance {
         self.decision.is_none() && (self.proposal.is_some() || voters.count() >= join)
     }
 
-    /// The vote of `seat` in the counts, to pass on.
+    /// Returns the counted WRITE and ACCEPT of `seat`.
     pub(super) fn votes_of(&self, seat: Seat) -> impl Iterator<Item = Vote> + '_ {
         let votes = [self.writes.get(&seat), self.accepts.get(&seat)];
         votes.into_iter().flatten().map(|vote| **vote)
     }
 
-    /// Somebody speaks of this height at `now`.
+    /// Records the time of the first activity at this height.
     pub(super) fn open(&mut self, now: Time) {
         self.opened.get_or_insert(now);
     }
 
-    /// When this regency first spoke of this height here.
+    /// Returns the time of the first activity at this height in the current regency.
     pub(super) fn opened(&self) -> Option<Time> {
         self.opened
     }
 
-    /// WRITEs of a regency that ended no longer count; ACCEPTs may still decide.
+    /// Discards the WRITEs of the previous regency. Its ACCEPTs are kept, because they can still
+    /// form a decision.
     pub(super) fn enter_regency(&mut self) {
         self.writes.clear();
         self.opened = None;

@@ -1,8 +1,7 @@
-//! What seats say to each other while they order, and which signatures it holds.
+//! The messages of the ordering protocol and their stateless validation.
 //!
-//! Source: Mod-SMaRt (Sousa and Bessani, 2012), both phases. In: encoded messages.
-//! Out: the checks that make them [`Heard`]. Holds: every list in a message has a bound.
-//! Elsewhere: what a payload means (the replica).
+//! [`Message::checks`] enforces the size limits and returns the signatures to verify. The driver
+//! verifies them before it passes the message to the protocol as [`Heard`].
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -14,140 +13,145 @@ use crate::committee::{
 use crate::crypto::{Check, Digest, Verified};
 use crate::mutants::{self, Mutant};
 
-/// Certificates beside a STOP-DATA or a SYNC, at most.
+/// The maximum number of certificates in a STOP-DATA or SYNC.
 pub(super) const PROOFS_MAX: usize = 2 * CLAIMS_MAX;
 
-/// An opaque value to order, with the digest that is voted on.
+/// An opaque value to be ordered, and the digest by which votes refer to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Payload {
-    /// The digest; the receiver recomputes it from the bytes.
+    /// The digest of the value. The receiving replica checks it against `bytes`.
     pub digest: Digest,
-    /// The bytes.
+    /// The encoded value.
     pub bytes: Bytes,
 }
 
-/// A seat asks for the next regency.
+/// A request to replace the leader. It is unsigned and makes no promise, so it can be retracted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stop {
-    /// The view.
+    /// The current view.
     pub view: ViewId,
-    /// The regency asked for.
+    /// The requested regency. Sending the installed regency retracts an earlier STOP.
     pub regency: Regency,
-    /// Who asks; the link authenticates it, and STOP alone promises nothing.
+    /// The sender's seat, which must match the authenticated connection.
     pub seat: Seat,
 }
 
-/// The new leader's proof of what the regency starts from.
+/// The message that starts a regency (PBFT's new-view). It consists of signed STOP-DATA, so any
+/// seat can forward it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sync {
-    /// The view.
+    /// The current view.
     pub view: ViewId,
-    /// The regency it starts.
+    /// The regency that starts.
     pub regency: Regency,
-    /// n − f STOP-DATA of distinct seats.
+    /// The STOP-DATA of n − f distinct seats, in seat order.
     pub set: Vec<StopData>,
-    /// The certificates of the base, of every claimed decision and of the highest lock of every
-    /// height.
+    /// The certificates for the highest base, for every claimed decision, and for the highest lock
+    /// at each height.
     pub proofs: Vec<Certificate>,
 }
 
-/// Where a seat stands; sent when nothing moves.
+/// A seat's progress, exchanged to detect and repair lost messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// The view.
+    /// The sender's view.
     pub view: ViewId,
-    /// The installed regency.
+    /// The sender's installed regency.
     pub regency: Regency,
-    /// Whether a SYNC of that regency was seen.
+    /// Whether the sender has processed the SYNC of that regency.
     pub is_synchronised: bool,
-    /// The height up to which every height is decided.
+    /// The end of the sender's decided prefix.
     pub decided: Height,
-    /// The height of the newest block certificate held.
+    /// The height of the sender's latest block certificate.
     pub certified: Height,
-    /// Whether an answer is wanted.
+    /// Whether the receiver should respond with its own status and any messages that the sender
+    /// lacks.
     pub is_question: bool,
 }
 
-/// Votes in one [`Held`], at most: beyond it the lowest heights are left out.
+/// The maximum number of votes in a [`Held`]. The lowest heights are omitted first.
 pub(super) const HELD_VOTES_MAX: usize = 1024;
 
-/// What a seat holds that another signed.
+/// The statements that one seat holds from another, sent in response to a rollback check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Held {
-    /// Votes, at most 1024, the highest.
+    /// The requester's votes at the highest heights, at most 1024.
     pub votes: Vec<Vote>,
-    /// Its newest STOP-DATA.
+    /// The requester's latest STOP-DATA.
     pub stop_data: Option<StopData>,
 }
 
-/// A seat that starts asks what the others hold from it.
+/// The messages of the rollback check, by which a restarting seat verifies that its log is
+/// complete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Recall {
-    /// The question. The answer repeats its number.
+    /// Requests the statements that the receiver holds from the sender. The number identifies the
+    /// request.
     Ask(u64),
-    /// The answer.
+    /// The response, with the number of the request.
     Held(u64, Held),
 }
 
-/// A message between seats.
+/// A message between committee members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// The leader names and brings a proposal.
+    /// The leader's PROPOSE, with its payload.
     Propose(Vote, Payload),
     /// A WRITE or an ACCEPT.
     Vote(Vote),
-    /// See [`Stop`].
+    /// A request to replace the leader.
     Stop(Stop),
-    /// A seat's claims for a new regency, and the certificates that prove them.
+    /// A seat's report to the new leader, with the certificates that prove it.
     StopData(StopData, Vec<Certificate>),
-    /// See [`Sync`].
+    /// The start of a regency.
     Sync(Sync),
-    /// A decided payload with q ACCEPTs of one regency.
+    /// A quorum of ACCEPTs and the decided payload, for a seat that missed the decision.
     Decision(Certificate, Payload),
-    /// A seat lacks the payload of a digest at a height.
+    /// A request for the payload with this height and digest.
     Fetch(Height, Digest),
-    /// The answer where no proposal of this regency brings it: a payload that a SYNC bound.
+    /// The response to a fetch, if the payload is neither decided nor proposed in the current
+    /// regency.
     Payload(Height, Payload),
-    /// See [`Status`].
+    /// The sender's progress.
     Status(Status),
-    /// See [`Recall`].
+    /// A request or response of the rollback check.
     Recall(Recall),
 }
 
-/// A checked message.
+/// A message whose structure and signatures have been verified.
 pub type Heard = Verified<Message>;
 
-/// Why a message is dropped. The sender is faulty unless it speaks of another view.
+/// The reason why a message is dropped. Except for `OtherView`, the sender is faulty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
-    /// It speaks of another view; nobody's fault around a hand-over.
+    /// The message belongs to another view, which is normal during a view change.
     #[error("message of view {got}")]
     OtherView {
-        /// The view it names.
+        /// The view in the message.
         got: ViewId,
     },
-    /// A list is over its bound, or a vote is of the wrong kind.
+    /// The message violates a size limit or a structural rule.
     #[error("malformed {what}")]
     Malformed {
-        /// Which message.
+        /// The kind of message.
         what: &'static str,
     },
-    /// The sender's seat is not the one the message names.
+    /// The message names a seat other than its sender's.
     #[error("message of seat {named} came from another member")]
     NotSender {
-        /// The seat it names.
+        /// The seat in the message.
         named: Seat,
     },
-    /// A certificate in it does not hold.
+    /// A certificate in the message is invalid.
     #[error("certificate: {0}")]
     Certificate(#[from] CertificateError),
-    /// A signature does not hold.
+    /// A signature is invalid.
     #[error("a signature does not hold")]
     BadSignature,
 }
 
 impl Message {
-    /// The view that it speaks of; nothing where it names none.
+    /// Returns the view of the message, if it has one.
     pub fn view(&self) -> Option<ViewId> {
         match self {
             Message::Propose(vote, _) | Message::Vote(vote) => Some(vote.ballot.view),
@@ -160,10 +164,11 @@ impl Message {
         }
     }
 
-    /// The signatures to check, after everything that needs none; `from` is the sender's seat.
+    /// Checks the structure of a message from the seat `from`, and returns the signatures that the
+    /// caller must verify.
     ///
-    /// Whether a payload's digest is that of its bytes is checked by the replica, which knows what
-    /// they are.
+    /// The replica must also check that a payload matches its digest, because payloads are opaque
+    /// here.
     pub fn checks(&self, view: &View, from: Seat) -> Result<Vec<Check>, MessageError> {
         match self {
             Message::Propose(vote, _) => vote_checks(vote, view, &[Kind::Propose], "propose"),
@@ -215,7 +220,7 @@ impl Held {
 }
 
 impl Sync {
-    /// How many STOP-DATA make a set: n − f, for the f others may never answer.
+    /// Returns the number of STOP-DATA in a SYNC. It is n − f, because f seats may never respond.
     pub(super) fn set_len(view: &View) -> usize {
         let sizes = view.sizes();
         sizes.n - sizes.f - usize::from(mutants::is(Mutant::ShortSync))

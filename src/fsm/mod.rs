@@ -1,11 +1,46 @@
-//! The three state machines: normal operation, regency change, view generation.
+//! Byzantine consensus within one committee: a pipelined variant of Mod-SMaRt (Sousa and Bessani,
+//! 2012), which is closely related to PBFT.
 //!
-//! Source: Mod-SMaRt; the Consortium's state maps. In: messages between seats, timers, payloads.
-//! Out: decisions.
-//! Holds: heights in a bounded window are independent instances; a decided height is decided for
-//! ever; two events of one machine never run at once.
-//! Elsewhere: what a payload is and whether it is valid (`consortium`), who signs
-//! (`committee::voter`).
+//! The n seats of a view agree on one opaque payload for each height. Up to f = ⌊(n − 1) / 3⌋ seats
+//! may be Byzantine, and any two quorums of q seats share a correct one. Safety does not depend on
+//! timing, and liveness assumes partial synchrony. The replica (`consortium`) builds, validates and
+//! executes the payloads.
+//!
+//! # Normal case
+//!
+//! A *regency* is one leader's term, which PBFT calls a view. Our *view* is an epoch with a fixed
+//! committee.
+//!
+//! 1. The leader broadcasts PROPOSE with a payload.
+//! 2. A seat that finds the payload valid stores it durably and broadcasts WRITE.
+//! 3. A seat that has q matching WRITEs stores them as its *lock* and broadcasts ACCEPT.
+//! 4. q matching ACCEPTs from one regency decide the height.
+//!
+//! Unlike in the paper, a window of W heights above the decided prefix is open at once. The heights
+//! are independent instances that may be decided in any order, and the replica executes them in
+//! height order. It then collects PERSIST votes into a block certificate, which allows the
+//! consensus state up to that height to be discarded.
+//!
+//! # Leader change
+//!
+//! A seat that sees no progress broadcasts STOP. After q STOPs it installs the next regency and
+//! sends its locks and decisions to the new leader in STOP-DATA. The leader broadcasts n − f of
+//! these as SYNC, from which every seat computes the payloads that must be proposed again.
+//!
+//! A decided payload is locked by q seats, so any n − f STOP-DATA include a report from a correct
+//! one of them. This is why a decision survives every leader change.
+//!
+//! # Invariants
+//!
+//! - With at most f faulty seats, no two different payloads are decided at one height.
+//! - A vote is durable before it is sent, and a WRITE is sent only after its payload is durable. A
+//!   decision therefore survives a simultaneous power loss at all members.
+//! - A seat votes only within the window, which bounds its memory and the size of a STOP-DATA.
+//!
+//! [`Ordering`] combines three state machines: `normal` (roles and voting), `regency` (leader
+//! change) and `view` (collecting the keys of the next committee). Each file starts with its
+//! transition table. All votes are signed by `committee::Voter`. `docs/internals/protocol.md`
+//! describes the whole protocol.
 
 mod change;
 mod collect;
@@ -44,153 +79,159 @@ use crate::committee::{
 use crate::crypto::{Digest, Verified};
 use crate::machine::{Input, Machine, Outbox, Span, Time, To};
 
-/// What a timer of the ordering machines guards.
+/// The timers of the ordering protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// Progress in this regency: without it the leader is replaced.
+    /// The progress timer for a regency. If nothing is ordered in time, the member asks for a new
+    /// leader.
     Progress(Regency),
-    /// What was sent may be lost: ask where the others stand.
+    /// The retransmission timer. If nothing has happened, the member asks its peers for their
+    /// status.
     Resend,
 }
 
-/// What the ordering machines are asked.
+/// An input from the replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Everything on the disk was read and applied.
+    /// Start the protocol, after the log has been replayed.
     Start,
-    /// A payload for a height that [`Ordering::next_height`] named.
+    /// Propose a payload at the height that [`Ordering::next_height`] returned.
     Propose(Height, Payload),
-    /// The verdict on a payload of [`Event::Check`].
+    /// Whether the payload from an [`Event::Check`] is valid.
     Checked(Height, Digest, bool),
-    /// A block certificate is held; everything up to the second height is applied here.
+    /// A block certificate is available, and blocks have been applied up to the given height.
     Certified(Certificate, Height),
-    /// What waits to be ordered and what was; told whenever either may have changed.
+    /// The current backlog and progress. The replica sends this whenever either may have changed.
     Work(Work),
-    /// The leader of a regency is unfair: a transaction that it could have ordered was overtaken by
-    /// too many blocks. Counts like a timeout, once per regency; one of a regency that has ended
-    /// is harmless. Blocks that flow do not take it back for a while, since it is not about them.
+    /// The leader of this regency is censoring, because too many blocks have overtaken a pending
+    /// transaction. This acts like a timeout, at most once in a regency, and is ignored if the
+    /// regency has ended. Further blocks do not retract the complaint for a while, because a
+    /// censoring leader still produces them.
     Complain(Regency),
-    /// Links to this seat stand, or fell.
+    /// The connection to a seat went up (`true`) or down (`false`).
     Connected(Seat, bool),
-    /// What this member is to be changes.
+    /// This member's role has changed.
     Change(Role),
     /// An assemble block was applied.
     Assembled(Assembly),
-    /// A member's fresh key for the next view; its proofs hold.
+    /// A verified fresh key for the next view has arrived.
     Key(NextKey),
-    /// The committee has no leader, and decided every height up to this one by its engine.
+    /// In a leaderless committee, the engine has decided all heights up to this one.
     Decided(Height),
-    /// A block was applied.
+    /// The block at this height was applied.
     Applied(Height),
-    /// The reconfiguration block was applied: the view's last height. What was decided above it is
-    /// void.
+    /// The reconfiguration block at this height was applied. It ends the view, and any decisions
+    /// above it are void.
     Reconfigured(Height),
 }
 
-/// What waits to be ordered here, and what was.
+/// The replica's backlog and progress, which drive the progress timer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Work {
-    /// Whether there is admitted work or a control block due.
+    /// Whether there are pending transactions or a control block is due.
     pub is_due: bool,
-    /// How long the oldest admitted work has waited; 0 without any.
+    /// The age of the oldest pending work, or 0 if there is none.
     pub oldest: Span,
-    /// Transactions and control blocks in the blocks that this member has applied since it
-    /// started. Where this grows there is progress: blocks without any are none.
+    /// The number of transactions and control blocks applied since this process started. Only an
+    /// increase counts as progress, so a leader cannot keep its role with empty blocks.
     pub ordered: u64,
 }
 
-/// What a member may be told to be.
+/// A change of role that the replica reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It has been given a seat that it has yet to take.
+    /// The member has been given a seat, but has not started voting.
     Invited,
-    /// It has no seat any more.
+    /// The member no longer has a seat.
     Unseated,
-    /// It takes a snapshot, or has taken it.
+    /// The member has started (`true`) or finished (`false`) taking a snapshot.
     Checkpointing(bool),
-    /// Its state contradicts a certificate: it stops voting.
+    /// The member's state contradicts a certificate, so it must halt.
     Failed,
-    /// Its log was rolled back: it signs nothing any more and goes on following.
+    /// The member's log was rolled back. It keeps following the chain, but no longer votes.
     Wiped,
 }
 
-/// What must be durable.
+/// A record for the durable log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// A promise.
+    /// A vote, lock or other promise of the voter.
     Voter(VoterRecord),
-    /// The payload that a WRITE names.
+    /// A payload that we proposed, voted for or saw decided.
     Payload(Height, Payload),
-    /// A decision, for those who missed it: until a block certificate covers it nothing else can
-    /// give it to them.
+    /// A quorum of ACCEPTs. Until a block certificate covers the height, this is the only way to
+    /// prove the decision to a seat that missed it.
     Decision(Certificate),
 }
 
-/// What the ordering machines tell.
+/// An output for the replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Judge this payload by its bytes and answer with [`Command::Checked`], at once or when its
-    /// bytes are here.
+    /// Validate this payload and respond with [`Command::Checked`], if necessary after fetching the
+    /// batches to which it refers.
     Check(Height, Payload),
-    /// q ACCEPTs: the height is decided.
+    /// The height was decided, as the quorum of ACCEPTs proves. Lower heights may still be
+    /// undecided.
     Decided(Height, Payload, Certificate),
-    /// Every height up to this one is decided.
+    /// All heights up to this one are decided.
     Ordered(Height),
-    /// A block certificate above ours: fetch the blocks.
+    /// A peer has a higher block certificate than ours, so the replica should fetch the missing
+    /// blocks.
     Behind(Certificate),
-    /// A regency was installed; whether its SYNC was seen.
+    /// A regency was installed. The flag is `true` once its SYNC has been processed.
     Regency(Regency, bool),
-    /// A seat broke a rule, with what proves it where anything does.
+    /// A seat violated the protocol. Evidence is included if the violation can be proved.
     Fault(Seat, Option<Box<Evidence>>),
-    /// Two decisions at one height: more than f seats are faulty.
+    /// Two different payloads were decided at this height, so more than f seats are faulty.
     Split(Height),
-    /// Our log lacks what we signed: it was rolled back, and we sign nothing any more.
+    /// A peer holds a vote of ours that our log lacks. The log was rolled back, so we stop voting.
     Lapsed(Lapse),
 }
 
-/// What does not change while a view lasts.
+/// The settings of the ordering protocol, which are fixed for a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Heights open above the decided prefix (W).
+    /// The number of heights above the decided prefix that are open for voting (W).
     pub window: u64,
-    /// Heights ordered above the newest block certificate (E).
+    /// The number of heights that may be proposed above the latest block certificate (E).
     pub ahead_max: u64,
-    /// How long nothing may move before the others are asked.
+    /// How long to wait without any activity before asking peers for their status.
     pub resend: Span,
-    /// Bounds of the progress timeout.
+    /// The bounds on the progress timeout.
     pub pace: PaceOptions,
 }
 
-/// What a member brings back from its disk.
+/// The state that a member recovers from its log.
 #[derive(Debug)]
 pub struct Resumed {
-    /// Its voter with every promise; none without a seat.
+    /// The voter with its promises, or `None` if the member has no seat.
     pub voter: Option<Voter>,
-    /// The newest block certificate of this view.
+    /// The latest block certificate of this view.
     pub certificate: Option<Certificate>,
-    /// The height up to which blocks are applied.
+    /// The height of the last applied block.
     pub applied: Height,
-    /// Payloads that it wrote above the certificate.
+    /// The stored payloads above that certificate.
     pub payloads: Vec<(Height, Payload)>,
-    /// Decisions above the certificate.
+    /// The stored decisions above that certificate.
     pub decisions: Vec<Certificate>,
-    /// Whether the key was made in this life of the process and never voted: then no log can lack
-    /// what it signed, and nobody is asked.
+    /// Whether this process has just created the consensus key. Such a key has never voted, so the
+    /// rollback check is skipped.
     pub is_fresh: bool,
 }
 
-/// Mod-SMaRt in one view: the normal and the regency machine over one window.
+/// The ordering protocol of one member in one view.
 pub struct Ordering {
     core: Core,
     normal: StateMachine<Normal>,
     regency: StateMachine<RegencyChange>,
     generation: StateMachine<ViewGeneration>,
-    /// What the replica said last.
+    /// The latest [`Command::Work`].
     work: Work,
 }
 
 impl Ordering {
-    /// Ordering in `view`, resumed from what the disk had.
+    /// Creates the protocol for `view` from the recovered state. Send [`Command::Start`] to start
+    /// it.
     pub fn new(view: View, options: Options, resumed: Resumed) -> Self {
         let own = resumed.voter.as_ref().map(Voter::seat);
         Self {
@@ -202,34 +243,35 @@ impl Ordering {
         }
     }
 
-    /// Whether the committee has a leader. Without one nothing is proposed, written or accepted
-    /// here, and no regency ends.
+    /// Sets whether the committee has a leader. If not, another engine does the ordering, and this
+    /// machine only manages roles, the voter and the view.
     pub(crate) fn led(mut self, is_led: bool) -> Self {
         self.core.is_led = is_led;
         self
     }
 
-    /// The state of the normal machine, as people read it.
+    /// Returns the name of the `normal` machine's state, such as `leader` or `follower`.
     pub fn state(&self) -> &'static str {
         self.normal_state().name()
     }
 
-    /// The state of the normal machine.
+    /// Returns the state of the `normal` machine.
     pub(crate) fn normal_state(&self) -> NormalState {
         *self.normal.state()
     }
 
-    /// The state of the regency machine.
+    /// Returns the name of the `regency` machine's state.
     pub fn regency_state(&self) -> &'static str {
         self.regency.state().name()
     }
 
-    /// How long this member waits for progress before it asks for another leader.
+    /// Returns the current progress timeout.
     pub fn timeout(&self) -> Span {
         self.regency.inner().timeout()
     }
 
-    /// The state of the view machine, and how many seats are connected, ourselves counted.
+    /// Returns the name of the `view` machine's state and the number of connected seats, including
+    /// ours.
     pub fn view_state(&self) -> (&'static str, usize) {
         (
             self.generation.state().name(),
@@ -237,38 +279,39 @@ impl Ordering {
         )
     }
 
-    /// What fresh keys are made for now.
+    /// Returns the latest request for fresh keys, if an assemble block has been applied.
     pub fn assembly(&self) -> Option<&Assembly> {
         self.generation.inner().assembly()
     }
 
-    /// Fresh keys for the next view that are here, and how many are asked for.
+    /// Returns the number of fresh keys received and the size of the next committee.
     pub fn next_keys(&self) -> (usize, usize) {
         self.generation.inner().keys()
     }
 
-    /// Whether anything can be signed here in this view.
+    /// Returns whether this member has a usable consensus key for the view.
     pub fn has_voter(&self) -> bool {
         self.core.voter.is_some()
     }
 
-    /// The seats of the next view, once a leader may order them.
+    /// Returns the seats of the next view once there are enough fresh keys to propose the
+    /// reconfiguration.
     pub fn next_seats(&self) -> Option<Vec<NextSeat>> {
         let is_ready = self.generation.state().is_ready();
         is_ready.then(|| self.generation.inner().seats())
     }
 
-    /// Gives the voter away for good: its view is over, and its secret goes with it.
+    /// Drops the voter and its secret key at the end of the view.
     pub fn retire(&mut self) {
         self.core.voter = None;
     }
 
-    /// The installed regency and its leader.
+    /// Returns the installed regency and its leader.
     pub fn regency(&self) -> (Regency, Seat) {
         (self.core.regency, self.core.leader())
     }
 
-    /// Whether we lead and may propose.
+    /// Returns whether this member is the leader and may propose.
     pub fn is_leading(&self) -> bool {
         let proposes = matches!(
             self.normal_state(),
@@ -277,8 +320,8 @@ impl Ordering {
         proposes && self.core.is_leading()
     }
 
-    /// The lowest height that we may propose, and whether it must be closed because a bound height
-    /// waits above it.
+    /// Returns the lowest height at which this member may propose. The flag is `true` if a higher
+    /// height is bound by the SYNC, in which case this gap must be filled even if there is no work.
     pub fn next_height(&self) -> Option<(Height, bool)> {
         if self.is_leading() {
             self.core.next_height()
@@ -287,59 +330,59 @@ impl Ordering {
         }
     }
 
-    /// Whether the last SYNC bound `height`: its payload is not fresh.
+    /// Returns whether the last SYNC bound `height` to a payload from an earlier regency.
     pub fn is_bound(&self, height: Height) -> bool {
         self.core.bound.contains_key(&height)
     }
 
-    /// Whether we proposed something for `height` in the installed regency, in this life or an
-    /// earlier one.
+    /// Returns whether this member has proposed at `height` in the installed regency, even before a
+    /// restart.
     pub fn has_proposed(&self, height: Height) -> bool {
         self.core.has_proposed(height)
     }
 
-    /// Whether the payload of `digest` is held for `height`.
+    /// Returns whether the payload with `digest` is held for `height`.
     pub fn has_payload(&self, height: Height, digest: &Digest) -> bool {
         let instance = self.core.instances.get(&height);
         instance.is_some_and(|instance| instance.payload(digest).is_some())
     }
 
-    /// Every height up to this one is decided.
+    /// Returns the height up to which all heights are decided.
     pub fn decided(&self) -> Height {
         self.core.decided
     }
 
-    /// Heights of which a proposal or a vote is kept.
+    /// Returns the number of heights for which consensus state is held.
     pub fn open_heights(&self) -> usize {
         self.core.instances.len()
     }
 
-    /// Heights that are known of and undecided, or decided above a gap.
+    /// Returns whether any height above the decided prefix is in progress, bound or decided.
     pub fn has_open(&self) -> bool {
         self.core.has_open()
     }
 
-    /// The voter signs PERSIST through this door.
+    /// Returns the voter, if this member has one.
     pub fn voter(&self) -> Option<&Voter> {
         self.core.voter.as_ref()
     }
 
-    /// The same, to sign with.
+    /// Returns the voter mutably, so that the replica can sign PERSIST and other statements.
     pub fn voter_mut(&mut self) -> Option<&mut Voter> {
         self.core.voter.as_mut()
     }
 
-    /// Remembers a PERSIST, should its seat ask for it after a start.
+    /// Records another seat's PERSIST, so that we can answer that seat's rollback check.
     pub fn note(&mut self, vote: &Verified<Vote>) {
         self.core.recall.note(vote);
     }
 
-    /// Whether links to the leader fell and do not stand again, or there is none.
+    /// Returns whether the connection to the leader is down, or the committee is leaderless.
     pub fn has_lost_leader(&self) -> bool {
         !self.core.is_led || self.core.presence.has_lost(self.core.leader())
     }
 
-    /// Decided payloads that are held, by height.
+    /// Returns the decided payloads that are still held, in height order.
     pub fn decisions(&self) -> impl Iterator<Item = (Height, Payload)> {
         self.core.instances.iter().filter_map(|(height, instance)| {
             let digest = instance.decision()?.ballot.digest;
@@ -347,17 +390,19 @@ impl Ordering {
         })
     }
 
-    /// Everything of open heights that was saved and still holds, to be saved again.
+    /// Returns the records that recovery still needs, so that they can be rewritten before old log
+    /// files are pruned.
     pub fn holdings(&self) -> Vec<Record> {
         self.core.holdings()
     }
 
-    /// The newest block certificate.
+    /// Returns the latest block certificate.
     pub fn certificate(&self) -> Option<&Certificate> {
         self.core.base.as_ref()
     }
 
-    /// Events that no state had a place for.
+    /// Returns the number of events that were ignored because they did not apply in the current
+    /// state.
     pub fn ignored(&self) -> u64 {
         self.normal.inner().ignored + self.regency.inner().ignored
     }
@@ -382,7 +427,7 @@ impl Ordering {
                 out,
             };
             if may_vote {
-                scene.say_status(); // Nobody counts on us before.
+                scene.say_status(); // Until they see this, peers do not count us as able to vote.
             }
             scene.advance_all();
         }
@@ -443,7 +488,7 @@ impl Ordering {
                     .give_sync(from);
                 }
             }
-            Message::Stop(_) | Message::StopData(..) | Message::Sync(_) => {} // Deaf.
+            Message::Stop(_) | Message::StopData(..) | Message::Sync(_) => {} // Not in this state.
             Message::Propose(..) | Message::Vote(_) | Message::Decision(..) => {
                 self.normal(now, &normal::Event::Heard(from, heard), out);
             }
@@ -463,8 +508,8 @@ impl Ordering {
         }
     }
 
-    /// Remembers what a seat signed, should it ask for it after a start; what contradicts it is a
-    /// fault.
+    /// Records signed statements for the signer's rollback check, and reports those that are
+    /// unproved or contradictory.
     fn remember(&mut self, from: Seat, heard: &Message, out: &mut Outbox<Self>) {
         match heard {
             Message::Propose(vote, _) | Message::Vote(vote) => self.core.recall.note(vote),
@@ -478,7 +523,7 @@ impl Ordering {
                 sync.set
                     .iter()
                     .for_each(|data| self.watch_claims(data, out));
-                // Whoever passes a SYNC on has found it to hold.
+                // A correct seat validates a SYNC before forwarding it.
                 if sync::settle(sync, &self.core.view).is_err() {
                     out.emit(Event::Fault(from, None));
                 }
@@ -494,7 +539,7 @@ impl Ordering {
         }
     }
 
-    /// What an answer about our own votes leads to.
+    /// Acts on the result of a response to our rollback check.
     fn on_recalled(
         &mut self,
         now: Time,
@@ -525,7 +570,7 @@ impl Ordering {
         tests::edges::saw(before, &|| format!("{event:?}"), self.view_state().0);
     }
 
-    /// The links to `seat` stand, or fell.
+    /// Handles the connection to `seat` going up (`stands`) or down.
     fn link(&mut self, now: Time, seat: Seat, stands: bool, out: &mut Outbox<Self>) {
         self.core.presence.link(seat, stands);
         if !stands {
@@ -536,7 +581,7 @@ impl Ordering {
             return;
         }
         self.generate(&view::Event::Connected(seat));
-        // What was sent before may be lost, and so may the answer to our first question.
+        // Messages may have been lost while the connection was down, including our startup queries.
         let state = self.normal_state();
         let is_starting = state == NormalState::Synchronising {};
         if state.votes() || is_starting {
@@ -556,7 +601,7 @@ impl Ordering {
                 self.normal(now, &normal::Event::Recovered, out);
                 self.normal(now, &normal::Event::Settle, out);
                 if let Some(lapse) = self.core.recall.lapse() {
-                    out.emit(Event::Lapsed(lapse)); // Found in an earlier life.
+                    out.emit(Event::Lapsed(lapse)); // It was detected before this restart.
                 }
                 self.change(now, &regency::Event::Resend, out);
             }
@@ -619,11 +664,11 @@ impl Machine for Ordering {
 
     fn handle(&mut self, now: Time, input: Input<Self>, out: &mut Outbox<Self>) {
         if self.normal_state() == (NormalState::Failed {}) {
-            return; // Nothing is voted, asked or answered any more.
+            return; // A failed member ignores all input.
         }
         match input {
             Input::Message { from, message } => self.hear(now, from, message, out),
-            // It guards nothing any more.
+            // A member that no longer votes needs no timers.
             Input::Timer(_) if self.normal_state() == (NormalState::Wiped {}) => {}
             Input::Timer(Timer::Progress(regency)) => {
                 self.change(now, &regency::Event::Timeout(regency), out);
@@ -635,8 +680,8 @@ impl Machine for Ordering {
             }
             Input::Command(command) => self.command(now, command, out),
         }
-        // Whether the progress timer must run depends on work and on what is open, and any input
-        // may change it.
+        // Any input can change whether there is outstanding work, so re-evaluate the progress
+        // timer.
         self.change(now, &regency::Event::Work(self.work.is_due), out);
     }
 }

@@ -1,37 +1,39 @@
-//! Normal operation: what a member is, and what it does with each message in that role.
+//! The role of a member, which determines whether it votes and proposes.
 //!
-//! Source: the Consortium's state map of a node; Mod-SMaRt, normal phase. In: [`Event`]. Out:
-//! votes, decisions.
-//! Holds: only follower, leader and checkpointing vote; failed absorbs everything; an event without
-//! a place in a state is ignored and counted.
-//! Elsewhere: the acts themselves (`core`), replacing the leader (`regency`), seats of the next
-//! view (`view`).
+//! A starting member replays its log and then *synchronises*. It waits until a quorum, including
+//! itself, has reported its status and answered the rollback check. It then becomes a follower or
+//! the leader, and this machine dispatches consensus messages to `voting` and `repair`.
 //!
-//! Every pair of state and event has an outcome; those that change the state are:
+//! Invariants:
+//! - Only the states `follower`, `leader` and `checkpointing` send WRITE and ACCEPT.
+//! - `failed` is final.
+//! - An event that does not apply in the current state is ignored and counted.
+//!
+//! A test checks that this table lists exactly the transitions that change the state:
 //!
 //! ```text
 //! initial       --start-->     recovering
 //! recovering    --recovered--> synchronising
-//! synchronising --heard-->     follower       q, ourselves counted, said where they stand
-//! synchronising --heard-->     leader         ... and we lead
-//! synchronising --settle-->    follower
+//! synchronising --heard-->     follower       a quorum, including us, has reported its status
+//! synchronising --heard-->     leader         the same, and we lead the installed regency
+//! synchronising --settle-->    follower       the rollback check or a leader change completed
 //! synchronising --settle-->    leader
 //! synchronising --heard-->     observer       we have no seat
 //! synchronising --settle-->    observer
-//! synchronising --change-->    observer       unseated, here and below
-//! observer      --change-->    joining        invited
+//! synchronising --change-->    observer       we lost our seat
+//! observer      --change-->    joining        we were given a seat
 //! joining       --settle-->    synchronising
-//! joining       --change-->    observer
-//! follower      --settle-->    leader         a SYNC made us lead
-//! leader        --settle-->    follower
-//! follower      --change-->    checkpointing  a snapshot begins
+//! joining       --change-->    observer       we lost our seat
+//! follower      --settle-->    leader         a SYNC started our regency
+//! leader        --settle-->    follower       another regency was installed
+//! follower      --change-->    checkpointing  a snapshot started
 //! leader        --change-->    checkpointing
-//! checkpointing --change-->    follower       ... and ends
+//! checkpointing --change-->    follower       the snapshot finished
 //! checkpointing --change-->    leader
-//! follower      --change-->    observer
+//! follower      --change-->    observer       we lost our seat
 //! leader        --change-->    observer
 //! checkpointing --change-->    observer
-//! initial       --change-->    failed         our state contradicts a certificate, in any state
+//! initial       --change-->    failed         our state contradicts a certificate (any state)
 //! recovering    --change-->    failed
 //! synchronising --change-->    failed
 //! observer      --change-->    failed
@@ -40,9 +42,9 @@
 //! leader        --change-->    failed
 //! checkpointing --change-->    failed
 //! wiped         --change-->    failed
-//! synchronising --heard-->     wiped          our log was rolled back in an earlier life
+//! synchronising --heard-->     wiped          a rollback was detected before this restart
 //! synchronising --settle-->    wiped
-//! initial       --change-->    wiped          our log was rolled back, found in any state
+//! initial       --change-->    wiped          a rollback has just been detected (any state)
 //! recovering    --change-->    wiped
 //! synchronising --change-->    wiped
 //! observer      --change-->    wiped
@@ -68,39 +70,39 @@ use crate::committee::{Height, Kind, Seat};
 use crate::crypto::{Digest, Verified};
 use crate::machine::{Span, Time};
 
-/// What the normal machine is told.
+/// An input to the `normal` machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Event {
-    /// Everything on the disk was read.
+    /// The log has been read.
     Start,
-    /// Our own log was applied.
+    /// The log has been applied.
     Recovered,
-    /// Roles may have changed: a quorum answered, or a regency was installed.
+    /// Re-evaluate the role, because the rollback check completed or the regency changed.
     Settle,
-    /// A checked message of a seat.
+    /// A verified message from a seat.
     Heard(Seat, Heard),
-    /// The replica has a payload for a height that we lead.
+    /// The replica has a payload for us to propose.
     Propose(Height, Payload),
-    /// The replica judged a payload.
+    /// The replica has validated or rejected a payload.
     Checked(Height, Digest, bool),
-    /// The resend timer ran out.
+    /// The resend timer fired.
     Resend,
-    /// What this member is to be changes.
+    /// The replica reports a change of role.
     Change(Role),
 }
 
-/// The role of this member.
+/// The data of the `normal` machine that is common to all states.
 #[derive(Debug, Default)]
 pub(super) struct Normal {
-    /// Events that had no place in their state.
+    /// The number of events that did not apply in their state.
     pub(super) ignored: u64,
-    /// When each seat was last told what it may lack.
+    /// When we last retransmitted messages to each seat, for rate limiting.
     answered: BTreeMap<Seat, Time>,
-    /// What `moves` was when the resend timer was armed.
+    /// The value of `Core::moves` when the resend timer was started.
     moves_seen: u64,
-    /// What `moves` was when a status made us ask.
+    /// The value of `Core::moves` when we last queried a seat that was ahead of us.
     asked_at: Option<u64>,
-    /// Resend timers in a row that found nothing had moved.
+    /// The number of consecutive resend periods without activity.
     silent: u32,
 }
 
@@ -118,7 +120,7 @@ impl Normal {
         }
     }
 
-    /// Applies our own log. Nothing is voted, peers are not heard.
+    /// Applies our own log, and ignores peers in the meantime.
     #[state(superstate = "running")]
     fn recovering(event: &Event) -> Outcome<State> {
         match event {
@@ -127,7 +129,7 @@ impl Normal {
         }
     }
 
-    /// Asks where the others stand; leaves when a quorum has said so, ourselves counted.
+    /// Waits until a quorum, including us, has reported its status and answered the rollback check.
     #[state(superstate = "running", entry_action = "ask")]
     fn synchronising(&mut self, context: &mut Scene<'_>, event: &Event) -> Outcome<State> {
         match event {
@@ -136,7 +138,7 @@ impl Normal {
                     context.core.heard.insert(*seat, *status);
                     return self.role(context);
                 }
-                // Nothing is voted yet, but what is heard now need not be sent again.
+                // We cannot vote yet, but recording the message saves a retransmission.
                 self.hear(*seat, heard.clone(), context);
                 Handled
             }
@@ -157,7 +159,7 @@ impl Normal {
         }
     }
 
-    /// Has no seat: follows certified blocks, which the replica fetches.
+    /// Has no seat, and follows the certified blocks that the replica fetches.
     #[state(superstate = "running")]
     fn observer(event: &Event) -> Outcome<State> {
         match event {
@@ -167,7 +169,7 @@ impl Normal {
         }
     }
 
-    /// Has been given a seat and has not taken it.
+    /// Has been given a seat, but has not started to synchronise.
     #[state(superstate = "running")]
     fn joining(event: &Event) -> Outcome<State> {
         match event {
@@ -200,7 +202,7 @@ impl Normal {
         }
     }
 
-    /// Takes a snapshot beside everything else: voting goes on, and a leader goes on proposing.
+    /// Keeps voting and proposing while a snapshot is taken.
     #[state(superstate = "voting")]
     fn checkpointing(&mut self, context: &mut Scene<'_>, event: &Event) -> Outcome<State> {
         match event {
@@ -216,14 +218,14 @@ impl Normal {
         }
     }
 
-    /// Our state contradicts a certificate: voting halts until an operator repairs it.
+    /// Has halted because our state contradicts a certificate. An operator must repair it.
     #[state]
     fn failed(&mut self) -> Outcome<State> {
         self.ignored += 1;
         Handled
     }
 
-    /// Our log was rolled back: we follow certified blocks and sign nothing any more.
+    /// Follows certified blocks without voting, because our log was rolled back.
     #[state(superstate = "running")]
     fn wiped(event: &Event) -> Outcome<State> {
         match event {
@@ -243,7 +245,7 @@ impl Normal {
                 context.on_valid(*height, digest);
                 Handled
             }
-            // WRITE just never goes out.
+            // We simply never send WRITE for an invalid payload.
             Event::Checked(_, _, false) => Handled,
             Event::Resend => {
                 self.resend(context);
@@ -270,7 +272,7 @@ impl Normal {
     #[action]
     fn ask(context: &mut Scene<'_>) {
         if context.core.seat().is_none() {
-            return; // Only seats ask seats.
+            return; // Only committee members synchronise.
         }
         context.resume_votes();
         context.ask_all();
@@ -278,7 +280,7 @@ impl Normal {
         context.arm_resend();
     }
 
-    /// The role that fits once a quorum, ourselves counted, has said where it stands.
+    /// Chooses the role after synchronising, or stays in that state until a quorum has responded.
     fn role(&mut self, context: &mut Scene<'_>) -> Outcome<State> {
         let Some(own) = context.core.seat() else {
             return match context.core.recall.lapse() {
@@ -302,7 +304,7 @@ impl Normal {
         }
     }
 
-    /// Mod-SMaRt, normal phase: one arm per message.
+    /// Dispatches a normal-case message.
     fn hear(&mut self, from: Seat, heard: Heard, context: &mut Scene<'_>) {
         if let Message::Propose(vote, _) | Message::Vote(vote) = &*heard {
             context.note_regency(from, vote.ballot.regency);
@@ -326,7 +328,7 @@ impl Normal {
             Message::Payload(height, payload) => context.on_payload(*height, payload),
             Message::Status(status) => self.on_status(from, status, context),
             Message::Stop(_) | Message::StopData(..) | Message::Sync(_) => self.ignored += 1,
-            Message::Recall(_) => self.ignored += 1, // Heard in every state, before any of them.
+            Message::Recall(_) => self.ignored += 1, // `Ordering` handles these in any state.
         }
         if context.core.is_unsettled() && self.moves_seen == 0 {
             self.moves_seen = context.core.moves;
@@ -334,7 +336,7 @@ impl Normal {
         }
     }
 
-    /// Someone says where it stands: we give what it lacks, and learn whether we lag.
+    /// Handles a peer's status by sending what it lacks, and by querying it if it is ahead.
     fn on_status(&mut self, from: Seat, status: &Status, context: &mut Scene<'_>) {
         context.core.heard.insert(from, *status);
         if status.is_question {
@@ -342,7 +344,7 @@ impl Normal {
             context.send_to(from, Message::Status(own));
         }
         if status.is_question || context.core.is_unheard_by(from, status) {
-            // A short question may have a long answer: one seat gets one in a while.
+            // Rate-limit each seat, because a small request can cause a large response.
             let every = Span(context.core.options.resend.0 / 4);
             let last = self.answered.get(&from).copied().unwrap_or_default();
             if last == Time(0) || context.now - last >= every {
@@ -351,8 +353,8 @@ impl Normal {
             }
         }
         let is_ahead = status.decided > context.core.decided && !context.core.has_open();
-        // Whoever asks may be ahead too. Once while nothing moves and no timer runs out: the answer
-        // says as much again, and what it brings may take its time.
+        // Query a seat that is ahead at most once until there is activity or the timer fires. Its
+        // response includes another status, which would otherwise cause a loop.
         if is_ahead && self.asked_at != Some(context.core.moves) {
             self.asked_at = Some(context.core.moves);
             let question = context.core.status(true);
@@ -360,7 +362,8 @@ impl Normal {
         }
     }
 
-    /// Nothing moved since the timer was armed: what was sent may be lost, so everybody is asked.
+    /// Handles the resend timer. If nothing has happened since it was started, messages may have
+    /// been lost, so all seats are queried.
     fn resend(&mut self, context: &mut Scene<'_>) {
         self.asked_at = None;
         let is_stuck = self.moves_seen == context.core.moves;
@@ -369,7 +372,7 @@ impl Normal {
         } else {
             0
         };
-        // While nothing moves, ask less and less often: after 1, 2, 4, 8 … up to 16 timers.
+        // Back off while nothing happens: query after 1, 2, 4 and 8 periods, and then every 16.
         context.propose_bound();
         if is_stuck && (self.silent.is_power_of_two() || self.silent.is_multiple_of(16)) {
             context.ask_all();
@@ -378,7 +381,8 @@ impl Normal {
         if context.core.is_unsettled() {
             context.arm_resend();
         } else {
-            // At rest: whoever missed something hears from this that it did.
+            // Even when idle, announce our status, so that a seat that missed the last decision
+            // finds out.
             self.moves_seen = 0;
             self.silent = 0;
             context.say_status();
@@ -388,7 +392,7 @@ impl Normal {
 }
 
 impl State {
-    /// Whether votes leave.
+    /// Returns whether a member in this state votes.
     pub(crate) fn votes(&self) -> bool {
         matches!(
             self,
@@ -396,8 +400,7 @@ impl State {
         )
     }
 
-    /// Whether a regency may change here. A leader that stalls can be replaced in every state but
-    /// these.
+    /// Returns whether a member in this state processes STOP, STOP-DATA and SYNC.
     pub(super) fn hears_stops(&self) -> bool {
         !matches!(
             self,
@@ -405,7 +408,7 @@ impl State {
         )
     }
 
-    /// The state as people read it.
+    /// Returns the name of the state, as shown in `status`.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             State::Initial {} => "initial",

@@ -1,9 +1,11 @@
-//! Which seats can vote, as far as this member knows, and since when they are a quorum.
+//! Tracks whether a quorum of seats is able to vote.
 //!
-//! In: what seats say, links. Out: a time. Holds: a seat counts from the first message that
-//! only a seat that may vote sends, until its links fall or it starts anew; one that was wiped
-//! sends no such message, so it never counts again.
-//! Elsewhere: links as operators see them (`view`), what is not learnt (`progress_timeout`).
+//! Time spent without a quorum says nothing about the leader's speed, so `progress_timeout`
+//! excludes it from its measurements.
+//!
+//! A seat counts as able from its first message that only a voting seat sends, until it disconnects
+//! or restarts. A seat whose log was rolled back sends no such message, so it is never counted
+//! again.
 
 use std::collections::BTreeSet;
 
@@ -11,19 +13,19 @@ use super::message::{Message, Recall};
 use crate::committee::Seat;
 use crate::machine::Time;
 
-/// Seats that can vote, and those that cannot be reached.
+/// The seats that can vote and those that are disconnected.
 #[derive(Debug)]
 pub(super) struct Presence {
     quorum: usize,
     able: BTreeSet<Seat>,
-    /// Seats to which links fell and do not stand again.
+    /// The seats whose connection went down and has not come back.
     lost: BTreeSet<Seat>,
-    /// Since when a quorum is able.
+    /// The time at which the able seats last became a quorum.
     since: Time,
 }
 
 impl Presence {
-    /// Nobody is known to be able to vote, of whom `quorum` are needed.
+    /// Creates a tracker in which no seat is known to be able to vote.
     pub(super) fn new(quorum: usize) -> Self {
         Self {
             quorum,
@@ -33,25 +35,25 @@ impl Presence {
         }
     }
 
-    /// `seat` says `message`.
+    /// Updates the state of `seat` from a message that it sent.
     pub(super) fn heard(&mut self, seat: Seat, message: &Message, now: Time) {
         match message {
-            // It has just started: others have yet to say what they hold of its votes.
+            // It has just restarted and cannot vote until its rollback check completes.
             Message::Recall(Recall::Ask(_)) => self.count(seat, false, now),
             Message::Propose(vote, _) | Message::Vote(vote) if vote.seat == seat => {
                 self.count(seat, true, now);
             }
             Message::StopData(data, _) if data.seat == seat => self.count(seat, true, now),
-            // Who may not vote yet only asks.
+            // A seat that cannot vote yet only sends questions.
             Message::Status(status) if !status.is_question => self.count(seat, true, now),
-            Message::Propose(..) | Message::Vote(_) | Message::StopData(..) => {} // Passed on.
+            Message::Propose(..) | Message::Vote(_) | Message::StopData(..) => {} // Forwarded.
             Message::Status(_) | Message::Stop(_) | Message::Sync(_) => {}
             Message::Decision(..) | Message::Fetch(..) | Message::Payload(..) => {}
             Message::Recall(Recall::Held(..)) => {}
         }
     }
 
-    /// `seat`, which may be ourselves, can vote or cannot.
+    /// Records whether `seat`, which may be ours, can vote.
     pub(super) fn count(&mut self, seat: Seat, is_able: bool, now: Time) {
         let had_quorum = self.has_quorum();
         if is_able {
@@ -64,7 +66,7 @@ impl Presence {
         }
     }
 
-    /// Links to `seat` stand, or fell.
+    /// Records that the connection to `seat` went up (`stands`) or down.
     pub(super) fn link(&mut self, seat: Seat, stands: bool) {
         if stands {
             self.lost.remove(&seat);
@@ -74,12 +76,12 @@ impl Presence {
         }
     }
 
-    /// Whether links to `seat` fell and do not stand again.
+    /// Returns whether the connection to `seat` went down and has not come back.
     pub(super) fn has_lost(&self, seat: Seat) -> bool {
         self.lost.contains(&seat)
     }
 
-    /// Until when nothing could be ordered: up to `now` where no quorum is able.
+    /// Returns the last time at which there was no quorum, which is `now` if there is none.
     pub(super) fn short_until(&self, now: Time) -> Time {
         if self.has_quorum() { self.since } else { now }
     }

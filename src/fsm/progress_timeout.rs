@@ -1,69 +1,79 @@
-//! How long to wait for progress before the leader is replaced.
+//! The adaptive timeout after which a member asks for a new leader.
 //!
-//! In: laps, ends of regencies. Out: a span. Holds: between the least and the most; never
-//! counts requests; a wait that turned out too short is a lap like any other, so the same
-//! false alarm is not raised for ever; what a bad time taught is forgotten within seconds once
-//! leaders work again, however little they have to do.
-//! Elsewhere: when the timer runs (`regency`), what the next regency starts with (`sync`).
+//! A short timeout replaces a crashed leader quickly, but one that is too short replaces working
+//! leaders indefinitely. The timeout therefore follows a latency estimate, and backs off
+//! exponentially when that proves too low:
+//!
+//! - The estimate is three times a high percentile of the recent *laps*, the times between
+//!   successive advances of the decided prefix. It measures progress and not the age of requests,
+//!   so overload alone does not cause a leader change.
+//! - Each leader change at least doubles the timeout. If the old leader was alive, the expired wait
+//!   also counts as a lap, so the same false alarm does not recur.
+//! - Each advance halves the timeout, down to the estimate. It also decays while the ledger is
+//!   idle, so it recovers within seconds even under light load.
+//!
+//! The result is always within the bounds in [`PaceOptions`].
 
 use std::collections::VecDeque;
 
 use crate::machine::{Span, Time};
 use crate::mutants::{self, Mutant};
 
-/// Laps that are remembered, at most.
+/// The number of laps that are remembered.
 const LAPS_MAX: usize = 100;
-/// For so long every lap counts, the slowest too.
+/// The age up to which laps contribute to the percentile.
 const RECENT: Span = Span::from_ms(10_000);
-/// So many laps count however old they are: of a ledger that has little to do they are all there
-/// is.
+/// This many of the latest laps count regardless of age, because a quiet ledger may have no recent
+/// ones.
 const LAPS_LEAST: usize = 4;
-/// One of these that is so many times as slow as each other is an accident and not how it is.
+/// The slowest of those laps is discarded as an outlier if it took this many times as long as the
+/// next slowest.
 const ACCIDENT: u64 = 8;
-/// While nothing waits, what a timeout has beyond the estimate halves in so long.
+/// The half-life of the timeout while the ledger is idle.
 const HALVING: Span = Span::from_ms(500);
-/// So long after a link to a leader fell nothing is forgotten: links that flap would else replace
-/// one leader after the other.
+/// The timeout does not decrease for this long after the leader disconnects. Otherwise flapping
+/// connections would depose one leader after another.
 const DOUBT: Span = Span::from_ms(2_000);
-/// So many times the slowest of ninety-nine in a hundred laps are waited for, at least.
+/// The factor by which the estimate exceeds the measured lap.
 const MARGIN: u64 = 3;
-/// STOP-DATA, SYNC, PROPOSE, WRITE and ACCEPT travel after STOP before anything is ordered; with
-/// what disks take between them it is so many times what STOP took.
+/// The expected duration of a leader change, as a multiple of the time that the STOP round took. It
+/// covers STOP-DATA, SYNC, PROPOSE, WRITE and ACCEPT, and the disk syncs between them.
 const CHANGE_STEPS: u64 = 8;
-/// One change makes the timeout so many times what it was, at most: our own asking may have stood
-/// alone for long.
+/// The maximum factor by which a slow STOP round increases the timeout. The round may only look
+/// slow because we sent our STOP long before the others.
 const GROWTH_MAX: u64 = 16;
 
-/// Bounds of the progress timeout.
+/// The bounds on the progress timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PaceOptions {
-    /// What a fresh view starts with.
+    /// The timeout at the start of a view, before any latency has been measured.
     pub first: Span,
-    /// Never less.
+    /// The minimum. A lower value replaces a crashed leader sooner, but causes more needless leader
+    /// changes.
     pub least: Span,
-    /// Never more.
+    /// The maximum. It must exceed the time that a working leader needs for a block.
     pub most: Span,
 }
 
-/// The progress timeout, and what it was learnt from.
+/// The current progress timeout and the measurements behind it.
 ///
-/// A lap is what one step of the decided prefix took: since the step before it or since work began,
-/// or, where that is more, since the first word of the slowest height in it. So several heights
-/// that one late message decides at once count as one slow lap and not as many short ones, and
-/// what disks and execution took is in every lap.
+/// A lap is the time since the previous advance of the decided prefix, or since work arrived. If
+/// the slowest height in the advance took longer from its first message to its decision, that time
+/// is used instead. Heights that one late message decides together thus count as one slow lap and
+/// not as many fast ones. Laps include disk and execution time.
 #[derive(Clone, Debug)]
 pub(super) struct ProgressTimeout {
     options: PaceOptions,
     timeout: Span,
-    /// When the timeout was last set.
+    /// When the timeout was last updated.
     set_at: Time,
-    /// Until when it does not fall.
+    /// The time until which the timeout must not decrease.
     doubted_until: Time,
-    /// When each lap ended, and how long it was.
+    /// The end time and duration of each lap.
     laps: VecDeque<(Time, Span)>,
-    /// When the present lap began.
+    /// The start of the current lap.
     since: Option<Time>,
-    /// Whether this regency has ordered anything.
+    /// Whether anything has been ordered in this regency.
     is_fruitful: bool,
 }
 
@@ -80,23 +90,22 @@ impl ProgressTimeout {
         }
     }
 
-    /// The present timeout.
     pub(super) fn timeout(&self) -> Span {
         self.timeout
     }
 
-    /// Work begins at `now`: the rest before it is no lap.
+    /// Starts a lap when work arrives after an idle period.
     pub(super) fn begin(&mut self, now: Time) {
         self.since = Some(now);
         self.earn(now);
     }
 
-    /// Nothing is to be ordered: what follows is no lap, whoever ends the regency meanwhile.
+    /// Discards the current lap because there is no more work.
     pub(super) fn rest(&mut self) {
         self.since = None;
     }
 
-    /// Whoever led through a rest until `now` has earned trust.
+    /// Applies the decay for the idle time up to `now`.
     pub(super) fn earn(&mut self, now: Time) {
         let rested = now - self.set_at.max(self.doubted_until);
         let halvings = rested.0 / HALVING.0;
@@ -104,41 +113,44 @@ impl ProgressTimeout {
         self.set(now, rested.max(self.estimate(now)).min(self.timeout.0));
     }
 
-    /// A link to the leader fell.
+    /// Pauses the decay because the leader has disconnected.
     pub(super) fn doubt(&mut self, now: Time) {
         self.doubted_until = now + DOUBT;
     }
 
-    /// There was no quorum until `until`: the wait before it tells nothing of a leader.
+    /// Excludes the time up to `until`, when there was no quorum, from the current lap.
     pub(super) fn excuse(&mut self, until: Time) {
         self.since = self.since.map(|since| since.max(until));
     }
 
-    /// Something was ordered, by decisions made here of which the slowest took `slowest`: the
-    /// timeout halves down to the estimate. Blocks that were fetched from others come without and
-    /// end a lap that was none: whoever was cut off would take its absence for the leader's.
+    /// Records an advance and halves the timeout, down to the estimate. `slowest` is the longest
+    /// time that one of the heights took to decide.
+    ///
+    /// It is `None` if the blocks were fetched from peers. Such a lap is discarded, because it
+    /// measures our own absence and not the leader.
     pub(super) fn progress(&mut self, now: Time, slowest: Option<Span>) {
         let since = self.since.replace(now);
         let Some(slowest) = slowest else {
             return;
         };
         let lap = since.map_or(Span(0), |since| now - since);
-        // A regency's first step is no lap: its leader orders what others left, with bytes that it
-        // may have to fetch, and one such step would make the wait for the next dead leader long.
+        // Ignore the first lap of a regency. It includes recovering the old leader's work, and
+        // would delay the detection of the next crashed leader.
         if std::mem::replace(&mut self.is_fruitful, true) {
             self.learn(now, lap.max(slowest));
         }
         self.set(now, (self.timeout.0 / 2).max(self.estimate(now)));
     }
 
-    /// The regency is replaced; between our asking for it and q doing so passed `change`.
+    /// Increases the timeout for a new regency. `change` is the time from our STOP to the quorum of
+    /// STOPs.
     ///
-    /// The next is given twice as long: its leader has to collect claims and to order what has
-    /// gathered meanwhile; where this helps, the timeout decays again. If the last one had ordered
-    /// anything, the wait that led to this is a lap: were it a false alarm, that was too short. It
-    /// was none where the leader `was_silent` when we asked: the dead teach nothing about pace. A
-    /// change takes as long as STOPs travel, so on links that have become slow one is enough to
-    /// learn how slow.
+    /// The timeout at least doubles, because the new leader must collect STOP-DATA and clear a
+    /// backlog. It also scales with `change`, so one leader change is enough to adapt to a network
+    /// that has become much slower.
+    ///
+    /// If the old leader had made progress and still responded when we queried it (`was_silent` is
+    /// false), the change may have been a false alarm. The expired wait is then recorded as a lap.
     pub(super) fn ended(&mut self, now: Time, change: Span, was_silent: bool) {
         let before = self.timeout.0;
         let teaches = self.is_fruitful && !was_silent;
@@ -152,8 +164,7 @@ impl ProgressTimeout {
         self.is_fruitful = false;
     }
 
-    /// The regency change agreed on a value. Who has seen slower laps than the others waits for as
-    /// long as it has learnt to.
+    /// Adopts the timeout from a SYNC, unless our own estimate is higher.
     pub(super) fn adopt(&mut self, now: Time, timeout_us: u64) {
         self.set(now, timeout_us.max(self.estimate(now)));
     }
@@ -165,12 +176,12 @@ impl ProgressTimeout {
         self.laps.push_back((now, lap));
     }
 
-    /// What was measured says to wait for so long: three times the lap that ninety-nine in a
-    /// hundred of the recent ones do not exceed, or the slowest of the last few.
+    /// Returns three times the larger of two laps: the 99th percentile of the recent ones, and the
+    /// slowest of the last few.
     fn estimate(&self, now: Time) -> u64 {
         let last = self.laps.iter().rev().take(LAPS_LEAST);
         let last = match slowest_first(last.map(|(_, lap)| *lap))[..] {
-            [] => return self.options.first.0, // Nothing was measured yet.
+            [] => return self.options.first.0, // Nothing has been measured yet.
             [slowest, next, ..] if slowest.0 / ACCIDENT > next.0 => next,
             [slowest, ..] => slowest,
         };

@@ -1,44 +1,55 @@
-//! Regency change: replaces a leader that stopped ordering.
+//! Replaces a leader that has stopped ordering (the synchronization phase of Mod-SMaRt).
 //!
-//! Source: Bessani et al., Mod-SMaRt, synchronisation phase. In: timeouts, complaints, STOP,
-//! STOP-DATA, SYNC. Out: the same messages, the progress timer, the new leader's bound proposals.
-//! Holds: the installed regency never decreases; nothing is voted between STOP-DATA and SYNC; STOP
-//! promises nothing. Elsewhere: who asks for what (`stops`), the claims (`collect`), what a SYNC
-//! settles (`sync`), how long to wait (`progress_timeout`), slow leaders (`slow_leader`), the acts
-//! that the transitions name (`change`).
+//! 1. A seat broadcasts STOP if its progress timer expires, a transaction is being censored, or the
+//!    leader is unusually slow. It keeps voting in the current regency, and retracts its STOP if
+//!    the problem goes away.
+//! 2. A seat joins the change after f + 1 STOPs, because at least one of them comes from a correct
+//!    seat.
+//! 3. After q STOPs, a seat durably installs the next regency. It sends the new leader a signed
+//!    STOP-DATA with its latest block certificate and its locks and decisions above that.
+//! 4. The leader broadcasts n − f STOP-DATA as SYNC. Every seat computes from it which heights are
+//!    *bound* to an earlier payload (`sync`), and the leader proposes those payloads again.
 //!
-//! Every pair of state and event has an outcome; those that change the state are:
+//! If no SYNC arrives in time, the same steps replace the new leader, with a longer timeout. STOP
+//! and STOP-DATA are retransmitted until then. The actions are implemented in `change`.
+//!
+//! Invariants:
+//! - The installed regency never decreases.
+//! - A seat does not vote between installing a regency and processing its SYNC.
+//! - STOP makes no promise. Only installing a regency ends a seat's voting in the previous one.
+//!
+//! A test checks that this table lists exactly the transitions that change the state:
 //!
 //! ```text
-//! steady     --timeout-->   stopping     nothing was ordered in time, and nobody is ahead of us
-//! steady     --timeout-->   awaiting     ... and with ours q ask for it
-//! steady     --timeout-->   collecting
+//! steady     --timeout-->   stopping     no progress in time, and we are not lagging
+//! steady     --timeout-->   awaiting     the same, and our STOP completes a quorum
+//! steady     --timeout-->   collecting   the same, and we lead the new regency
 //! steady     --complain-->  stopping     a transaction was overtaken too often
 //! steady     --complain-->  awaiting
 //! steady     --complain-->  collecting
-//! steady     --progress-->  stopping     the guard finds the leader slow
+//! steady     --progress-->  stopping     the leader is much slower than its predecessors
 //! steady     --progress-->  awaiting
 //! steady     --progress-->  collecting
-//! steady     --stop-->      stopping     f + 1 ask: we join
-//! steady     --stop-->      awaiting     q ask: the regency is installed
-//! steady     --stop-->      collecting   ... and we lead it
-//! steady     --resend-->    awaiting     a restart found the regency installed
+//! steady     --stop-->      stopping     f + 1 STOPs, so we join
+//! steady     --stop-->      awaiting     q STOPs, so we install the regency
+//! steady     --stop-->      collecting   the same, and we lead the new regency
+//! steady     --resend-->    awaiting     we restarted with a regency installed but no SYNC
 //! steady     --resend-->    collecting
 //! stopping   --stop-->      awaiting
 //! stopping   --stop-->      collecting
-//! stopping   --stop-->      steady       ... where claims for it were here already, as below
-//! stopping   --timeout-->   steady       others are ahead: we lag, the leader does not
-//! stopping   --progress-->  steady       the leader was slow, not dead
-//! stopping   --work-->      steady       those whom we joined have taken it back
-//! stopping   --sync-->      steady       the others changed without us
+//! stopping   --stop-->      steady       we lead it and already have n - f STOP-DATA
+//! stopping   --timeout-->   steady       we are lagging, so the leader is not at fault
+//! stopping   --progress-->  steady       the leader made progress after all
+//! stopping   --work-->      steady       no work is left, and the others retracted their STOPs
+//! stopping   --sync-->      steady       the others changed the leader without us
 //! awaiting   --sync-->      steady
-//! awaiting   --timeout-->   collecting   no SYNC came; the next regency is ours
-//! awaiting   --timeout-->   steady
+//! awaiting   --timeout-->   collecting   no SYNC arrived, and we lead the next regency
+//! awaiting   --timeout-->   steady       the same, and we already have n - f STOP-DATA
 //! awaiting   --stop-->      collecting
 //! awaiting   --stop-->      steady
-//! collecting --stop-data--> steady       n - f claims: our SYNC
-//! collecting --sync-->      steady       our own from before a restart, or a later one
-//! collecting --timeout-->   awaiting     too few claims came
+//! collecting --stop-data--> steady       n - f STOP-DATA, so we send SYNC
+//! collecting --sync-->      steady       our own SYNC from before a restart, or a later one
+//! collecting --timeout-->   awaiting     too few STOP-DATA arrived
 //! collecting --stop-->      awaiting
 //! collecting --stop-->      steady
 //! ```
@@ -60,44 +71,44 @@ use super::stops::Stops;
 use crate::committee::{Certificate, Regency, Seat, StopData, View};
 use crate::machine::{Span, Time};
 
-/// What the regency machine is told.
+/// An input to the `regency` machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Event {
-    /// The progress timer of a regency ran out.
+    /// One half of the progress timer for a regency has expired.
     Timeout(Regency),
-    /// The pool complains of the leader of a regency.
+    /// The transaction pool accuses the leader of a regency of censorship.
     Complain(Regency),
-    /// A seat asks for a regency.
+    /// A seat requests a regency.
     Stop(Seat, Regency),
-    /// A seat's claims.
+    /// A seat's STOP-DATA, with its certificates.
     StopData(StopData, Vec<Certificate>),
-    /// A leader's set.
+    /// A SYNC from the leader or a forwarder.
     Sync(Sync),
-    /// So much was ordered, and the oldest of what is left has waited so long.
+    /// The number of newly ordered items, and the age of the oldest pending work.
     Progress(u64, Span),
-    /// Whether there is work that a leader should order.
+    /// Whether there is work that the leader should order.
     Work(bool),
-    /// Links to the leader fell.
+    /// The connection to the leader went down.
     Lost,
-    /// We may sign from now on: what was asked for meanwhile counts.
+    /// The rollback check has passed, so we may act on the STOPs received so far.
     Cleared,
-    /// What was sent may be lost: the resend timer ran out, or we have just started.
+    /// The resend timer fired, or the member has just started.
     Resend,
 }
 
-/// The progress timer runs in two halves: after the first we ask where the others stand, as the
-/// paper's first timeout forwards requests, and after the second we ask for the next leader.
+/// The phase of the progress timer. It runs in two halves, like the two request timeouts in
+/// Mod-SMaRt, so that lost messages can be repaired before the leader is blamed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Watch {
-    /// It does not run.
+    /// The timer is not running.
     Off,
-    /// The half after which we ask where the others stand.
+    /// When this half expires, we ask all seats for their status.
     First,
-    /// The half after which we complain.
+    /// When this half expires, we send STOP.
     Second,
 }
 
-/// The progress timer, the STOPs and the claims.
+/// The data of the `regency` machine that is common to all states.
 #[derive(Debug)]
 pub(super) struct RegencyChange {
     pub(super) stops: Stops,
@@ -105,17 +116,17 @@ pub(super) struct RegencyChange {
     pub(super) pace: ProgressTimeout,
     pub(super) guard: SlowLeaderGuard,
     pub(super) watch: Watch,
-    /// When the present half ends.
+    /// The deadline of the current half of the timer.
     pub(super) due: Time,
-    /// The last regency of whose leader we complained: once is enough.
+    /// The last regency in which we complained about the leader.
     pub(super) complained: Option<Regency>,
-    /// When we asked last where the others stand, since nothing moved.
+    /// When the first half of the timer last expired and we queried all seats.
     pub(super) questioned_at: Time,
-    /// When we first asked for what we ask for.
+    /// When we first sent STOP for the regency that we currently want.
     pub(super) asked_at: Time,
-    /// Until when our STOP stands though blocks flow.
+    /// The time until which progress does not retract our STOP.
     pub(super) insists_until: Time,
-    /// Events that had no place in their state.
+    /// The number of events that did not apply in their state.
     pub(super) ignored: u64,
 }
 
@@ -136,7 +147,7 @@ impl RegencyChange {
         }
     }
 
-    /// The present timeout.
+    /// Returns the current progress timeout.
     pub(super) fn timeout(&self) -> Span {
         self.pace.timeout()
     }
@@ -148,12 +159,12 @@ impl RegencyChange {
     superstate(derive(Debug))
 )]
 impl RegencyChange {
-    /// The regency is installed and synchronised.
+    /// Normal operation under the installed regency.
     #[state(superstate = "synchronised")]
     fn steady(&mut self, context: &mut Scene<'_>, event: &Event) -> Outcome<State> {
         match event {
-            // Paper, second timeout of a request: ⟨STOP, reg + 1⟩. Design, "Timers watch progress":
-            // who lags behind f + 1 others catches up and complains of nobody.
+            // Send STOP after the second half of the timer, unless f + 1 seats are ahead of us. In
+            // that case the leader is working, and we need to catch up.
             Event::Timeout(regency) if *regency == context.core.regency => {
                 if self.pass_half(context) || context.core.is_behind() {
                     return Handled;
@@ -161,22 +172,22 @@ impl RegencyChange {
                 self.ask(context.core.regency.next(), context);
                 self.count(context, Some(State::stopping()))
             }
-            // Design, "Timers watch progress": an overtaken transaction counts like a timeout.
+            // Censorship is treated like a timeout.
             Event::Complain(regency) if *regency == context.core.regency => self.complain(context),
-            // Design, "Slow-but-alive leaders are rotated by a guard".
+            // A leader that makes progress is still replaced if it is too slow.
             Event::Progress(ordered, oldest) => {
                 if self.progress(*ordered, *oldest, context) {
                     return self.complain(context);
                 }
                 Handled
             }
-            // Design, "A member resends its STOP, and once installed its STOP-DATA".
+            // We restarted after installing the regency, and must obtain its SYNC again.
             Event::Resend if !context.core.is_synchronised => Transition(self.resume(context)),
             _ => Super,
         }
     }
 
-    /// We asked for the next regency and go on voting in this one.
+    /// We have sent STOP, but keep voting in the current regency.
     #[state(superstate = "synchronised")]
     fn stopping(&mut self, context: &mut Scene<'_>, event: &Event) -> Outcome<State> {
         match event {
@@ -191,7 +202,7 @@ impl RegencyChange {
                 self.insist(context);
                 Handled
             }
-            // Design, "STOP alone promises nothing": the leader was slow, not dead.
+            // The leader is alive, so retract our STOP unless it was a complaint.
             Event::Progress(ordered, oldest) => {
                 self.progress(*ordered, *oldest, context);
                 if context.now < self.insists_until {
@@ -216,17 +227,16 @@ impl RegencyChange {
         }
     }
 
-    /// Installed; waits for the leader's SYNC.
+    /// We have installed a regency and are waiting for its leader's SYNC.
     #[state(superstate = "changing")]
     fn awaiting() -> Outcome<State> {
         Super
     }
 
-    /// Installed, and the leader is ourselves: waits for n − f claims.
+    /// We have installed a regency that we lead, and are waiting for n − f STOP-DATA.
     #[state(superstate = "changing")]
     fn collecting(&mut self, context: &mut Scene<'_>, event: &Event) -> Outcome<State> {
         match event {
-            // Paper: the new leader collects n − f STOP-DATA and sends SYNC.
             Event::StopData(data, proofs) => {
                 self.collected.keep(data, proofs, &context.core.view);
                 self.try_sync(context).map_or(Handled, Transition)
@@ -238,7 +248,7 @@ impl RegencyChange {
     #[superstate(superstate = "listening")]
     fn changing(&mut self, context: &mut Scene<'_>, event: &Event) -> Outcome<State> {
         match event {
-            // Design, "Timers watch progress": no SYNC in time, so the next leader is tried.
+            // If no SYNC arrives in time, ask for the next leader.
             Event::Timeout(regency) if *regency == context.core.regency => {
                 if self.pass_half(context) {
                     self.say_again(context);
@@ -258,7 +268,7 @@ impl RegencyChange {
     #[superstate(superstate = "listening")]
     fn synchronised(&mut self, context: &mut Scene<'_>, event: &Event) -> Outcome<State> {
         match event {
-            // Who still claims for this regency has not seen its SYNC.
+            // The sender has missed the SYNC of our regency.
             Event::StopData(data, _) if data.regency <= context.core.regency => {
                 context.give_sync(data.seat);
                 Handled
@@ -289,7 +299,7 @@ impl RegencyChange {
                 Handled
             }
             Event::Cleared => self.count(context, None),
-            // Paper: every replica recomputes what the set settles and resumes.
+            // Each seat recomputes the bindings instead of trusting the leader.
             Event::Sync(sync) => self.on_sync(sync.clone(), context),
             Event::Work(has_work) => {
                 self.on_work(*has_work, context);
@@ -299,7 +309,7 @@ impl RegencyChange {
                 self.hurry(context);
                 Handled
             }
-            // Of a regency that ended, or while it is being replaced.
+            // The event belongs to an earlier regency, or a leader change is already in progress.
             Event::Timeout(_) | Event::Complain(_) | Event::Progress(..) | Event::Resend => {
                 self.ignored += 1;
                 Handled
@@ -309,7 +319,7 @@ impl RegencyChange {
 }
 
 impl State {
-    /// The state as people read it.
+    /// Returns the name of the state.
     pub(super) fn name(&self) -> &'static str {
         match self {
             State::Steady {} => "steady",

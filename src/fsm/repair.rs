@@ -1,9 +1,11 @@
-//! Repair: what may have been lost is sent again, and what others lack is given.
+//! Recovers from lost messages and restarts.
 //!
-//! In: statuses, fetches, payloads. Out: votes, proposals and decisions sent again, questions.
-//! Holds: links lose messages and members restart, which Mod-SMaRt does not provide for; nothing
-//! here makes a promise that was not made before; answers are bounded in messages and bytes.
-//! Elsewhere: the acts of ordering (`core`), when to ask (`normal`).
+//! Mod-SMaRt assumes reliable channels, but real connections drop messages. Seats that make no
+//! progress therefore exchange their status, and each retransmits the proposals, votes, decisions
+//! or SYNC that the other lacks. Missing payloads are fetched by digest.
+//!
+//! A retransmitted vote is identical to the original, so it makes no new promise. Responses to a
+//! status are limited in count and size.
 
 use super::Timer;
 use super::core::Scene;
@@ -13,16 +15,18 @@ use crate::committee::{Height, Lock, Regency, Seat, Vote};
 use crate::crypto::{Digest, Verified};
 use crate::machine::Span;
 
-/// A member at rest says where it stands after so many spans of the resend timer.
+/// An idle member announces its status once in this many resend periods.
 const REST_FACTOR: u64 = 16;
 
-/// Decisions that one answer to a lagging seat carries, at most; it asks again for more.
+/// A response to a lagging seat is limited to about four times this many messages. The seat asks
+/// again if it needs more.
 const DECISIONS_PER_ANSWER: usize = 8;
-/// Bytes of payloads after which an answer ends.
+/// A response ends once its payloads exceed this size.
 const ANSWER_BYTES: usize = 1 << 20;
 
 impl Scene<'_> {
-    /// Restores our own votes after a restart, so that they can be sent again.
+    /// Recreates our votes in the installed regency after a restart, so that they can be counted
+    /// and retransmitted.
     pub(super) fn resume_votes(&mut self) {
         let regency = self.core.regency;
         let Some(voter) = &mut self.core.voter else {
@@ -38,7 +42,7 @@ impl Scene<'_> {
             let written = promise.written.filter(of_now);
             let lock = promise.lock.filter(|lock| lock.ballot.regency == regency);
             let instance = self.core.instances.entry(height).or_default();
-            // The same digest as before: the voter signs the same bytes and makes no record.
+            // Signing the same digest again yields the same vote and needs no new record.
             if let Some(Ok((_, vote))) = proposed.map(|p| voter.propose(regency, height, p.digest))
             {
                 instance.propose(vote);
@@ -52,7 +56,7 @@ impl Scene<'_> {
         }
     }
 
-    /// Tells `seat`, which stands at `status`, what we have and it may lack.
+    /// Sends `seat` the decisions, proposals and votes above the decided prefix in its `status`.
     pub(super) fn answer(&mut self, seat: Seat, status: &Status) {
         let from = status.decided.next();
         let mut messages = Vec::new();
@@ -75,7 +79,7 @@ impl Scene<'_> {
             .for_each(|message| self.send_to(seat, message));
     }
 
-    /// Our own votes of an open height and the proposal they are for.
+    /// Returns the current proposal and our own votes for an open height.
     fn open_votes(&self, height: Height, instance: &Instance) -> Vec<Message> {
         let mut messages = Vec::new();
         if !self.core.is_open(height) {
@@ -94,7 +98,7 @@ impl Scene<'_> {
         messages
     }
 
-    /// A seat lacks a payload.
+    /// Responds to a request for a payload, together with its decision or PROPOSE if possible.
     pub(super) fn on_fetch(&mut self, seat: Seat, height: Height, digest: &Digest) {
         let Some(instance) = self.core.instances.get(&height) else {
             return;
@@ -106,8 +110,8 @@ impl Scene<'_> {
             .decision()
             .filter(|c| c.ballot.digest == *digest)
             .cloned();
-        // A PROPOSE of a regency that ended is dropped on arrival and its payload with it: a new
-        // leader would never get the bytes of what its SYNC bound.
+        // The receiver drops a PROPOSE from an old regency along with its payload. Send the bare
+        // payload in that case, so that a new leader can obtain the payloads that its SYNC binds.
         let is_current = |vote: &&Vote| {
             vote.ballot.digest == *digest && vote.ballot.regency == self.core.regency
         };
@@ -119,8 +123,7 @@ impl Scene<'_> {
         self.send_to(seat, message);
     }
 
-    /// Gives `seat` the SYNC of our regency, which it lacks; once in a while, since a short
-    /// question has this long answer.
+    /// Forwards the SYNC of our regency to `seat`. This is rate-limited, because a SYNC is large.
     pub(super) fn give_sync(&mut self, seat: Seat) {
         let Some(sync) = &self.core.sync else {
             return;
@@ -134,7 +137,8 @@ impl Scene<'_> {
         self.send_to(seat, Message::Sync(sync.clone()));
     }
 
-    /// A payload that we asked for arrives; it counts only where a bound or a proposal names it.
+    /// Handles a fetched payload. It is accepted only if it is bound, proposed or has a quorum of
+    /// ACCEPTs.
     pub(super) fn on_payload(&mut self, height: Height, payload: &Payload) {
         if !self.core.is_open(height) {
             return;
@@ -156,8 +160,8 @@ impl Scene<'_> {
         }
     }
 
-    /// A new leader proposes what its SYNC bound, as far as the window reaches; bytes it lacks are
-    /// asked for.
+    /// As the leader, proposes the bound payloads that are within the window, and fetches those
+    /// that we lack.
     pub(super) fn propose_bound(&mut self) {
         if !self.core.is_leading() {
             return;
@@ -176,7 +180,7 @@ impl Scene<'_> {
         }
     }
 
-    /// A seat votes in a regency above ours: we missed its SYNC, and ask for it.
+    /// Queries a seat that votes in a higher regency than ours, because we may have missed a SYNC.
     pub(super) fn note_regency(&mut self, from: Seat, regency: Regency) {
         let heard = self.core.rumours.get(&from).copied().unwrap_or_default();
         if regency > self.core.regency.max(heard) {
@@ -186,8 +190,8 @@ impl Scene<'_> {
         }
     }
 
-    /// Does all that votes, payloads and the SYNC allow at every open height: after votes were not
-    /// allowed.
+    /// Takes every possible step at all undecided heights, for example after voting has been
+    /// enabled.
     pub(super) fn advance_all(&mut self) {
         let above = self.core.instances.range(self.core.decided.next()..);
         let heights: Vec<Height> = above.map(|(height, _)| *height).collect();
@@ -195,30 +199,31 @@ impl Scene<'_> {
         self.propose_bound();
     }
 
-    /// Asks every seat where it stands.
+    /// Asks all seats for their status.
     pub(super) fn ask_all(&mut self) {
         let question = self.core.status(true);
         self.send(Message::Status(question));
     }
 
-    /// Tells every seat where we stand.
+    /// Announces our status to all seats.
     pub(super) fn say_status(&mut self) {
         let status = self.core.status(false);
         self.send(Message::Status(status));
     }
 
-    /// Arms the same timer as [`Scene::arm_resend`] for a member with nothing to wait for.
+    /// Starts the resend timer with the longer period for an idle member.
     pub(super) fn arm_rest(&mut self) {
         let rest = Span(self.core.options.resend.0.saturating_mul(REST_FACTOR));
         self.arm_resend_in(rest);
     }
 
-    /// Arms the timer that asks where the others stand.
+    /// Starts the resend timer.
     pub(super) fn arm_resend(&mut self) {
         self.arm_resend_in(self.core.options.resend);
     }
 
-    /// A timer that runs is never put off: whoever arms it ever again would starve what it does.
+    /// Starts the resend timer unless it is already due sooner. If it could be postponed, a steady
+    /// stream of messages would keep it from ever firing.
     fn arm_resend_in(&mut self, span: Span) {
         let due = self.now + span;
         if self.core.resend_due.is_none_or(|earlier| due < earlier) {

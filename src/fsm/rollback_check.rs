@@ -1,10 +1,18 @@
-//! The check before the first vote: what others hold from us must be known to our log.
+//! Detects at startup that our log has been rolled back, for example by a restore from a backup.
 //!
-//! In: votes of every seat, questions of seats that start, answers to ours. Out: answers, and
-//! the verdict on our own log. Holds: nothing is signed before a quorum, ourselves counted,
-//! has answered; every answer bears our own signatures, so nobody can lie more than by leaving
-//! something out; a log that lacks one of them was rolled back, and signs nothing any more in this
-//! view. Elsewhere: what a log knows (`committee::Memory`), when the role changes (`normal`).
+//! A member that has forgotten its votes could equivocate without knowing it. Before it votes, it
+//! therefore asks the other seats for the statements that they hold from it. Votes are durable
+//! before they are sent, so a statement that the log cannot account for (`committee::Memory`)
+//! proves a rollback.
+//!
+//! The statements carry our own signature, so a faulty seat cannot forge a rollback and can only
+//! omit statements. The check is not complete: it finds a rollback only if a responding seat
+//! presents a lost statement.
+//!
+//! Invariants:
+//! - We sign no new vote or STOP-DATA until a quorum, including us, has responded. A newly created
+//!   key is exempt.
+//! - After a rollback is detected, we do not vote again in this view, even after a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,41 +27,40 @@ use crate::crypto::Digest;
 use crate::machine::{Outbox, Span, Time};
 use crate::mutants::{self, Mutant};
 
-/// What is remembered of others, and what they say of us.
+/// The state of our own rollback check, and the statements that we keep for those of other seats.
 #[derive(Debug)]
 pub(super) struct Recall {
-    /// What our log knew at the start; none without a seat.
+    /// The contents of our log at startup, or `None` if we have no seat.
     memory: Option<Memory>,
-    /// The number of our question; drawn from the clock, so that no answer to an earlier life
-    /// counts.
+    /// The number of our request. It is taken from the clock, so that responses from before a
+    /// restart do not count.
     number: u64,
     answered: BTreeSet<Seat>,
     is_fresh: bool,
-    /// Why we sign nothing any more.
+    /// The evidence of a rollback, if one was detected.
     lapse: Option<Lapse>,
-    /// The highest vote of each seat and kind that was heard: closed heights are forgotten
-    /// elsewhere. Four per seat.
+    /// The latest vote of each kind from each seat, retained even after its instance is discarded.
     newest: BTreeMap<(Seat, Kind), Vote>,
-    /// The newest STOP-DATA of each seat. One per seat.
+    /// The latest STOP-DATA from each seat.
     stop_data: BTreeMap<Seat, StopData>,
-    /// When each seat was answered last.
+    /// When we last responded to each seat, for rate limiting.
     told: BTreeMap<Seat, Time>,
 }
 
-/// What an answer to our question led to.
+/// The effect of a response on our rollback check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Nothing new.
+    /// The outcome has not changed.
     Same,
-    /// A quorum answered, and our log knows all of it.
+    /// A quorum has now responded, and our log accounts for all statements.
     Cleared,
     /// Our log was rolled back.
     Lapsed(Lapse),
 }
 
 impl Recall {
-    /// Before the first question, with what the log gave back; of a key that `is_fresh` nobody can
-    /// hold anything.
+    /// Prepares the check from the recovered voter. It is skipped if the key `is_fresh`, because
+    /// such a key has signed nothing.
     pub(super) fn new(voter: Option<&Voter>, certified: Height, is_fresh: bool) -> Self {
         Self {
             is_fresh,
@@ -67,12 +74,12 @@ impl Recall {
         }
     }
 
-    /// Why we sign nothing any more.
+    /// Returns the evidence of a rollback, if one was detected.
     pub(super) fn lapse(&self) -> Option<Lapse> {
         self.lapse
     }
 
-    /// Remembers a vote, should its seat ask.
+    /// Records a vote for its signer's future rollback check.
     pub(super) fn note(&mut self, vote: &Vote) {
         let place = |vote: &Vote| (vote.ballot.height, vote.ballot.regency);
         let held = self
@@ -84,8 +91,8 @@ impl Recall {
         }
     }
 
-    /// Remembers a STOP-DATA, should its seat ask; gives what proves that it contradicts what the
-    /// seat said before.
+    /// Records a STOP-DATA for its signer's future rollback check. Returns evidence if it
+    /// contradicts that seat's earlier STOP-DATA or ACCEPT.
     pub(super) fn note_stop_data(&mut self, data: &StopData) -> Option<Evidence> {
         let held = self.stop_data.get(&data.seat);
         let twice = held.filter(|held| held.regency == data.regency && *held != data);
@@ -101,15 +108,14 @@ impl Recall {
 }
 
 impl Core {
-    /// Whether votes may leave: a quorum, ourselves counted, holds nothing of ours that our log
-    /// lacks.
+    /// Returns whether the rollback check has passed or is not needed.
     pub(super) fn is_cleared(&self) -> bool {
         let is_answered = self.recall.answered.len() + 1 >= self.view.sizes().q;
         is_answered || self.recall.is_fresh || mutants::is(Mutant::NoQuestion)
     }
 
-    /// Everything we hold that `seat` signed: what is open, what stands in certificates, and the
-    /// newest of each kind. A bounded number, the highest.
+    /// Collects the statements that we hold from `seat`, from open instances, certificates and its
+    /// latest votes. The highest heights are preferred.
     fn held_of(&self, seat: Seat) -> Held {
         let mut votes: BTreeMap<(Height, Kind, Digest), Vote> = BTreeMap::new();
         let locks = self.voter.iter().flat_map(Voter::promises);
@@ -135,11 +141,12 @@ impl Core {
         }
     }
 
-    /// The first of `held` that our log does not know, where it is ours at all.
+    /// Returns the first statement in `held` that we signed and that our log cannot account for.
     fn unknown_of(&self, held: &Held) -> Option<Promised> {
         let voter = self.voter.as_ref()?;
         let own = voter.seat();
-        // After the check the voter's own promises count: a late answer may name newer ones.
+        // Once the check has passed, compare with the current voter, because a late response may
+        // include votes that we have cast since startup.
         let now = self
             .is_cleared()
             .then(|| Memory::of(voter, self.certified()));
@@ -156,7 +163,7 @@ impl Core {
         })
     }
 
-    /// A seat answers our question.
+    /// Processes a response to our rollback check.
     pub(super) fn recalled(&mut self, holder: Seat, number: u64, held: &Held) -> Verdict {
         let is_ours = number == self.recall.number && number > 0;
         if !is_ours || self.recall.lapse.is_some() {
@@ -175,7 +182,7 @@ impl Core {
         }
     }
 
-    /// Our log was rolled back: the voter is given up, and that is durable.
+    /// Durably records a rollback and drops the voter.
     pub(super) fn lapse(&mut self, lapse: Lapse, out: &mut Outbox<super::Ordering>) {
         let record = VoterRecord::Lapsed(lapse);
         out.save(super::Record::Voter(record));
@@ -186,7 +193,7 @@ impl Core {
 }
 
 impl Scene<'_> {
-    /// Asks every seat that has not answered what it holds from us.
+    /// Sends our request to every seat that has not responded.
     pub(super) fn ask_recall(&mut self) {
         for index in 0..self.core.view.sizes().n {
             let seat = Seat(u16::try_from(index).expect("a view has at most 256 seats"));
@@ -194,7 +201,7 @@ impl Scene<'_> {
         }
     }
 
-    /// Asks `seat` what it holds from us, unless it or a quorum has answered.
+    /// Sends our request to `seat`, unless it has responded or the check has passed.
     pub(super) fn ask_recall_of(&mut self, seat: Seat) {
         let Some(own) = self.core.seat().filter(|_| !self.core.is_cleared()) else {
             return;
@@ -207,8 +214,8 @@ impl Scene<'_> {
         }
     }
 
-    /// A seat that starts is told what we hold from it, as often as it may have lost the answer:
-    /// a short question has a long one.
+    /// Responds to another seat's rollback check. This is rate-limited, because the response can be
+    /// large.
     pub(super) fn answer_recall(&mut self, seat: Seat, number: u64) {
         let every = Span(self.core.options.resend.0 / 4);
         let last = self.core.recall.told.get(&seat);

@@ -1,56 +1,56 @@
-//! The guard against leaders that are slow on purpose: alive enough for the timer, and no more.
+//! Detects a leader that orders just fast enough to avoid the timeout.
 //!
-//! Source: Aardvark (Clement et al., 2009), Prime (Amir et al., 2011). In: what was ordered, and
-//! whether work was waiting. Out: whether the leader is to be complained of.
-//! Holds: only intervals with a backlog from end to end are compared; at most one complaint per
-//! interval, and each doubles the interval, so a view that lasts a time t has at most log2(t /
-//! interval) of them and ends with a leader for good.
-//! Elsewhere: leaders that do nothing at all (`progress_timeout`), what a complaint leads
-//! to (`regency`).
+//! This is the performance attack described for Prime (Amir et al., 2011). As in Aardvark (Clement
+//! et al., 2009), a member compares the leader's throughput with the best throughput of the last n
+//! regencies, and complains if it is much lower. Only intervals with a continuous backlog are
+//! compared, because otherwise the clients limit the throughput.
+//!
+//! Each complaint doubles the measuring interval. The number of complaints therefore grows only
+//! logarithmically with time, and the guard cannot keep the committee changing leaders.
 
 use std::collections::BTreeMap;
 
 use crate::committee::Regency;
 use crate::machine::{Span, Time};
 
-/// A leader orders at least so many hundredths of the best rate of the last n regencies.
+/// A leader must reach this percentage of the best recent throughput.
 const SHARE_PERCENT: u64 = 80;
-/// A backlog stands where the oldest work has waited this many times as long as the block that was
-/// just ordered took from its first word on: that block could have held it.
+/// There is a backlog if the oldest pending work has waited this many times as long as the last
+/// block took to decide, because that block could then have included it.
 const STANDING: u64 = 2;
 
-/// The first interval, in timeouts.
+/// The initial measuring interval, in progress timeouts.
 const TIMEOUTS: u64 = 8;
 
-/// One step of the decided prefix, as the guard looks at it.
+/// One advance of the decided prefix.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Step {
-    /// Transactions and control blocks in it.
+    /// The number of transactions and control blocks that it added.
     pub(super) ordered: u64,
-    /// What its slowest height took.
+    /// The longest time that one of its heights took to decide.
     pub(super) lap: Span,
-    /// How long the oldest work that is left has waited.
+    /// The age of the oldest work that is still pending.
     pub(super) oldest: Span,
-    /// The present timeout.
+    /// The current progress timeout.
     pub(super) timeout: Span,
 }
 
-/// What the leaders of the last regencies were able to order.
+/// The throughput measurements of recent leaders.
 #[derive(Debug)]
 pub(super) struct SlowLeaderGuard {
-    /// Regencies that are remembered.
+    /// The number of past regencies that are remembered.
     turns: u64,
-    /// How often we complained, so how often the interval has doubled.
+    /// The number of complaints so far, each of which has doubled the interval.
     complaints: u32,
-    /// The present interval: its beginning, and what was ordered in it.
+    /// The start of the current interval.
     since: Option<Time>,
     ordered: u64,
-    /// The best rate per regency, in transactions per 1000 seconds.
+    /// The best throughput of each regency, in transactions per 1000 seconds.
     best: BTreeMap<Regency, u64>,
 }
 
 impl SlowLeaderGuard {
-    /// A guard of a committee with `turns` leaders.
+    /// Creates a guard for a committee in which `turns` seats take turns to lead.
     pub(super) fn new(turns: usize) -> Self {
         Self {
             turns: turns as u64,
@@ -61,10 +61,11 @@ impl SlowLeaderGuard {
         }
     }
 
-    /// Whether the leader of `regency`, who ordered `step`, is too slow.
+    /// Records `step` and returns whether it ends an interval in which the leader of `regency` was
+    /// too slow.
     pub(super) fn is_slow(&mut self, now: Time, regency: Regency, step: &Step) -> bool {
         if step.oldest.0 < step.lap.0.saturating_mul(STANDING) {
-            self.rest(); // It keeps up with what there is.
+            self.rest(); // The leader is keeping up with the load.
             return false;
         }
         let Some(since) = self.since else {
@@ -83,7 +84,7 @@ impl SlowLeaderGuard {
         self.judge(regency, rate)
     }
 
-    /// No backlog, or another leader: what was counted is not compared.
+    /// Discards the current interval, because the backlog has cleared or the leader has changed.
     pub(super) fn rest(&mut self) {
         self.since = None;
         self.ordered = 0;

@@ -1,20 +1,18 @@
-//! Counts which seats ask for which regency.
+//! Counts STOP messages.
 //!
-//! Source: Mod-SMaRt (Sousa and Bessani, 2012), synchronisation phase.
-//! In: STOPs. Out: the highest regency that enough seats ask for. Holds: a seat joins after f + 1
-//! STOPs, and a quorum installs; a seat's newest word counts, so a STOP can be taken back; a word
-//! that is not said again goes out of date, so words of different times never add up to a change.
-//! Elsewhere: who says STOP, and when (`regency`).
+//! Only each seat's latest STOP counts, so a seat can retract one. A STOP also expires unless it is
+//! retransmitted. Without that, unrelated timeouts at different times would eventually add up to a
+//! leader change.
 
 use std::collections::BTreeMap;
 
 use crate::committee::{Regency, Seat};
 use crate::machine::{Span, Time};
 
-/// A word counts for so many times the span after which it is said again.
+/// The lifetime of a STOP, in retransmission periods.
 const LIFE: u64 = 8;
 
-/// What each seat asked for last, and when.
+/// The regency and arrival time of each seat's latest STOP.
 #[derive(Debug)]
 pub(super) struct Stops {
     words: BTreeMap<Seat, (Regency, Time)>,
@@ -22,7 +20,7 @@ pub(super) struct Stops {
 }
 
 impl Stops {
-    /// No words; each is said again after `resend` as long as it holds.
+    /// Creates an empty count for STOPs that are retransmitted every `resend`.
     pub(super) fn new(resend: Span) -> Self {
         Self {
             words: BTreeMap::new(),
@@ -30,18 +28,19 @@ impl Stops {
         }
     }
 
-    /// `seat` asks for `regency`, or takes an earlier word back.
+    /// Records a STOP from `seat`, replacing its previous one.
     pub(super) fn hear(&mut self, seat: Seat, regency: Regency, now: Time) {
         self.words.insert(seat, (regency, now));
     }
 
-    /// Whether the last word of `seat` is that it asks for `regency`.
+    /// Returns whether the latest STOP from `seat` was for `regency`.
     pub(super) fn has_heard(&self, seat: Seat, regency: Regency) -> bool {
         let word = self.words.get(&seat);
         word.is_some_and(|(said, _)| *said == regency)
     }
 
-    /// The highest regency that at least `count` seats but `apart` ask for or for more.
+    /// Returns the highest regency r such that `count` seats, excluding `apart`, have an unexpired
+    /// STOP for r or higher.
     pub(super) fn wanted_by(&self, count: usize, apart: Option<Seat>, now: Time) -> Regency {
         let said = self
             .words

@@ -1,10 +1,17 @@
-//! What a SYNC settles: a pure function of its set, recomputed by every receiver.
+//! Computes the starting state of a regency from its SYNC.
 //!
-//! Source: Mod-SMaRt (Sousa and Bessani, 2012), synchronisation phase.
-//! In: a checked SYNC. Out: [`Settled`]: base, bound digests, the next timeout.
-//! Holds: over the set a height is bound to its decision, or else to the lock of the highest
-//! regency, or else unbound; a claim without its certificate makes the whole SYNC void.
-//! Elsewhere: who collects it (`regency`).
+//! Every seat runs this pure function, so it does not have to trust the leader. The *base* is the
+//! highest block certificate in the n − f STOP-DATA. A height above the base is *bound* to a
+//! claimed decision if there is one, and otherwise to the claimed lock with the highest regency.
+//! Seats send WRITE at a bound height only for that digest. At other heights, the leader may
+//! propose anything.
+//!
+//! This preserves decisions. A payload that was decided in regency r was locked by q seats, and at
+//! least one correct seat among them is in the set. By induction, every lock from regency r or
+//! later is for that payload.
+//!
+//! A SYNC is invalid if it lacks the certificate for its base, for a claimed decision or for a
+//! highest lock. Otherwise a faulty seat could invent a lock that overrides a decision.
 
 use std::collections::BTreeMap;
 
@@ -13,30 +20,30 @@ use crate::committee::{Certificate, Claim, Height, Kind, StopData, View};
 use crate::crypto::Digest;
 use crate::mutants::{self, Mutant};
 
-/// What a regency starts from.
+/// The starting state of a regency.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Settled {
-    /// The newest block certificate in the set; none at the start of the chain.
+    /// The highest block certificate in the set, or `None` if the view has not certified a block.
     pub(super) base: Option<Certificate>,
-    /// The only digest that may be written, per height that has one.
+    /// The required digest for each bound height.
     pub(super) bound: BTreeMap<Height, Digest>,
-    /// The (f + 1)-th highest timeout in the set: a correct seat has at least as much, and f liars
-    /// cannot raise it.
+    /// The (f + 1)-th highest timeout in the set. Some correct seat has at least this value, so
+    /// faulty seats cannot inflate it.
     pub(super) timeout_us: u64,
 }
 
-/// Why a SYNC or a STOP-DATA is void. Its maker is faulty.
+/// The reason why a SYNC or STOP-DATA is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum SyncError {
-    /// The highest base has no block certificate beside it.
+    /// The certificate for the highest base is missing.
     #[error("base {0} has no certificate")]
     Base(Height),
-    /// A decision or a highest lock has no certificate beside it.
+    /// The certificate for a decision or a highest lock is missing.
     #[error("the claim for height {0} has no certificate")]
     Claim(Height),
 }
 
-/// What `sync` settles, its signatures having been checked.
+/// Computes the starting state from `sync`, whose signatures must have been verified.
 pub(super) fn settle(sync: &Sync, view: &View) -> Result<Settled, SyncError> {
     let opening = view.opening().height;
     let base = base_of(sync.set.iter(), &sync.proofs, opening)?;
@@ -68,7 +75,7 @@ pub(super) fn settle(sync: &Sync, view: &View) -> Result<Settled, SyncError> {
     })
 }
 
-/// The certificates out of `proofs` that a SYNC of `view` over `set` needs.
+/// Selects from `proofs` the certificates that a SYNC over `set` must contain.
 pub(super) fn needed(set: &[StopData], proofs: &[Certificate], view: &View) -> Vec<Certificate> {
     let mut needed = Vec::new();
     let base = base_of(set.iter(), proofs, view.opening().height);
@@ -86,7 +93,7 @@ pub(super) fn needed(set: &[StopData], proofs: &[Certificate], view: &View) -> V
     needed
 }
 
-/// Whether every claim of one STOP-DATA has its certificate in `proofs`.
+/// Returns whether `proofs` has a certificate for the base and for every claim of `data`.
 pub(super) fn is_proved(data: &StopData, proofs: &[Certificate], view: &View) -> bool {
     let has_base = base_of([data].into_iter(), proofs, view.opening().height).is_ok();
     has_base
@@ -96,7 +103,7 @@ pub(super) fn is_proved(data: &StopData, proofs: &[Certificate], view: &View) ->
             .all(|claim| is_believed(claim) || is_proved_by(claim, proofs))
 }
 
-/// The planted bug: a lock is believed without its certificate.
+/// A mutant that accepts a lock without its certificate.
 fn is_believed(claim: &Claim) -> bool {
     mutants::is(Mutant::UnprovedLock) && !claim.is_decided
 }
@@ -105,7 +112,7 @@ fn is_proved_by(claim: &Claim, proofs: &[Certificate]) -> bool {
     proofs.iter().any(|proof| proves(proof, claim))
 }
 
-/// The planted bug: the heights below the highest decision are taken for decided too.
+/// A mutant that treats all heights below the highest decision as decided.
 fn decided_below(by_height: &BTreeMap<Height, Vec<&Claim>>) -> Height {
     let is_decided = |claims: &&Vec<&Claim>| claims.iter().any(|claim| claim.is_decided);
     let mut decided = by_height.iter().rev();
@@ -121,7 +128,7 @@ fn base_of<'a>(
     let Some(highest) = set.max_by_key(|data| data.base) else {
         return Ok(None);
     };
-    // Whoever votes in the view holds the certificate of the block that opened it.
+    // Every voter already has the certificate of the block that started the view.
     if highest.base == opening {
         return Ok(None);
     }
@@ -135,15 +142,15 @@ fn base_of<'a>(
     proof.map(Some).ok_or(SyncError::Base(highest.base))
 }
 
-/// The digest that the claims for one height bind it to.
+/// Returns the digest to which the claims for one height bind it.
 fn bind(claims: &[&Claim], proofs: &[Certificate]) -> Result<Digest, SyncError> {
     let mut bound: Option<&Claim> = None;
     for claim in claims.iter().filter(|claim| must_be_proved(claim, claims)) {
         if !is_believed(claim) && !is_proved_by(claim, proofs) {
             return Err(SyncError::Claim(claim.height));
         }
-        // A decision stands before every lock; among locks of the highest regency there is one
-        // digest, for two WRITE certificates of one regency meet in a correct seat that wrote once.
+        // A decision takes precedence over any lock. All locks from one regency have the same
+        // digest, because two WRITE quorums share a correct seat.
         if bound.is_none_or(|held| !held.is_decided && claim.is_decided) {
             bound = Some(claim);
         }

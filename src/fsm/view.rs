@@ -1,28 +1,31 @@
-//! View generation: from founders to a view that can order, and from one view to the next.
+//! Tracks the life cycle of a view and collects the keys of the next committee.
 //!
-//! Source: the Consortium's view map (BUILD, ASSEMBLE, ESTABLISHED); the order of steps as settled
-//! in `ARCHITECTURE.md`. In: seats that come and go, what the ledger says of the next committee,
-//! keys that its members offer. Out: whether a quorum is connected, when a key is asked for, the
-//! seats that a leader may order.
-//! Holds: keys count for the newest assemble block alone, the first of each member and each but
-//! once; countdowns are blocks, never seconds; nothing leads out of `over`.
-//! Elsewhere: ordering in the view (`normal`, `regency`), who is named and when a committee is due
-//! (`consortium::ledger`), secrets and their end (the driver).
+//! A view change takes two blocks. An *assemble* block announces the next committee, whose members
+//! create fresh consensus keys and send them to the current one. The leader then proposes a
+//! *reconfiguration* block with those keys, which ends the view. It waits for all keys until a
+//! deadline and then settles for n − f, so that f unresponsive members cannot block the change.
 //!
-//! Every pair of state and event has an outcome; those that change the state are:
+//! `consortium::ledger` decides when a change is due and who is on the next committee.
+//!
+//! Invariants:
+//! - Only keys for the latest assemble block count, at most one for each member, and no key twice.
+//! - The deadline is a block height, so it does not depend on clocks.
+//! - `over` is final.
+//!
+//! A test checks that this table lists exactly the transitions that change the state:
 //!
 //! ```text
-//! forming    --connected-->    serving       q are connected for the first time
-//! forming    --assembled-->    assembling    ... or blocks came from elsewhere
-//! serving    --assembled-->    assembling    an assemble block names the next committee
-//! assembling --key-->          ready         every key is here
-//! assembling --applied-->      ready         the countdown is over, and n - f are here
-//! ready      --assembled-->    assembling    another assemble block took its place
-//! forming    --reconfigured--> ending        the last block of the view, here and below
+//! forming    --connected-->    serving       a quorum is connected for the first time
+//! forming    --assembled-->    assembling    we fetched an assemble block before that
+//! serving    --assembled-->    assembling    an assemble block announces the next committee
+//! assembling --key-->          ready         all keys have arrived
+//! assembling --applied-->      ready         the deadline has passed, and there are enough keys
+//! ready      --assembled-->    assembling    a new assemble block replaces the previous one
+//! forming    --reconfigured--> ending        the last block of the view was applied
 //! serving    --reconfigured--> ending
 //! assembling --reconfigured--> ending
 //! ready      --reconfigured--> ending
-//! ending     --certified-->    over          its certificate is durable
+//! ending     --certified-->    over          that block's certificate is durable
 //! ```
 
 #![expect(
@@ -39,50 +42,50 @@ use crate::blocks::{Call, NextKey};
 use crate::committee::{Height, KeyProof, MemberId, Seat, Sizes, View};
 use crate::mutants::{self, Mutant};
 
-/// What an assemble block asks for.
+/// An assemble block's request for fresh keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assembly {
-    /// What keys are made for.
+    /// The view and block to which the keys must be bound.
     pub call: Call,
-    /// Who is named, by seat.
+    /// The members of the next committee, in seat order.
     pub committee: Vec<MemberId>,
-    /// The height up to which all keys are waited for; from there on n − f are enough.
+    /// The height until which the leader waits for all keys. From then on, n − f are enough.
     pub patience: Height,
 }
 
-/// What the view machine is told.
+/// An input to the `view` machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Event {
-    /// Links to this seat stand.
+    /// The connection to this seat went up.
     Connected(Seat),
-    /// Links to this seat fell.
+    /// The connection to this seat went down.
     Disconnected(Seat),
     /// An assemble block was applied.
     Assembled(Assembly),
-    /// A member's fresh key; its proofs hold.
+    /// A verified fresh key has arrived.
     Key(NextKey),
-    /// A block was applied.
+    /// The block at this height was applied.
     Applied(Height),
-    /// The reconfiguration block was applied: the view has its last height.
+    /// The reconfiguration block that ends the view was applied.
     Reconfigured,
     /// The certificate of the reconfiguration block is durable.
     Certified,
 }
 
-/// Who of the view is connected, and what is there of the next one.
+/// The connected seats of this view and the keys collected for the next one.
 #[derive(Debug)]
 pub(super) struct ViewGeneration {
     sizes: Sizes,
-    /// Who votes in the view that is to end: of them at most f carry their keys over.
+    /// The current committee, of which at most f members may carry over their keys.
     seated: BTreeSet<MemberId>,
     connected: BTreeSet<Seat>,
     assembly: Option<Assembly>,
-    /// Fresh keys of named members; at most one each.
+    /// The fresh keys of the next committee's members.
     keys: BTreeMap<MemberId, KeyProof>,
 }
 
 impl ViewGeneration {
-    /// The machine of `view` at `own`, which is connected to itself.
+    /// Creates the machine for `view`. Our own seat, `own`, counts as connected.
     pub(super) fn new(view: &View, own: Option<Seat>) -> Self {
         Self {
             sizes: view.sizes(),
@@ -93,29 +96,29 @@ impl ViewGeneration {
         }
     }
 
-    /// Seats that are connected, ourselves counted.
+    /// Returns the number of connected seats, including ours.
     pub(super) fn connected(&self) -> usize {
         self.connected.len()
     }
 
-    /// Whether a quorum is connected.
+    /// Returns whether a quorum is connected.
     pub(super) fn has_quorum(&self) -> bool {
         self.connected.len() >= self.sizes.q
     }
 
-    /// What keys are made for now.
+    /// Returns the latest request for fresh keys.
     pub(super) fn assembly(&self) -> Option<&Assembly> {
         self.assembly.as_ref()
     }
 
-    /// Keys that are here, and how many are asked for.
+    /// Returns the number of fresh keys received and the size of the next committee.
     pub(super) fn keys(&self) -> (usize, usize) {
         let named = self.assembly.as_ref().map_or(0, |a| a.committee.len());
         (self.keys.len(), named)
     }
 
-    /// The seats of the next view as far as keys are here; a member without one carries its
-    /// certified key over.
+    /// Returns the seats of the next view. A member without a fresh key carries over its certified
+    /// one.
     pub(super) fn seats(&self) -> Vec<NextSeat> {
         let committee = self.assembly.iter().flat_map(|a| &a.committee);
         let seat = |member: &MemberId| NextSeat {
@@ -132,8 +135,8 @@ impl ViewGeneration {
         State::assembling()
     }
 
-    /// Takes a key for the assembly; the first of a member counts, and of members that give the
-    /// same one the first.
+    /// Accepts a key for the current request, unless its member already has one or another member
+    /// has offered the same key.
     fn take(&mut self, key: &NextKey) {
         let member = key.member();
         let is_asked = self.assembly.as_ref().is_some_and(|a| {
@@ -151,8 +154,8 @@ impl ViewGeneration {
         here == named
     }
 
-    /// Whether the keys that are here make a view: n − f fresh ones, and no more carried over than
-    /// the hand-over bears.
+    /// Returns whether the keys suffice for a valid reconfiguration: at least n − f are fresh, and
+    /// few enough current members carry theirs over.
     fn has_enough(&self) -> bool {
         let seats = self.seats();
         let next = Sizes::of(seats.len());
@@ -170,7 +173,7 @@ impl ViewGeneration {
     superstate(derive(Debug))
 )]
 impl ViewGeneration {
-    /// The view has never had a quorum of connected seats here.
+    /// We have not yet been connected to a quorum in this view.
     #[state(superstate = "open")]
     fn forming(&mut self, event: &Event) -> Outcome<State> {
         match event {
@@ -186,13 +189,13 @@ impl ViewGeneration {
         }
     }
 
-    /// Nothing of the next view is known.
+    /// The next committee has not been announced.
     #[state(superstate = "open")]
     fn serving() -> Outcome<State> {
         Super
     }
 
-    /// The members that are named send their fresh keys.
+    /// We are waiting for the next committee's fresh keys.
     #[state(superstate = "open")]
     fn assembling(&mut self, event: &Event) -> Outcome<State> {
         match event {
@@ -217,7 +220,7 @@ impl ViewGeneration {
         }
     }
 
-    /// The keys that are here make a view, and a leader may order it; later ones are taken too.
+    /// There are enough keys to propose the reconfiguration. Later keys are still accepted.
     #[state(superstate = "open")]
     fn ready(&mut self, event: &Event) -> Outcome<State> {
         match event {
@@ -229,7 +232,7 @@ impl ViewGeneration {
         }
     }
 
-    /// The last block of the view is applied; its certificate is still to come.
+    /// The last block of the view has been applied, but is not yet certified.
     #[state(superstate = "linked")]
     fn ending(event: &Event) -> Outcome<State> {
         match event {
@@ -238,7 +241,7 @@ impl ViewGeneration {
         }
     }
 
-    /// The next view is proved: nothing is signed in this one any more.
+    /// The next view is certified, so nothing more is signed in this one.
     #[state(superstate = "linked")]
     fn over() -> Outcome<State> {
         Super
@@ -262,7 +265,7 @@ impl ViewGeneration {
             Event::Disconnected(seat) => {
                 self.connected.remove(seat);
             }
-            // Of no state that waits for it.
+            // These events do not apply in the current state.
             Event::Assembled(_) | Event::Key(_) | Event::Applied(_) => {}
             Event::Reconfigured | Event::Certified => {}
         }
@@ -271,12 +274,12 @@ impl ViewGeneration {
 }
 
 impl State {
-    /// Whether a leader may order the reconfiguration.
+    /// Returns whether the leader may propose the reconfiguration.
     pub(super) fn is_ready(&self) -> bool {
         matches!(self, State::Ready {})
     }
 
-    /// The state as people read it.
+    /// Returns the name of the state.
     pub(super) fn name(&self) -> &'static str {
         match self {
             State::Forming {} => "forming",

@@ -1,12 +1,15 @@
-//! The acts of ordering: PROPOSE, WRITE, ACCEPT and the decision, height by height.
+//! The normal case of the protocol at each height: PROPOSE, WRITE, ACCEPT and the decision.
 //!
-//! Source: Mod-SMaRt (Sousa and Bessani, 2012), normal phase, here over a window of independent
-//! instances. In: payloads, votes and certificates that the normal machine took.
-//! Out: votes that leave after their records are durable, decisions.
-//! Holds: a WRITE goes only to a valid payload that the regency's SYNC allows, an ACCEPT only to a
-//! lock; no vote leaves for a height that is not open.
-//! Elsewhere: which event leads to which act (`normal`), what is open (`core`), one height
-//! (`instance`), what is sent again (`repair`).
+//! Messages can arrive in any order. Each input is therefore recorded in its instance, and the
+//! `try_` functions then take whichever steps have become possible.
+//!
+//! Invariants:
+//! - We send WRITE only for a validated payload that the current leader proposed and the SYNC
+//!   allows.
+//! - The payload is durable before our WRITE is sent. Otherwise a power loss could leave a lock on
+//!   a payload that no member has, and block the height permanently.
+//! - We send ACCEPT only after the WRITE certificate is durable as our lock.
+//! - We count votes only for heights within the window.
 
 use super::core::Scene;
 use super::instance::{Counted, Decided, Instance};
@@ -17,15 +20,15 @@ use crate::crypto::{Digest, Verified};
 use crate::mutants::{self, Mutant};
 
 impl Scene<'_> {
-    /// The instance of a height that somebody speaks of now.
+    /// Returns the instance for `height`, and records the time of its first activity.
     fn instance(&mut self, height: Height) -> &mut Instance {
         let instance = self.core.instance(height);
         instance.open(self.now);
         instance
     }
 
-    /// Leaders propose: signs PROPOSE and, since the leader checked its own payload, WRITE behind
-    /// one barrier.
+    /// Proposes `payload` as the leader. We built or recovered it ourselves, so our WRITE follows
+    /// without validation.
     pub(super) fn propose(&mut self, height: Height, payload: Payload) {
         let regency = self.core.regency;
         let may = self.core.may_vote && self.core.is_leading() && self.core.is_open(height);
@@ -35,7 +38,7 @@ impl Scene<'_> {
             .get(&height)
             .is_none_or(|bound| *bound == payload.digest);
         if !may || !is_allowed {
-            return; // The window moved or the leader changed while the payload was made.
+            return; // The window or the leader changed while the payload was being built.
         }
         let Some(voter) = &mut self.core.voter else {
             return;
@@ -48,8 +51,8 @@ impl Scene<'_> {
         instance.add_payload(&payload, &kept);
         instance.mark_valid(&payload.digest);
         instance.propose(vote.clone());
-        // The bytes go first: whoever is found to have proposed is taken to have them, and its
-        // WRITE saves them no more. One sync covers all.
+        // Save the payload before the PROPOSE record, because `try_write` takes that record to mean
+        // that the payload is saved. One sync covers both.
         if !mutants::is(Mutant::LateBytes) {
             self.out.save(Record::Payload(height, payload.clone()));
         }
@@ -58,12 +61,12 @@ impl Scene<'_> {
         self.try_write(height);
     }
 
-    /// Followers: the leader named and brought a proposal.
+    /// Handles a PROPOSE and its payload.
     pub(super) fn on_propose(&mut self, vote: Verified<Vote>, payload: Payload) {
         let ballot = vote.ballot;
         let is_current = ballot.regency == self.core.regency && self.core.is_synchronised;
         if !is_current || !self.core.is_open(ballot.height) || ballot.digest != payload.digest {
-            return; // Late, early or malformed; whatever matters is sent again.
+            return; // Drop it. If it was only early, it will be retransmitted.
         }
         if vote.seat != self.core.leader() {
             return self.fault(vote.seat, None);
@@ -77,7 +80,7 @@ impl Scene<'_> {
         self.take_payload(ballot.height, payload);
     }
 
-    /// Keeps a payload and has it checked when it is new.
+    /// Stores a payload and, if it is new, asks the replica to validate it.
     pub(super) fn take_payload(&mut self, height: Height, payload: Payload) {
         let kept = self.core.kept(height);
         if self.core.instance(height).add_payload(&payload, &kept) {
@@ -88,7 +91,7 @@ impl Scene<'_> {
         }
     }
 
-    /// The replica found a payload valid.
+    /// Handles the replica's confirmation that a payload is valid.
     pub(super) fn on_valid(&mut self, height: Height, digest: &Digest) {
         if height > self.core.decided {
             self.core.instance(height).mark_valid(digest);
@@ -96,14 +99,14 @@ impl Scene<'_> {
         }
     }
 
-    /// Does all that the votes and payloads of `height` allow now.
+    /// Takes every step that the votes and payloads at `height` allow.
     pub(super) fn advance(&mut self, height: Height) {
         self.try_write(height);
         self.try_accept(height);
         self.try_decide(height);
     }
 
-    /// Signs WRITE for the leader's valid proposal, once per regency.
+    /// Sends WRITE for the leader's proposal once it is validated, at most once in a regency.
     fn try_write(&mut self, height: Height) {
         let (regency, is_open) = (self.core.regency, self.core.is_open(height));
         let Some(instance) = self.core.instances.get(&height) else {
@@ -112,7 +115,7 @@ impl Scene<'_> {
         let Some(lock) = instance.proposed().filter(|lock| lock.regency == regency) else {
             return;
         };
-        // Over the SYNC set a bound height is written only with its bound digest.
+        // At a height that the SYNC bound, only the bound digest may get a WRITE.
         let is_allowed = self
             .core
             .bound
@@ -139,8 +142,8 @@ impl Scene<'_> {
         let Ok((records, vote)) = voter.write(regency, height, lock.digest) else {
             return;
         };
-        // A WRITE leaves only when every byte it names is durable here; a leader saved them with
-        // its PROPOSE.
+        // The payload must be durable before the WRITE is sent. The leader saved it with its
+        // PROPOSE.
         if let Some(payload) = payload.filter(|_| !is_own && !mutants::is(Mutant::LateBytes)) {
             self.out.save(Record::Payload(height, payload));
         }
@@ -149,7 +152,7 @@ impl Scene<'_> {
         self.on_write(vote);
     }
 
-    /// Counts a WRITE.
+    /// Counts a WRITE if it belongs to the current regency.
     pub(super) fn on_write(&mut self, vote: Verified<Vote>) {
         let ballot = vote.ballot;
         let is_current = ballot.regency == self.core.regency && self.core.is_synchronised;
@@ -167,7 +170,7 @@ impl Scene<'_> {
         }
     }
 
-    /// Locks on a WRITE certificate and signs ACCEPT.
+    /// Locks on a quorum of WRITEs and sends ACCEPT.
     fn try_accept(&mut self, height: Height) {
         if !self.core.may_vote {
             return;
@@ -196,7 +199,7 @@ impl Scene<'_> {
         self.on_accept(vote);
     }
 
-    /// Counts an ACCEPT; one of an earlier regency still decides with others of its regency.
+    /// Counts an ACCEPT. A quorum from an earlier regency still decides the height.
     pub(super) fn on_accept(&mut self, vote: Verified<Vote>) {
         let height = vote.ballot.height;
         if !self.core.is_open(height) {
@@ -222,8 +225,8 @@ impl Scene<'_> {
         self.decide(certificate.into_inner());
     }
 
-    /// q ACCEPTs decide once their payload is held. A payload that we did not find valid ourselves
-    /// was found so by the correct seats among them.
+    /// Decides a height from a quorum of ACCEPTs, or fetches the payload if we lack it. We need not
+    /// validate the payload, because the correct seats in the WRITE quorum did.
     pub(super) fn decide(&mut self, certificate: Certificate) {
         let (height, digest) = (certificate.ballot.height, certificate.ballot.digest);
         let instance = self.core.instance(height);
@@ -259,7 +262,7 @@ impl Scene<'_> {
         self.grow();
     }
 
-    /// A seat that lagged is given a decision.
+    /// Handles a decision that a peer sent because we were lagging.
     pub(super) fn on_decision(&mut self, certificate: Certificate, payload: &Payload) {
         let ballot = certificate.ballot;
         if ballot.kind == Kind::Accept && self.core.is_open(ballot.height) {
@@ -271,7 +274,7 @@ impl Scene<'_> {
         }
     }
 
-    /// Moves the decided prefix over every decision that follows it.
+    /// Extends the decided prefix over all consecutive decided heights.
     pub(super) fn grow(&mut self) {
         let (before, top) = (self.core.decided, self.core.top());
         while self.core.is_decided(self.core.decided.next()) {
@@ -283,8 +286,7 @@ impl Scene<'_> {
         }
     }
 
-    /// Heights above `top` that just came into the window may hold payloads to vote on, or be
-    /// bound.
+    /// Processes the heights above the old limit `top` that have just entered the window.
     fn wake_above(&mut self, top: Height) {
         if self.core.top() <= top {
             return;
@@ -295,8 +297,8 @@ impl Scene<'_> {
         self.propose_bound();
     }
 
-    /// A block certificate closes every height up to its own; `applied` is what the replica has
-    /// applied.
+    /// Handles a new block certificate by discarding the state of all heights that are both
+    /// certified and at most `applied`.
     pub(super) fn on_certified(&mut self, certificate: Certificate, applied: Height) {
         if self.core.base.is_some() && certificate.ballot.height <= self.core.certified() {
             return;
@@ -314,7 +316,8 @@ impl Scene<'_> {
         self.wake_above(top);
     }
 
-    /// Makes what `vote` promises durable; it leaves behind this barrier.
+    /// Saves the records for `vote`. The caller sends the vote afterwards, so it waits for this
+    /// barrier.
     fn save_before(&mut self, vote: &Vote, records: Vec<VoterRecord>) {
         if mutants::is(Mutant::EagerVote) {
             self.send(Message::Vote(*vote));
