@@ -8,7 +8,7 @@ use crate::consortium::Consortium;
 /// Old names in the crate root.
 pub(crate) mod root {
     /// The old name of [`crate::mutants`].
-    #[deprecated(note = "called `mutants`")]
+    #[deprecated(note = "renamed to `mutants`")]
     pub mod plant {
         pub use crate::mutants::{Mutant as Plant, UnknownMutant as UnknownPlant};
     }
@@ -22,7 +22,7 @@ pub(crate) mod api {
 /// Old names in `bootstrap`.
 pub(crate) mod bootstrap {
     /// The old name of [`crate::bootstrap::snapshot_source`].
-    #[deprecated(note = "called `snapshot_source`")]
+    #[deprecated(note = "renamed to `snapshot_source`")]
     pub mod shelf {
         pub use crate::bootstrap::snapshot_source::{
             ANSWER_SEGMENTS_BYTES, SnapshotSource as Shelf, anchor, answer,
@@ -33,39 +33,39 @@ pub(crate) mod bootstrap {
 /// Old names in `client`.
 pub(crate) mod client {
     /// The old name of [`crate::client::Keystore`].
-    #[deprecated(note = "called `Keystore`")]
+    #[deprecated(note = "renamed to `Keystore`")]
     pub type Home = crate::client::Keystore;
 }
 
 /// Old names in `consortium`.
 pub(crate) mod consortium {
     /// The old name of [`crate::consortium::FrameChecker`].
-    #[deprecated(note = "called `FrameChecker`")]
+    #[deprecated(note = "renamed to `FrameChecker`")]
     pub type Ears = crate::consortium::FrameChecker;
     /// The old name of [`crate::consortium::PrefetchedBlocks`].
-    #[deprecated(note = "called `PrefetchedBlocks`")]
+    #[deprecated(note = "renamed to `PrefetchedBlocks`")]
     pub type Deferred = crate::consortium::PrefetchedBlocks;
     /// The old name of [`crate::consortium::PREFETCHED_BYTES_MAX`].
-    #[deprecated(note = "called `PREFETCHED_BYTES_MAX`")]
+    #[deprecated(note = "renamed to `PREFETCHED_BYTES_MAX`")]
     pub const DEFERRED_BYTES_MAX: usize = crate::consortium::PREFETCHED_BYTES_MAX;
     /// The old name of [`crate::consortium::LostSeats`].
-    #[deprecated(note = "called `LostSeats`")]
+    #[deprecated(note = "renamed to `LostSeats`")]
     pub type Losses = crate::consortium::LostSeats;
 }
 
 /// Old names in `node`.
 pub(crate) mod node {
     /// The old name of [`crate::node::PredecessorState`].
-    #[deprecated(note = "called `PredecessorState`")]
+    #[deprecated(note = "renamed to `PredecessorState`")]
     pub type Carried = crate::node::PredecessorState;
     /// The old name of [`crate::node::PredecessorStateError`].
-    #[deprecated(note = "called `PredecessorStateError`")]
+    #[deprecated(note = "renamed to `PredecessorStateError`")]
     pub type CarriedError = crate::node::PredecessorStateError;
 }
 
 impl Consortium {
     /// The old name of [`Consortium::frame_checker`].
-    #[deprecated(note = "called `frame_checker`")]
+    #[deprecated(note = "renamed to `frame_checker`")]
     pub fn ears(&self) -> crate::consortium::FrameChecker {
         self.frame_checker()
     }

@@ -100,7 +100,11 @@ fn a_folder_that_does_not_fit_is_refused_and_keeps_what_it_has() {
     let settings = fs::read_to_string(file("member.toml")).expect("is there");
     let settings = settings.replace("\"redb\"", "\"memory\"").into_bytes();
     let change = Box::new(|bytes: &mut Vec<u8>| *bytes = settings);
-    check("member.toml", change, &["created by engine 'redb'", "tables"]);
+    check(
+        "member.toml",
+        change,
+        &["created by engine 'redb'", "tables"],
+    );
     for name in ["genesis.json", "identity.key", "consensus.key"] {
         fs::rename(file(name), place.path("away")).expect("ours");
         refused(&place, &[name]);

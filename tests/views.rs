@@ -339,7 +339,7 @@ fn a_pin_settles_which_chain_a_newcomer_follows() {
     });
     ledger.place.until("members that are not believed", || {
         let talk = fs::read_to_string(ledger.place.talk(name)).ok()?;
-        talk.contains("another block than the pin allows")
+        talk.contains("a block that contradicts the pin")
             .then_some(())
     });
     assert_eq!(running.end("TERM"), Some(0));
@@ -375,7 +375,7 @@ fn what_is_no_pin_is_refused_with_the_form_of_one() {
     let refused = place.run(&["start", "--dir", "ledger/member-0", "--pin", "7"]);
     assert_eq!(code(&refused), 2);
     assert!(
-        err(&refused).contains("'7' is no pin: VIEW:DIGEST"),
+        err(&refused).contains("'7' is not a valid pin: use VIEW:DIGEST"),
         "{}",
         err(&refused)
     );
@@ -384,7 +384,10 @@ fn what_is_no_pin_is_refused_with_the_form_of_one() {
     fs::write(&path, text.replace("pin = \"\"", "pin = \"7:abc\"")).expect("written");
     let refused = place.run(&["start", "--dir", "ledger/member-0"]);
     assert_eq!(code(&refused), 1);
-    for said in ["member.toml", "pin = '7:abc' is no pin: VIEW:DIGEST"] {
+    for said in [
+        "member.toml",
+        "pin = '7:abc' is not a valid pin: use VIEW:DIGEST",
+    ] {
         assert!(
             err(&refused).contains(said),
             "'{said}' is not in: {}",

@@ -82,7 +82,7 @@ pub enum ReconfigurationError {
         need: usize,
     },
     /// Too many members of the ending committee carry over their keys.
-    #[error("{carried} members of the ending view carry over their keys, but the limit is {most}")]
+    #[error("{carried} members of the ending view carry over keys, but the limit is {most}")]
     TooManyCarried {
         /// The number of such members.
         carried: usize,

@@ -148,17 +148,17 @@ impl Bootstrap {
         } = anchor;
         let view = &self.chain.newest().view;
         if view.seat_of(from) != Some(vote.seat) {
-            return Err("said for another's seat");
+            return Err("signed for another member's seat");
         }
-        let check = vote.check(view).ok_or("of another view")?;
+        let check = vote.check(view).ok_or("from another view")?;
         let is_named = header.height == vote.height && header.digest() == vote.digest;
         if !is_named && !mutants::is(Mutant::AnyAnchor) {
-            return Err("with another header than it names");
+            return Err("with a header that it did not sign");
         }
         if header.version != FORMAT_VERSION || header.chain != *self.chain.chain() {
-            return Err("of another chain");
+            return Err("from another chain");
         }
-        let opened = self.chain.opened(view.id()).ok_or("of another view")?;
+        let opened = self.chain.opened(view.id()).ok_or("from another view")?;
         let is_opening = (header.height, vote.digest) == (opened.height, opened.digest);
         let mut checks = vec![check];
         if !is_opening {
@@ -166,13 +166,13 @@ impl Bootstrap {
             let ballot = &proof.ballot;
             let names_it = (ballot.height, ballot.digest) == (vote.height, vote.digest);
             if ballot.kind != Kind::Persist || !names_it || header.height <= opened.height {
-                return Err("with a certificate of something else");
+                return Err("with a certificate for another block");
             }
             let votes = proof.checks(view);
-            checks.extend(votes.map_err(|_| "with a certificate that does not hold")?);
+            checks.extend(votes.map_err(|_| "with an invalid certificate")?);
         }
         if !self.options.verifier.all_valid(&checks) {
-            return Err("with a signature that does not hold");
+            return Err("with an invalid signature");
         }
         Ok(Fresh {
             view: view.id(),

@@ -132,7 +132,7 @@ impl Bootstrap {
             return;
         }
         let Body::Checkpoint(body) = body else {
-            unreachable!("it was made a line above");
+            unreachable!("the body was wrapped as a checkpoint above");
         };
         let anchor = find.anchor.clone();
         if body.height <= self.options.local {

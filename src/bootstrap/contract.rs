@@ -35,8 +35,8 @@ impl fmt::Display for Pin {
 /// The error for parsing text that is not a valid [`Pin`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "'{text}' is no pin: VIEW:DIGEST, the number of a view from 1 on and the 64 hex digits of the \
-     block that opened it"
+    "'{text}' is not a valid pin: use VIEW:DIGEST, with a view number of at least 1 and the 64 hex \
+     digits of the block that started that view"
 )]
 pub struct PinError {
     text: String,
@@ -103,10 +103,10 @@ pub enum HeldError {
     #[error("the genesis document: {0}")]
     Genesis(#[from] crate::committee::ViewError),
     /// The saved steps are invalid. They have been modified or belong to another ledger.
-    #[error("steps on the disk: {0}")]
+    #[error("the view chain on disk: {0}")]
     Steps(#[from] ViewChainError),
     /// The saved steps contradict the pin. The caller should discard them and start again.
-    #[error("steps on the disk open view {view} by another block than the pinned one")]
+    #[error("the view chain on disk starts view {view} with a block that does not match the pin")]
     OtherRoot {
         /// The pinned view.
         view: ViewId,
@@ -319,19 +319,19 @@ pub struct Assembled {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Misdeed {
     /// A message exceeds a limit or cannot be decoded.
-    #[error("a message that breaks a bound")]
+    #[error("a malformed or oversized message")]
     Malformed,
     /// A step of the view chain is invalid.
-    #[error("a step that does not hold: {0}")]
+    #[error("an invalid view chain: {0}")]
     Step(#[from] ViewChainError),
     /// A step into the pinned view or an earlier one contradicts the pin.
-    #[error("a step that opens view {view} by another block than the pin allows")]
+    #[error("a view chain that starts view {view} with a block that contradicts the pin")]
     OtherRoot {
         /// The view that the step starts.
         view: ViewId,
     },
     /// An anchor is invalid.
-    #[error("an anchor: {0}")]
+    #[error("an anchor {0}")]
     Anchor(&'static str),
     /// A block is not the requested checkpoint.
     #[error("a block that is not the checkpoint at height {}", .0.height)]
@@ -340,6 +340,6 @@ pub enum Misdeed {
     #[error("{0}")]
     Segments(#[from] Lie),
     /// The peer has sent too many unsolicited responses.
-    #[error("more than {} answers that nobody asked for", super::STRAYS_MAX)]
+    #[error("more than {} unsolicited responses", super::STRAYS_MAX)]
     Flood,
 }

@@ -97,13 +97,13 @@ impl Leaf {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ManifestError {
     /// There are no segments, or more than [`MANIFEST_LEAVES_MAX`].
-    #[error("{count} segments, allowed are 1 to {MANIFEST_LEAVES_MAX}")]
+    #[error("a snapshot must have 1 to {MANIFEST_LEAVES_MAX} segments, not {count}")]
     Count {
         /// The number of segments.
         count: u64,
     },
     /// A segment is empty or too large.
-    #[error("segment {index} has {bytes} bytes, allowed are 1 to {SEGMENT_BYTES_MAX}")]
+    #[error("segment {index} must have 1 to {SEGMENT_BYTES_MAX} bytes, not {bytes}")]
     Size {
         /// The index of the segment.
         index: u32,
@@ -111,13 +111,13 @@ pub enum ManifestError {
         bytes: u32,
     },
     /// The sections are out of order.
-    #[error("segment {index} stands behind one of a later section")]
+    #[error("segment {index} follows a segment of a later section")]
     Order {
         /// The index of the first misplaced segment.
         index: u32,
     },
     /// The page does not exist or has the wrong number of leaves.
-    #[error("page {page} with {leaves} leaves")]
+    #[error("the manifest has no page {page} with {leaves} entries")]
     Page {
         /// The index of the page.
         page: u32,
@@ -125,7 +125,7 @@ pub enum ManifestError {
         leaves: usize,
     },
     /// The page's Merkle path does not lead to the expected root.
-    #[error("page {page} is not of this manifest")]
+    #[error("page {page} does not belong to this manifest")]
     Root {
         /// The index of the page.
         page: u32,

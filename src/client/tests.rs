@@ -806,7 +806,7 @@ async fn a_view_that_nobody_shows_to_follow_is_not_believed() {
         (
             "forged",
             |world| world.views.steps[1].certificate.signatures.swap(0, 1),
-            "view 2: its certificate: a signature does not hold",
+            "view 2: its certificate: a signature is invalid",
         ),
         (
             "of another chain",

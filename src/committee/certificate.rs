@@ -98,7 +98,7 @@ impl FromIterator<Seat> for SeatSet {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
     /// The certificate belongs to another view.
-    #[error("certificate of view {got}, expected view {want}")]
+    #[error("the certificate belongs to view {got}, expected view {want}")]
     OtherView {
         /// The view in the certificate.
         got: super::ViewId,
@@ -106,7 +106,7 @@ pub enum CertificateError {
         want: super::ViewId,
     },
     /// Fewer than a quorum of seats signed.
-    #[error("{have} signatures, the view needs {need}")]
+    #[error("it has {have} signatures, but a quorum is {need}")]
     NoQuorum {
         /// The number of distinct signers.
         have: usize,
@@ -114,7 +114,7 @@ pub enum CertificateError {
         need: usize,
     },
     /// The numbers of signers and signatures differ, or the bitmap or ballot is not canonical.
-    #[error("{signers} signers with {signatures} signatures, or a form that is not canonical")]
+    #[error("it is malformed ({signers} signers, {signatures} signatures)")]
     Malformed {
         /// The number of seats in the bitmap.
         signers: usize,
@@ -128,7 +128,7 @@ pub enum CertificateError {
         seat: Seat,
     },
     /// A signature is invalid.
-    #[error("a signature does not hold")]
+    #[error("a signature is invalid")]
     BadSignature,
 }
 
@@ -161,7 +161,7 @@ impl Certificate {
         }
         assert!(
             votes.iter().all(|vote| vote.ballot == ballot),
-            "one certificate, one ballot"
+            "all votes of a certificate are for the same ballot"
         );
         votes.truncate(view.sizes().q);
         let is_blind = mutants::is(Mutant::BlindAccept) && ballot.kind == Kind::Write;

@@ -38,13 +38,13 @@ pub enum DrawError {
     #[error("no member has a weight above 0")]
     Nobody,
     /// There are more than [`MEMBERS_MAX`] members.
-    #[error("{members} members, a list has at most {MEMBERS_MAX}")]
+    #[error("there are {members} members, but the limit is {MEMBERS_MAX}")]
     Members {
         /// The number of members.
         members: usize,
     },
     /// A member's weight exceeds [`WEIGHT_MAX`].
-    #[error("member {member} weighs {weight}, at most {WEIGHT_MAX} is allowed")]
+    #[error("member {member} has weight {weight}, but the limit is {WEIGHT_MAX}")]
     Weight {
         /// The member's ID.
         member: MemberId,
@@ -52,7 +52,7 @@ pub enum DrawError {
         weight: u32,
     },
     /// The total weight exceeds [`POSITIONS_MAX`].
-    #[error("the members weigh {positions} together, at most {POSITIONS_MAX} is allowed")]
+    #[error("the total weight of the members is {positions}, but the limit is {POSITIONS_MAX}")]
     Positions {
         /// The total weight.
         positions: usize,
@@ -64,7 +64,7 @@ pub enum DrawError {
         member: MemberId,
     },
     /// The requested committee size is 0 or exceeds [`SEATS_MAX`].
-    #[error("a committee has 1 to {SEATS_MAX} seats, not {seats}")]
+    #[error("a committee must have 1 to {SEATS_MAX} seats, not {seats}")]
     Seats {
         /// The requested size.
         seats: usize,
@@ -145,7 +145,7 @@ impl Candidates {
         assert_eq!(
             free.len() + committee.len(),
             self.0.len(),
-            "who sits is no longer free"
+            "every candidate is either seated or free"
         );
         Ok(committee)
     }

@@ -37,13 +37,16 @@ pub struct Risk {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RiskError {
     /// A third or more of the weight is assumed to be faulty, which no committee can tolerate.
-    #[error("{faulty_ppm} ppm of the members are assumed faulty, less than a third must be")]
+    #[error("{faulty_ppm} ppm of the members are assumed faulty; it must be less than a third")]
     Share {
         /// The sum of the Byzantine and crashed fractions.
         faulty_ppm: u64,
     },
     /// The required committee would have more than [`SEATS_MAX`] seats.
-    #[error("out of {members} members no {SEATS_MAX} seats or fewer fail only once in {one_in}")]
+    #[error(
+        "no committee of up to {SEATS_MAX} seats from {members} members has a failure probability \
+         of at most 1 in {one_in}"
+    )]
     OutOfReach {
         /// The number of eligible members.
         members: usize,
@@ -167,7 +170,7 @@ impl Odds {
         let mut weights: Vec<u64> = weights.into_iter().map(u64::from).collect();
         weights.sort_unstable();
         let positions: u64 = weights.iter().sum();
-        assert!(positions < 1 << 28, "a product with a chance has 128 bits");
+        assert!(positions < 1 << 28, "the total weight is below 2^28");
         let faulty = (positions * faulty_ppm.min(PPM)).div_ceil(PPM);
         Self {
             faulty,

@@ -98,7 +98,7 @@ pub struct SeatKey {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ViewError {
     /// There are no seats, or more than [`SEATS_MAX`].
-    #[error("a view has 1 to {SEATS_MAX} seats, not {seats}")]
+    #[error("a view must have 1 to {SEATS_MAX} seats, not {seats}")]
     Size {
         /// The number of seats.
         seats: usize,
@@ -110,7 +110,7 @@ pub enum ViewError {
         seat: Seat,
     },
     /// More than f seats have no key.
-    #[error("{dead} seats have no key, at most {most} may")]
+    #[error("{dead} seats have no key, but the limit is {most}")]
     TooManyDead {
         /// The number of seats without a key.
         dead: usize,
@@ -235,7 +235,7 @@ impl View {
     pub fn leader(&self, regency: Regency) -> Seat {
         assert!(
             !self.leaders.is_empty(),
-            "at most f of n seats are dead, so one is not"
+            "at least n - f seats have a key and can lead"
         );
         let turn = regency.0 % self.leaders.len() as u64;
         self.leaders[usize::try_from(turn).expect("a turn is below the number of seats")]

@@ -155,7 +155,7 @@ pub enum VoterRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// The request is for a regency below the installed one.
-    #[error("regency {regency} is below the installed {installed}")]
+    #[error("regency {regency} is below the installed regency {installed}")]
     OldRegency {
         /// The requested regency.
         regency: Regency,
@@ -163,13 +163,13 @@ pub enum Refused {
         installed: Regency,
     },
     /// The vote would conflict with one that was already signed.
-    #[error("height {height} has a vote for another digest")]
+    #[error("a vote for another digest was already signed at height {height}")]
     Contradiction {
         /// The height of the conflict.
         height: Height,
     },
     /// A block certificate covers the height, and the promises there have been discarded.
-    #[error("height {height} lies below {floor}, where promises are forgotten")]
+    #[error("height {height} is already certified; votes are only kept from height {floor}")]
     Forgotten {
         /// The requested height.
         height: Height,
@@ -177,7 +177,7 @@ pub enum Refused {
         floor: Height,
     },
     /// The claims fail [`StopData::is_canonical`], which is a bug in the caller.
-    #[error("claims that are not canonical")]
+    #[error("the claims are not canonical")]
     BadClaims,
     /// The log was rolled back, so the voter does not know what it has promised.
     #[error("the log was rolled back")]

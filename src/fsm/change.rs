@@ -246,7 +246,7 @@ impl RegencyChange {
         let (records, data) = voter
             .expect("only a seat counts STOPs")
             .stop(regency, base, timeout_us, claims, proofs.clone())
-            .expect("claims are bounded, by height, and of regencies below an uninstalled one");
+            .expect("our claims are canonical and the regency is not yet installed");
         context.save(records);
         context.core.enter(regency, false);
         context.core.asked = context.core.asked.max(regency);

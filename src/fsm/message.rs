@@ -125,7 +125,7 @@ pub type Heard = Verified<Message>;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     /// The message belongs to another view, which is normal during a view change.
-    #[error("message of view {got}")]
+    #[error("the message belongs to view {got}")]
     OtherView {
         /// The view in the message.
         got: ViewId,
@@ -137,7 +137,7 @@ pub enum MessageError {
         what: &'static str,
     },
     /// The message names a seat other than its sender's.
-    #[error("message of seat {named} came from another member")]
+    #[error("a message that names seat {named} came from another member")]
     NotSender {
         /// The seat in the message.
         named: Seat,
@@ -146,7 +146,7 @@ pub enum MessageError {
     #[error("certificate: {0}")]
     Certificate(#[from] CertificateError),
     /// A signature is invalid.
-    #[error("a signature does not hold")]
+    #[error("a signature is invalid")]
     BadSignature,
 }
 

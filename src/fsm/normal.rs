@@ -56,7 +56,7 @@
 
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "`_ => Super` is how statig says: my superstate decides"
+    reason = "in statig, `_ => Super` passes an event to the superstate"
 )]
 
 use std::collections::BTreeMap;

@@ -30,7 +30,7 @@
 
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "`_ => Super` is how statig says: my superstate decides"
+    reason = "in statig, `_ => Super` passes an event to the superstate"
 )]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -129,7 +129,7 @@ impl ViewGeneration {
     }
 
     fn begin(&mut self, assembly: &Assembly) -> State {
-        assert!(!assembly.committee.is_empty(), "somebody is named");
+        assert!(!assembly.committee.is_empty(), "a committee has members");
         self.keys.clear();
         self.assembly = Some(assembly.clone());
         State::assembling()

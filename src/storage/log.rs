@@ -361,7 +361,9 @@ impl<M: Medium> Log<M> {
             let bytes = file.size().map_err(failed(&name, "get the size"))?;
             self.pool.recycle(&name, bytes)?;
         }
-        self.medium.sync_names().map_err(failed("directory", "sync"))
+        self.medium
+            .sync_names()
+            .map_err(failed("directory", "sync"))
     }
 }
 

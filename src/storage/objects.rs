@@ -526,7 +526,7 @@ impl Objects {
                     next,
                 },
             }),
-            Err(_) => Err(failed(format!("timed out after {} s", ACT_TIMEOUT.as_secs()))),
+            Err(_) => Err(failed(format!("timeout after {} s", ACT_TIMEOUT.as_secs()))),
         }
     }
 }

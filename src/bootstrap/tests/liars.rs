@@ -336,21 +336,23 @@ fn stale_anchors_count_for_nothing() {
         ("another nonce, so it is late", |anchor, _| {
             anchor.vote.nonce.0[0] ^= 1;
         }),
-        ("said for another's seat", |anchor, _| {
+        ("signed for another member's seat", |anchor, _| {
             anchor.vote.seat.0 ^= 1;
         }),
-        ("of another view", |anchor, _| anchor.vote.view = ViewId(0)),
-        ("with another header than it names", |anchor, ledger| {
+        ("from another view", |anchor, _| {
+            anchor.vote.view = ViewId(0);
+        }),
+        ("with a header that it did not sign", |anchor, ledger| {
             anchor.header = ledger.snapshots[0].block.0.clone();
         }),
         ("without a certificate", |anchor, _| {
             anchor.certificate = None
         }),
-        ("with a certificate that does not hold", |anchor, _| {
+        ("with an invalid certificate", |anchor, _| {
             let proof = anchor.certificate.as_mut().expect("it has one");
             proof.signatures.pop();
         }),
-        ("with a signature that does not hold", |anchor, _| {
+        ("with an invalid signature", |anchor, _| {
             anchor.vote.signature.0[5] ^= 1;
         }),
     ];

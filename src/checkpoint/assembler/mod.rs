@@ -315,7 +315,7 @@ impl Assembler {
         assert_eq!(
             whole.segments(),
             self.taken.segments,
-            "pages have the leaves that their number says"
+            "the verified pages contain every segment"
         );
         self.begin(whole);
         Ok(true)

@@ -42,17 +42,17 @@ pub struct Segment {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// The sender is not a connected server, or has been banned.
-    #[error("not a server that is asked")]
+    #[error("the sender is not a connected server")]
     Unknown,
     /// The response was not requested. The sender is banned only if this happens often.
-    #[error("nobody asked it for this")]
+    #[error("the response was not requested")]
     Unasked,
     /// The response is invalid, and the sender has been banned.
     #[error("{0}")]
     Lie(#[from] Lie),
     /// The pages match the certified root but do not form a valid manifest. A quorum has signed an
     /// invalid checkpoint, so the download cannot succeed.
-    #[error("what the checkpoint names is no manifest: {0}")]
+    #[error("the checkpoint has an invalid manifest: {0}")]
     Void(ManifestError),
 }
 
@@ -60,7 +60,7 @@ pub enum Refused {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Lie {
     /// A segment has the right size but the wrong digest.
-    #[error("segment {segment} is not the one that the manifest has")]
+    #[error("segment {segment} does not match the manifest")]
     Wrong {
         /// The index of the segment.
         segment: u32,
@@ -95,10 +95,10 @@ pub enum Lie {
     #[error("{0}")]
     Page(ManifestError),
     /// The bitmap of held segments does not fit the snapshot.
-    #[error("a bitmap that is not one of this snapshot")]
+    #[error("a bitmap of segments that does not fit this snapshot")]
     Bitmap,
     /// The server has sent too many unsolicited responses.
-    #[error("more than {STRAYS_MAX} answers that nobody asked for")]
+    #[error("more than {STRAYS_MAX} unsolicited responses")]
     Flood,
 }
 

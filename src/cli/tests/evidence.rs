@@ -97,6 +97,6 @@ fn evidence_of_a_view_that_the_file_does_not_prove_convicts_nobody() {
     forged[1].certificate.signatures.swap(0, 1);
     refused(
         judged(&evidence, &forged),
-        "view 2: its certificate: a signature does not hold",
+        "view 2: its certificate: a signature is invalid",
     );
 }

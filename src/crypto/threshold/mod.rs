@@ -75,7 +75,7 @@ pub struct Terms<'a> {
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(
     not(feature = "threshold"),
-    expect(dead_code, reason = "only the scheme looks in")
+    expect(dead_code, reason = "only `pairing` reads it")
 )]
 struct Parts<'d> {
     commitment: &'d [u8],
@@ -152,7 +152,7 @@ impl Terms<'_> {
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(
     not(feature = "threshold"),
-    expect(dead_code, reason = "only the scheme looks in")
+    expect(dead_code, reason = "only `pairing` reads it")
 )]
 pub struct Party<'a> {
     secret: &'a SecretKey,

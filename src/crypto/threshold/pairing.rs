@@ -83,7 +83,7 @@ impl Party<'_> {
             element
         });
         // About nine in ten candidates are below the field's order.
-        tries.find_map(|drawn| drawn).expect("tries go on")
+        tries.find_map(|drawn| drawn).expect("attempts never end")
     }
 }
 

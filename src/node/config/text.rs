@@ -157,10 +157,7 @@ mod tests {
             ),
             ("prune = true\nname = alpha", "line 2, 'name = alpha': "),
             ("name = “alpha”", "U+201C instead of a plain \""),
-            (
-                "name =\u{a0}\"alpha\"",
-                "U+00A0 instead of a plain space",
-            ),
+            ("name =\u{a0}\"alpha\"", "U+00A0 instead of a plain space"),
             ("name = \"a\"\n\nname = \"b\"", "line 3, 'name = \"b\"': "),
         ] {
             let refused = parse(text).expect_err(text).to_string();

@@ -32,9 +32,9 @@ const REGION: &str = "us-east-1";
 const AZURE_PLACES: &str = "AZURE_STORAGE_ACCOUNT_KEY; AZURE_STORAGE_SAS_TOKEN; \
     AZURE_CLIENT_ID and AZURE_TENANT_ID with AZURE_CLIENT_SECRET or AZURE_FEDERATED_TOKEN_FILE; \
     AZURE_USE_AZURE_CLI=true; the identity of this machine";
-const GOOGLE_PLACES: &str =
-    "a file named by GOOGLE_SERVICE_ACCOUNT or GOOGLE_APPLICATION_CREDENTIALS; the credentials \
-     from 'gcloud auth application-default login'; the service account of this machine";
+const GOOGLE_PLACES: &str = "a file named by GOOGLE_SERVICE_ACCOUNT or \
+    GOOGLE_APPLICATION_CREDENTIALS; the credentials from 'gcloud auth application-default login'; \
+    the service account of this machine";
 
 /// Creates a client for the store at `address`.
 pub(super) fn open(
@@ -187,7 +187,7 @@ fn azure(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore
     let is_named = builder.get_config_value(&Azure::AccountName).is_some();
     if !is_emulated && !is_named && !address.contains('@') {
         let next = "set AZURE_STORAGE_ACCOUNT_NAME, or AZURE_STORAGE_CONNECTION_STRING";
-        return Err(wrong(Refusal::lasting("no storage account is configured", next)));
+        return Err(wrong(Refusal::lasting("no storage account is set", next)));
     }
     let asked = Transport::new(permission, Peer::Credentials);
     let asked = builder.clone().with_http_connector(asked).build()?;

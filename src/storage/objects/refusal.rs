@@ -36,17 +36,14 @@ pub(super) struct Refusal {
     pub(super) region: Option<String>,
 }
 
-const RIGHTS: &str =
-    "the key needs permission to list, read and write objects; docs/operate/archive.md lists the \
-     permissions for each store";
+const RIGHTS: &str = "the key needs permission to list, read and write objects; \
+                      docs/operate/archive.md lists the permissions for each store";
 const KEY: &str = "check the key, its expiry date and this machine's clock";
 const REGION: &str = "AWS_REGION must be the region of the bucket";
-const COLD: &str =
-    "the object was moved to cold storage; restore it, and exclude the archive from such lifecycle \
-     rules";
-const LOCKED: &str =
-    "the object is locked, but the archive's tail must be replaceable; docs/operate/archive.md \
-     lists the locks that work with archives";
+const COLD: &str = "the object was moved to cold storage; restore it, and exclude the archive \
+                    from such lifecycle rules";
+const LOCKED: &str = "the object is locked, but the archive's tail must be replaceable; \
+                      docs/operate/archive.md lists the locks that work with archives";
 const LEASED: &str = "another client holds a lease on the object; end the lease";
 const PLAIN: &str = "the store must support conditional writes; see docs/operate/archive.md";
 const BUSY: &str = "the store is busy with another operation; try again in a minute";
