@@ -1,9 +1,11 @@
-//! Incoming connections: handshakes of strangers, then frames of peers.
+//! Accepts incoming connections, authenticates them, and reads their frames.
 //!
-//! In: the listening socket. Out: [`Inbound`] for the host.
-//! Holds: a stranger costs one of a few handshakes for a few seconds; a peer has one connection per
-//! lane, the newest, and is read no faster than the host takes.
-//! Elsewhere: outgoing connections (`dial`).
+//! Anyone can connect, so the number of concurrent handshakes and their duration are limited. Once
+//! a peer has proved its key, its payloads are delivered to the host as [`Inbound`] values.
+//!
+//! Invariants:
+//! - A peer has at most one incoming connection per lane. A newer one replaces the older one.
+//! - A connection is read no faster than the host consumes its payloads.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -27,14 +29,14 @@ use super::stats::add;
 use super::tls::Agreed;
 use super::{Inbound, Lane, Refusal, Shared, lock, stopped, tls};
 
-/// How long to wait when the system gives no socket, as when it is out of file descriptors.
+/// The pause after `accept` fails, for example because the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Accepts connections until the network stops.
 pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
     let mut stop = shared.stop.subscribe();
     let list = Arc::downgrade(&shared);
-    // Weak, for the list owns nothing of the handshakes and must not keep the network alive.
+    // The reference is weak so that the TLS configuration does not keep the network alive.
     let allowed = move |key: &_| {
         list.upgrade()
             .is_some_and(|shared| shared.book().by_key(key).is_some())
@@ -63,7 +65,7 @@ pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
 }
 
 async fn shake_hands(shared: Arc<Shared>, acceptor: TlsAcceptor, socket: TcpStream) {
-    // A socket that cannot be told is slower, not wrong.
+    // If this fails, the connection is slower but still works.
     let _slow = socket.set_nodelay(true);
     let met = timeout(
         shared.limits.handshake_timeout,
@@ -75,14 +77,14 @@ async fn shake_hands(shared: Arc<Shared>, acceptor: TlsAcceptor, socket: TcpStre
     }
 }
 
-/// A peer that proved its key.
+/// A connection whose peer has been authenticated.
 struct Met {
     stream: TlsStream<TcpStream>,
     link: Arc<Link>,
     agreed: Agreed,
 }
 
-/// Finds out who is there, and which of its processes.
+/// Performs the handshake, and identifies the peer and the process that is using its key.
 async fn meet(
     shared: &Arc<Shared>,
     acceptor: &TlsAcceptor,
@@ -91,7 +93,7 @@ async fn meet(
     let reason = |error| tls::reason(&error);
     let mut stream = acceptor.accept(socket).await.map_err(reason)?;
     let session = stream.get_ref().1;
-    // An end that names no protocol passes the handshake; it ends here.
+    // TLS accepts a client that offers no ALPN protocol, so we have to reject it here.
     let agreed = shared.identity.agreed(session.alpn_protocol());
     let agreed = agreed.ok_or(Refusal::WrongChain)?;
     let key = tls::shown_key(session.peer_certificates()).ok_or(Refusal::Malformed)?;
@@ -118,7 +120,7 @@ async fn meet(
     })
 }
 
-/// Puts a connection in the place of its peer and lane; what was there before is cut off.
+/// Starts reading a connection, and closes the previous one of the same peer and lane.
 fn register(shared: &Arc<Shared>, met: Met) -> Result<(), Refusal> {
     let Met {
         stream,
@@ -126,10 +128,12 @@ fn register(shared: &Arc<Shared>, met: Met) -> Result<(), Refusal> {
         agreed,
     } = met;
     let Agreed { lane, tells, .. } = agreed;
-    // Told outside the lock below, for the host may answer with a new list.
+    // This notifies the host, which may respond by changing the peer list, so it must happen before
+    // we take the lock.
     let open = Open::new(shared, &link, agreed, Direction::In);
     let mut inbound = lock(&shared.inbound);
-    // The list may have changed meanwhile; under the lock whoever changes it waits for us.
+    // The peer may have been removed during the handshake. A later removal needs this lock, so it
+    // will find our reader and abort it.
     match shared.book().by_key(&link.key) {
         Some(now) if Arc::ptr_eq(now, &link) => {}
         Some(_) | None => return Err(Refusal::StrangerKey),
@@ -157,14 +161,14 @@ fn register(shared: &Arc<Shared>, met: Met) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Reads one connection of a peer.
+/// Reads one incoming connection.
 struct Reader {
     shared: Arc<Shared>,
     link: Arc<Link>,
     lane: Lane,
-    /// Whether the other end hears more than signs of life.
+    /// Whether the dialer understands notices (see `listener_notices`).
     tells: bool,
-    /// What the datagrams beside it begin with, where there are any.
+    /// The token that identifies this connection's datagrams, if it has any.
     token: Option<Token>,
     stop: watch::Receiver<bool>,
     _open: Open,
@@ -213,7 +217,8 @@ impl Reader {
                 Ok(())
             }
             Kind::Ping => self.pong(frames).await,
-            // A dialer welcomes nobody, is asked nothing and tells of itself once.
+            // Only a listener sends these frames, except for `Life`, which a dialer sends once
+            // during the handshake.
             Kind::Pong | Kind::Welcome | Kind::Life | Kind::Clock | Kind::Twin | Kind::Receipt => {
                 let kind = header(kind, self.lane, 0)[4];
                 Err(FrameError::Kind { kind })
@@ -221,8 +226,10 @@ impl Reader {
         }
     }
 
-    /// Waits until the host has room for `length` bytes. Room comes before memory: an unread frame
-    /// stays with its sender, who is told meanwhile that we live.
+    /// Waits until the peer has enough credit for a payload of `length` bytes.
+    ///
+    /// We wait before allocating the buffer, so the unread frame stays with its sender. Meanwhile
+    /// we send pongs so that the sender does not time out.
     async fn room(
         &self,
         frames: &mut FrameReader<TlsStream<TcpStream>>,
@@ -240,7 +247,7 @@ impl Reader {
         }
     }
 
-    /// Answers a ping, and tells what else the dialer should know.
+    /// Responds to a ping with a pong, followed by the notices that the dialer understands.
     async fn pong(&self, frames: &mut FrameReader<TlsStream<TcpStream>>) -> Result<(), FrameError> {
         let mut bytes = header(Kind::Pong, self.lane, 0).to_vec();
         if self.tells {

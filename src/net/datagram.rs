@@ -1,13 +1,14 @@
-//! One datagram: how it is sealed and opened, and which ones were seen.
+//! Encrypts and decrypts datagrams, and detects replays.
 //!
-//! Source: RFC 8439 (ChaCha20-Poly1305), RFC 8446 section 7.5 (exporters), RFC 4303 section 3.4.3
-//! (the window). In: payloads, a connection's secret, a key of the keyring. Out: datagrams, and
-//! back. Holds: only the dialer of a connection seals what opens under its secret, so the keyring
-//! gives secrecy and never authority; no nonce is used twice under one key, however long a key of
-//! the keyring stays. Elsewhere: the socket (`datagram_socket`).
+//! A datagram consists of a token (8 bytes), a counter (u64, little-endian), the encrypted payload
+//! and a tag (16 bytes). The cipher is ChaCha20-Poly1305 (RFC 8439). Its key is the HMAC-SHA-256 of
+//! a keyring key under a secret that is exported from the TLS connection (RFC 8446, section 7.5).
+//! Replays are detected with a sliding window, as in RFC 4303, section 3.4.3.
 //!
-//! A datagram is a token (8 bytes), a counter (u64, little-endian), the encrypted payload and a tag
-//! (16 bytes). Its key is HMAC-SHA-256 of the keyring's key under the connection's secret.
+//! Invariants:
+//! - Only the dialer of a connection encrypts with that connection's secret. Knowing the keyring is
+//!   therefore not enough to impersonate a member.
+//! - No nonce is used twice with the same cipher key, however long a keyring key stays in use.
 
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;
@@ -16,27 +17,28 @@ use zeroize::Zeroizing;
 
 use super::keyring::Key;
 
-/// Bytes of a payload, at most: with its head and tag it passes an Ethernet through a tunnel.
+/// The maximum payload size. With the header and tag, it fits into an Ethernet frame even through a
+/// tunnel.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 1_320;
-/// Token and counter.
+/// The size of the token and the counter.
 const HEAD_BYTES: usize = 16;
-/// Bytes of a datagram beside its payload.
+/// The size of the header and the tag.
 pub(super) const OVERHEAD_BYTES: usize = HEAD_BYTES + 16;
 
-/// What both ends of a connection ask TLS for.
+/// The label with which both ends export the secret from their TLS session.
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-consortium-datagrams-1";
 
-/// Names a connection to its listener, and to nobody else.
+/// Tells the listener which connection a datagram belongs to. It means nothing to anyone else.
 pub(super) type Token = [u8; 8];
 
-/// What the two ends of one connection share.
+/// The datagram secret that both ends of one connection share.
 pub(super) struct Secret {
     pub(super) token: Token,
     mixer: hmac::Key,
 }
 
 impl Secret {
-    /// That of a connection whose handshake is over.
+    /// Derives the secret from a connection that has completed its handshake.
     pub(super) fn of<Side>(connection: &ConnectionCommon<Side>) -> Option<Self> {
         let mut bytes = Zeroizing::new([0; 40]);
         let exported = connection.export_keying_material(&mut bytes[..], EXPORTER_LABEL, None);
@@ -52,7 +54,7 @@ impl Secret {
         }
     }
 
-    /// The datagram of `payload`; `counter` was never used with this secret.
+    /// Encrypts `payload` into a datagram. `counter` must never have been used with this secret.
     pub(super) fn seal(&self, key: &Key, counter: u64, payload: &[u8]) -> Vec<u8> {
         let mut datagram = Vec::with_capacity(OVERHEAD_BYTES + payload.len());
         for part in [&self.token, &counter.to_le_bytes(), payload] {
@@ -66,7 +68,7 @@ impl Secret {
         datagram
     }
 
-    /// The payload of `datagram`, if it was sealed with this secret and `key`.
+    /// Decrypts `datagram`. Returns `None` unless it was encrypted with this secret and `key`.
     pub(super) fn open(&self, key: &Key, datagram: &[u8]) -> Option<Vec<u8>> {
         let (_, counter) = head(datagram)?;
         let (head, body) = datagram.split_at(HEAD_BYTES);
@@ -84,7 +86,7 @@ impl Secret {
     }
 }
 
-/// Token and counter of what has the length of a datagram, unchecked.
+/// Returns the unauthenticated token and counter, or `None` if the datagram's length is invalid.
 pub(super) fn head(datagram: &[u8]) -> Option<(Token, u64)> {
     let payload_bytes = datagram.len().checked_sub(OVERHEAD_BYTES)?;
     let (token, rest) = datagram.split_first_chunk()?;
@@ -98,11 +100,12 @@ fn nonce(counter: u64) -> Nonce {
     Nonce::assume_unique_for_key(bytes)
 }
 
-/// Which of the newest 128 counters were seen; older ones count as seen.
+/// The replay window, which records which of the latest 128 counters were seen. Older counters are
+/// treated as seen.
 #[derive(Debug, Default)]
 pub(super) struct Window {
     newest: u64,
-    /// Bit i stands for `newest - i`.
+    /// Bit i is set if counter `newest - i` was seen.
     seen: u128,
 }
 
@@ -114,7 +117,7 @@ impl Window {
         }
     }
 
-    /// Notes a fresh counter of a datagram that opened.
+    /// Records a fresh counter. Call this only after the datagram has been authenticated.
     pub(super) fn mark(&mut self, counter: u64) {
         assert!(self.is_fresh(counter), "a counter is marked once");
         let ahead = u32::try_from(counter.saturating_sub(self.newest)).unwrap_or(u32::MAX);

@@ -1,35 +1,37 @@
-//! Whether our datagrams arrive at one peer.
+//! Detects whether our datagrams reach a peer.
 //!
-//! Source: RFC 8899 (a trial of the full size). In: pings that leave on the link, and how many
-//! datagrams the peer says with each pong that it took. Out: whether a payload may be a datagram.
-//! Holds: a path is closed until a datagram of the largest size has arrived, and closes when
-//! nothing arrived of two pings' time in which something was sent.
-//! Elsewhere: sending (`datagram_socket`), the pongs (`accept`, `listener_notices`).
+//! A firewall may drop all UDP traffic, or only large packets. With each pong on the TCP
+//! connection, the peer therefore reports how many of our datagrams it has accepted. A path starts
+//! closed, which means that payloads use TCP. It opens when a probe of the maximum size has arrived
+//! (as in RFC 8899), and closes again when all datagrams of two consecutive ping intervals were
+//! lost. Intervals in which we sent nothing do not count.
 
 use std::net::SocketAddr;
 
 use super::datagram::Secret;
 
-/// Pongs in a row that tell of nothing but losses, after which the link is taken.
+/// The number of consecutive pongs that must report total loss before we fall back to TCP.
 const STRIKES_MAX: u8 = 2;
 
-/// The way of datagrams beside one connection that we dialed. It outlives that until the next.
+/// The state of the UDP path that accompanies a connection that we dialed. It stays in use after
+/// that connection closes, until the next one replaces it.
 pub(super) struct Path {
     pub(super) secret: Secret,
-    /// Where the peer answered.
+    /// The address at which the peer accepted the connection.
     pub(super) address: SocketAddr,
-    /// Datagrams that were sealed, and so the last counter.
+    /// The number of datagrams encrypted so far, which is also the last counter used.
     sent: u64,
-    /// `sent` when the last ping left, and when the one before was answered.
+    /// The value of `sent` when the last ping was sent. `judged` is the same value for the last
+    /// ping that was answered.
     sent_at_ping: u64,
     judged: u64,
-    /// What the peer said last.
+    /// The number of accepted datagrams that the peer last reported.
     taken: u64,
     strikes: u8,
 }
 
 impl Path {
-    /// A closed one.
+    /// Creates a closed path.
     pub(super) fn new(secret: Secret, address: SocketAddr) -> Self {
         Self {
             secret,
@@ -46,23 +48,23 @@ impl Path {
         self.strikes < STRIKES_MAX
     }
 
-    /// Whether a trial goes before the next ping.
+    /// Returns whether a probe should be sent before the next ping.
     pub(super) fn is_in_doubt(&self) -> bool {
         self.strikes > 0
     }
 
-    /// The counter of the next datagram.
+    /// Allocates the counter for the next datagram.
     pub(super) fn count(&mut self) -> u64 {
         self.sent += 1;
         self.sent
     }
 
-    /// A ping leaves on the link.
+    /// Records that a ping is being sent on the TCP connection.
     pub(super) fn pinged(&mut self) {
         self.sent_at_ping = self.sent;
     }
 
-    /// Its pong says how many datagrams the peer has taken.
+    /// Handles a pong which reports that the peer has accepted `taken` datagrams in total.
     pub(super) fn ponged(&mut self, taken: u64) {
         if taken > self.taken {
             self.strikes = 0;

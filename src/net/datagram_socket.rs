@@ -1,9 +1,9 @@
-//! The socket for datagrams: what is sent on it, and what is taken of all that arrives.
+//! Sends and receives datagrams on the UDP socket.
 //!
-//! In: small payloads for peers, datagrams of anybody, keyrings. Out: [`Inbound`], counters.
-//! Holds: whatever arrives costs one buffer and is counted once; only what a peer sealed is handed
-//! on, once, and within that peer's share of memory. Elsewhere: the format (`datagram`), whether
-//! they arrive (`datagram_path`).
+//! Anyone can send to the socket, so all datagrams are read into one fixed buffer, and each is
+//! counted under one [`Fate`]. A payload is delivered only if a peer encrypted it, it is not a
+//! replay, and that peer has enough inbound credit. `datagram` defines the format, and
+//! `datagram_path` decides whether UDP works for a peer.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,38 +20,38 @@ use super::link::Link;
 use super::stats::add;
 use super::{Inbound, Lane, OverlayOptions, PeerId, Shared, lock, stopped};
 
-/// The first byte of a payload that is handed on; a trial is all zeros.
+/// The first plaintext byte of a datagram that carries a payload. A probe is all zeros.
 const CARRIES: u8 = 1;
-/// How long to wait when the system gives an error in the place of a datagram.
+/// The pause after receiving from the socket fails.
 const ERROR_PAUSE: Duration = Duration::from_millis(50);
 
-/// What became of a datagram.
+/// What happened to a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fate {
-    /// It was given to the system.
+    /// The operating system accepted it for sending.
     Sent,
-    /// The system did not take it.
+    /// The operating system failed to send it.
     Unsent,
-    /// It was lost on purpose, as the settings say.
+    /// We dropped it deliberately, because the settings simulate packet loss.
     Lost,
-    /// Its payload took the link instead.
+    /// Its payload was sent over TCP instead.
     Diverted,
-    /// It arrived from a peer.
+    /// It was received from a peer.
     Received,
-    /// It is too short or too long.
+    /// It was too short or too long.
     Malformed,
-    /// It names no connection.
+    /// Its token matched no connection.
     Stranger,
-    /// It does not open under any key.
+    /// No key of the keyring decrypted it.
     Unreadable,
-    /// It came before, or too late to tell.
+    /// It was a replay, or was too old for the replay window.
     Repeated,
-    /// The host holds too much of its sender.
+    /// Its sender had no inbound credit left.
     Crowded,
 }
 
 impl Fate {
-    /// Every fate.
+    /// All variants.
     pub(crate) const ALL: [Fate; 10] = [
         Fate::Sent,
         Fate::Unsent,
@@ -65,7 +65,7 @@ impl Fate {
         Fate::Crowded,
     ];
 
-    /// Its word in metrics.
+    /// Returns the label that is used in metrics.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Fate::Sent => "sent",
@@ -82,26 +82,27 @@ impl Fate {
     }
 }
 
-/// What happened on the socket.
+/// The counters of the UDP socket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DatagramStats {
-    /// Since the start; every fate is there.
+    /// The number of datagrams with each fate since startup, including zero counts.
     pub(crate) fates: BTreeMap<Fate, u64>,
-    /// The keyring in its order, with how often each key has encrypted and decrypted.
+    /// The keys in keyring order, each with its number of encryptions and decryptions.
     pub(crate) keys: Vec<(KeyId, u64, u64)>,
 }
 
-/// A key with its operations.
+/// A key with its usage counters.
 #[derive(Default)]
 struct Counted {
     key: Key,
-    /// None for what stands in where there is no keyring: the connection's secret encrypts alone.
+    /// `None` for the all-zero placeholder that is used without a keyring. In that case, the
+    /// connection's secret alone protects the datagrams.
     id: Option<KeyId>,
     sealed: AtomicU64,
     opened: AtomicU64,
 }
 
-/// The datagrams of one connection that a peer dialed.
+/// The state for receiving the datagrams that belong to one incoming connection.
 struct Inlet {
     link: Arc<Link>,
     secret: Secret,
@@ -109,19 +110,21 @@ struct Inlet {
     taken: u64,
 }
 
-/// The socket, and all that it needs.
+/// The UDP socket with its keys and per-peer state.
 pub(super) struct Datagrams {
     socket: UdpSocket,
     loss_percent: u8,
-    /// Never empty, and replaced whole.
+    /// The keyring. It is never empty, and is replaced as a whole.
     keys: Mutex<Arc<[Arc<Counted>]>>,
-    /// At most one for each peer of the list.
+    /// At most one entry for each peer.
     inlets: Mutex<BTreeMap<Token, Inlet>>,
     fates: [AtomicU64; Fate::ALL.len()],
 }
 
-/// The socket at `address` and its end for [`receive`], where the overlay wants one and the system
-/// gives it; to be called on the runtime.
+/// Binds the UDP socket, and also returns the handle that [`receive`] reads from.
+///
+/// Returns `None` if the overlay does not use datagrams or if binding fails. Must be called within
+/// the Tokio runtime.
 pub(super) fn open(
     address: SocketAddr,
     options: &OverlayOptions,
@@ -148,7 +151,7 @@ pub(super) fn open(
 }
 
 impl Datagrams {
-    /// Takes another keyring; a key that stays keeps its counts.
+    /// Replaces the keyring. Keys that are in both keyrings keep their counters.
     pub(super) fn set_keyring(&self, keyring: &Keyring) {
         let mut held = lock(&self.keys);
         let counted = |key: &Key| match held.iter().find(|held| held.id == Some(key.id())) {
@@ -165,7 +168,8 @@ impl Datagrams {
         };
     }
 
-    /// Sends `payload` to the peer of `link`, if it fits and datagrams arrive there.
+    /// Sends `payload` to the peer of `link`. Returns false if it is too large or the path is
+    /// closed.
     pub(super) fn send(&self, link: &Link, payload: &[u8]) -> bool {
         let mut path = lock(&link.path);
         let fits = payload.len() < PAYLOAD_BYTES_MAX;
@@ -176,7 +180,7 @@ impl Datagrams {
         true
     }
 
-    /// A ping leaves on the link of this path.
+    /// Sends a probe if the path needs one, and records that a ping is about to be sent.
     pub(super) fn before_ping(&self, path: &mut Path) {
         if path.is_in_doubt() {
             self.send_on(path, &[0; PAYLOAD_BYTES_MAX]);
@@ -188,7 +192,7 @@ impl Datagrams {
         let (first, counter) = (Arc::clone(&lock(&self.keys)[0]), path.count());
         let datagram = path.secret.seal(&first.key, counter, payload);
         add(&first.sealed, 1);
-        // The tag is as good as a throw of dice.
+        // The authentication tag is pseudorandom, so it can decide the simulated loss.
         let thrown = datagram
             .last_chunk()
             .map_or(0, |tag| u32::from_le_bytes(*tag));
@@ -201,7 +205,7 @@ impl Datagrams {
         });
     }
 
-    /// From now on the datagrams of `link` are those under `secret`, or there are none.
+    /// Accepts only datagrams under `secret` from this peer from now on, or none if it is `None`.
     pub(super) fn admit(&self, link: &Arc<Link>, secret: Option<Secret>) {
         self.forget(link.id);
         let Some(secret) = secret else { return };
@@ -218,8 +222,8 @@ impl Datagrams {
         lock(&self.inlets).retain(|_, inlet| inlet.link.id != peer);
     }
 
-    /// What goes with a pong on the connection of `token`: how many of its datagrams were taken
-    /// (u64), and the ids of our keys.
+    /// Returns the payload of the receipt that follows a pong: the number of datagrams accepted for
+    /// `token` (u64), and then the ids of our keys.
     pub(super) fn receipt(&self, token: &Token) -> Vec<u8> {
         let taken = lock(&self.inlets).get(token).map_or(0, |inlet| inlet.taken);
         let mut receipt = taken.to_le_bytes().to_vec();
@@ -228,7 +232,7 @@ impl Datagrams {
         receipt
     }
 
-    /// What the host gets of a datagram; nothing of a trial.
+    /// Authenticates and decrypts a datagram. Returns `None` for a probe.
     fn take(&self, datagram: &[u8]) -> Result<Option<Inbound>, Fate> {
         let (token, counter) = head(datagram).ok_or(Fate::Malformed)?;
         let keys = Arc::clone(&lock(&self.keys));
@@ -274,13 +278,14 @@ impl Datagrams {
     }
 }
 
-/// Takes datagrams until the network stops.
+/// Receives datagrams until the network stops.
 pub(super) async fn receive(shared: Arc<Shared>, socket: tokio::net::UdpSocket) {
     let mut stop = shared.stop.subscribe();
     let Some(datagrams) = &shared.datagrams else {
         return;
     };
-    // One byte more, so that a longer one shows: the system cuts off what has no room.
+    // The operating system truncates a datagram to the buffer's size. The extra byte lets us detect
+    // one that is too long.
     let mut buffer = [0; OVERHEAD_BYTES + PAYLOAD_BYTES_MAX + 1];
     loop {
         let received = tokio::select! {

@@ -1,10 +1,12 @@
-//! Outgoing connections: one per peer and lane, kept open.
+//! Keeps one outgoing connection open for each peer and lane, and writes the lane's queue to it.
 //!
-//! In: the lane's queue. Out: frames on the wire. Holds: attempts are spaced by a growing, jittered
-//! wait; each looks the peer's name up again, and a slow look-up costs no attempt its time;
-//! what waits is written at once. Elsewhere: look-ups (`name_lookup`), the choice of an address
-//! (`happy_eyeballs`), how many attempts run at once (`dial_turns`), incoming connections
-//! (`accept`).
+//! Failed attempts are repeated with exponential backoff and jitter. Every attempt resolves the
+//! peer's name again (`name_lookup`) and races its addresses (`happy_eyeballs`). The time spent
+//! resolving does not count against the handshake timeout. `dial_turns` limits how many attempts
+//! run at once.
+//!
+//! Queued payloads are written immediately, without waiting for more. Pings detect a peer that has
+//! stopped responding.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,15 +32,16 @@ use super::tls::Agreed;
 use super::{Lane, Refusal, Shared, lock, stopped, tls};
 use crate::crypto::{Digest, Domain, Hasher};
 
-/// Bytes that are gathered for one write.
+/// The number of bytes that are gathered for one write.
 const GATHER_BYTES: usize = 64 << 10;
-/// Payloads up to here are copied to be written with their neighbours; larger ones go alone.
+/// Payloads up to this size are copied into a shared write buffer. Larger ones are written
+/// directly.
 const COPY_BYTES_MAX: usize = 16 << 10;
 
-/// Bytes of heartbeats that are read at once.
+/// The size of the buffer for reading pongs and notices.
 const BACK_BYTES: usize = 64;
 
-/// Keeps the connection to `link` open and carries its queue over, until the network stops.
+/// Keeps a connection to `link` open and sends the lane's queue over it, until the network stops.
 pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) {
     let mut stop = shared.stop.subscribe();
     let mut backoff = Backoff::new(&shared, link.id, lane);
@@ -55,7 +58,8 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
         let was_slow = is_slow;
         let opened = tokio::select! {
             opened = shared.dial_turns.run(&mut is_slow, dialer.open()) => opened,
-            // The peer is back: it does not wait among those that are not.
+            // The peer has connected to us or moved, so it should no longer queue behind the
+            // unresponsive peers.
             () = at.retry.notified(), if was_slow => {
                 is_slow = false;
                 continue;
@@ -89,26 +93,26 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
     }
 }
 
-/// The way of datagrams beside a connection, where both ends take them.
+/// Creates the UDP path for a new connection, if both ends support datagrams.
 fn path(stream: &TlsStream<TcpStream>, agreed: Agreed) -> Option<Path> {
     let (socket, session) = agreed.has_datagrams.then(|| stream.get_ref())?;
     Some(Path::new(Secret::of(session)?, socket.peer_addr().ok()?))
 }
 
-/// Finds a peer and makes sure that it is the one.
+/// Connects to one peer and authenticates it.
 struct Dialer<'a> {
     shared: &'a Shared,
     link: &'a Link,
     lane: Lane,
     connector: TlsConnector,
     names: Names,
-    /// Where the peer was last.
+    /// The address at which the last connection succeeded.
     last: Option<SocketAddr>,
 }
 
 impl Dialer<'_> {
-    /// Tries every address of the peer until one of them is the peer; gives the connection, and
-    /// what its ends agreed on.
+    /// Tries the peer's addresses until one authenticates as the peer. Returns the connection and
+    /// the negotiated features.
     async fn open(&mut self) -> Result<(TlsStream<TcpStream>, Agreed), Refusal> {
         let (address, limit) = (self.link.address(), self.shared.limits.handshake_timeout);
         let (link, connector) = (self.link, &self.connector);
@@ -128,12 +132,12 @@ impl Dialer<'_> {
                     *last = Some(at);
                     return Ok(open);
                 }
-                // Another address may be the peer's all the same: names outlive machines.
+                // DNS may list stale addresses, so another one may still be the peer's.
                 Ok(Err(reason)) => why = reason,
                 Err(_) => why = Refusal::Timeout,
             }
         }
-        // While no name server answers, nothing better is known.
+        // If the lookup failed, the last working address is still our best guess, so keep it.
         if lock(&link.told).unknown.is_none() {
             *last = None;
         }
@@ -141,8 +145,10 @@ impl Dialer<'_> {
     }
 }
 
-/// Shakes hands and waits for the other end's welcome. In TLS 1.3 the dialer is done before its own
-/// key was judged; only the welcome tells that it was taken.
+/// Performs the handshake and waits for the listener's welcome.
+///
+/// In TLS 1.3, the client finishes its handshake before the server has checked the client's key.
+/// Only the welcome shows that we were accepted.
 async fn greet(
     shared: &Shared,
     (link, lane): (&Link, Lane),
@@ -150,7 +156,7 @@ async fn greet(
     socket: TcpStream,
 ) -> Result<(TlsStream<TcpStream>, Agreed), Refusal> {
     let reason = |error| tls::reason(&error);
-    // A socket that cannot be told is slower, not wrong.
+    // If this fails, the connection is slower but still works.
     let _slow = socket.set_nodelay(true);
     let mut stream = connector
         .connect(tls::any_name(), socket)
@@ -176,16 +182,16 @@ async fn greet(
     }
 }
 
-/// Why a writer ended.
+/// The reason why a writer ended.
 #[derive(Debug, PartialEq, Eq)]
 enum Closed {
-    /// The network stops.
+    /// The network is shutting down.
     Stopped,
-    /// The connection is gone.
+    /// The connection failed.
     Lost,
 }
 
-/// Carries one lane's queue over one connection.
+/// Writes one lane's queue to one connection.
 struct Writer<'a> {
     stream: TlsStream<TcpStream>,
     shared: &'a Shared,
@@ -193,12 +199,12 @@ struct Writer<'a> {
     lane: Lane,
     back: Back,
     silence_max: Duration,
-    /// When an unanswered ping was sent.
+    /// When the outstanding ping was sent, if there is one.
     asked: Option<Instant>,
     gathered: Vec<u8>,
 }
 
-/// The connection is gone.
+/// The connection failed or timed out.
 struct Lost;
 
 impl<'a> Writer<'a> {
@@ -221,13 +227,14 @@ impl<'a> Writer<'a> {
 
     async fn run(mut self, stop: &mut watch::Receiver<bool>) {
         if self.carry(stop).await == Closed::Stopped {
-            // The other end learns that this is an end and not an accident; if not, no harm.
+            // Tell the peer that we are closing deliberately. It does no harm if this fails.
             let _best_effort = timeout(self.silence_max, self.stream.shutdown()).await;
         }
     }
 
     async fn carry(&mut self, stop: &mut watch::Receiver<bool>) -> Closed {
-        // One ping at once, the others on a beat that all connections share: it wakes us once.
+        // The first ping is sent immediately. Later pings of all connections are aligned, so that
+        // an idle process wakes up only once per interval.
         let mut ticks = interval_at(self.shared.started, self.ping_interval());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut back = [0; BACK_BYTES];
@@ -243,7 +250,7 @@ impl<'a> Writer<'a> {
             tokio::select! {
                 biased;
                 heard = self.stream.read(&mut back) => match heard {
-                    // Any byte is a sign of life, whatever it says.
+                    // Any byte shows that the peer is alive, whatever it contains.
                     Ok(count) if count > 0 => {
                         self.asked = None;
                         self.hear(&back[..count]);
@@ -261,7 +268,9 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Pings are most of what an idle member costs, and those of the bulk lane only keep it open.
+    /// Returns the time between pings. Pings are the main cost of an idle member, and on the bulk
+    /// lane they only keep the connection open, so that lane pings half as often if `silence_max`
+    /// allows it.
     fn ping_interval(&self) -> Duration {
         let usual = self.shared.limits.ping_interval;
         match self.lane {
@@ -283,7 +292,7 @@ impl<'a> Writer<'a> {
         self.shared.changed.send_replace(());
     }
 
-    /// Writes a batch of what waits; gives how many payloads that was.
+    /// Writes one batch of queued payloads, and returns how many it contained.
     async fn write_waiting(&mut self) -> Result<u64, Lost> {
         let (mut count, mut bytes, mut large) = (0, 0, None);
         let (gathered, lane) = (&mut self.gathered, self.lane);
@@ -324,7 +333,7 @@ impl<'a> Writer<'a> {
         self.flush().await
     }
 
-    /// Asks for a sign of life, or gives up when the last one asked for is overdue.
+    /// Sends a ping unless one is outstanding. Fails if the outstanding ping has timed out.
     async fn ask(&mut self) -> Result<(), Lost> {
         match self.asked {
             Some(asked) if asked.elapsed() > self.silence_max => Err(Lost),
@@ -343,8 +352,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Writes all of `bytes`; gives up when the other end neither takes nor says anything for
-    /// `silence_max`.
+    /// Writes all of `bytes`. Fails if the peer neither reads nor sends anything for `silence_max`.
     async fn write(&mut self, bytes: &[u8]) -> Result<(), Lost> {
         for piece in bytes.chunks(GATHER_BYTES) {
             let mut rest = piece;
@@ -355,7 +363,7 @@ impl<'a> Writer<'a> {
                     Err(_) => self.is_there().await?,
                 }
             }
-            // Sealing a large payload must not keep a vote of another connection off this thread.
+            // Yield so that encrypting a large payload does not delay votes on other connections.
             if piece.len() == GATHER_BYTES {
                 tokio::task::yield_now().await;
             }
@@ -363,7 +371,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Writes out what TLS holds back; gives up when the other end is silent for `silence_max`.
+    /// Flushes the TLS buffer. Fails if the peer neither reads nor sends anything for
+    /// `silence_max`.
     async fn flush(&mut self) -> Result<(), Lost> {
         loop {
             match timeout(self.silence_max, self.stream.flush()).await {
@@ -374,7 +383,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Whether signs of life lie unread: the other end takes nothing now, but it is there.
+    /// Succeeds if the peer has sent something that we have not read yet. That shows that it is
+    /// alive, although it is not reading at the moment.
     async fn is_there(&mut self) -> Result<(), Lost> {
         let mut back = [0; BACK_BYTES];
         match timeout(Duration::ZERO, self.stream.read(&mut back)).await {
@@ -387,14 +397,14 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// The waits between attempts: doubling, jittered, capped.
+/// Exponential backoff with jitter and an upper limit.
 pub(super) struct Backoff {
     seed: Digest,
     min: Duration,
     max: Duration,
-    /// Failures in a row.
+    /// The number of consecutive failures.
     failures: u32,
-    /// Waits since the start, so that no two share their jitter.
+    /// The total number of delays so far, which gives each delay its own jitter.
     waits: u64,
 }
 
@@ -419,7 +429,7 @@ impl Backoff {
         self.failures = 0;
     }
 
-    /// Between half of the present step and all of it.
+    /// Returns the next delay, which is between half of the current step and the full step.
     pub(super) fn next(&mut self) -> Duration {
         let step = self
             .min

@@ -1,8 +1,9 @@
-//! Lets a few handshakes of ours run at once, and the others wait.
+//! Limits the number of concurrent outgoing connection attempts.
 //!
-//! In: handshakes. Out: the same, in turn. Holds: the time that a handshake may take begins with
-//! its turn, so a member of a large ledger does not begin hundreds and give all of them up; peers
-//! that say nothing keep others waiting once, and briefly. Elsewhere: the handshake (`dial`).
+//! Without a limit, a member of a large ledger would start hundreds of handshakes at once, and all
+//! of them would time out. An attempt therefore waits for a turn, and its timeout starts only then.
+//! A peer that does not respond within its turn moves to a separate queue, so it delays the
+//! responsive peers only once.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -10,16 +11,16 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// Handshakes of one queue that have their turn at once.
+/// The number of concurrent attempts in each of the two queues.
 const AT_ONCE: usize = 8;
-/// How long a turn lasts at most; a handshake that takes longer goes on beside the next.
+/// The maximum length of a turn. A slower attempt continues, but no longer blocks the next one.
 const TURN_MAX: Duration = Duration::from_secs(1);
 
-/// The turns of all peers.
+/// The two queues of connection attempts, shared by all peers.
 #[derive(Debug)]
 pub(super) struct DialTurns {
     usual: Semaphore,
-    /// For peers whose last attempt outlasted its turn.
+    /// The queue for peers whose last attempt outlasted its turn.
     slow: Semaphore,
 }
 
@@ -31,7 +32,8 @@ impl DialTurns {
         }
     }
 
-    /// Runs `attempt` in its turn, and notes for the next one whether the peer `is_slow`.
+    /// Waits for a turn and runs `attempt`. `is_slow` selects the queue, and is updated for the
+    /// next attempt.
     pub(super) async fn run<T>(&self, is_slow: &mut bool, attempt: impl Future<Output = T>) -> T {
         let queue = if *is_slow { &self.slow } else { &self.usual };
         let turn = queue.acquire().await.expect("the queues are never closed");

@@ -1,24 +1,26 @@
-//! Tells a peer that starts again from two processes that hold one identity.
+//! Distinguishes a peer that restarted from two processes that share one identity key.
 //!
-//! In: the number of the process that connects. Out: whether it is let in. Holds: a peer that
-//! starts again is let in at once, for its earlier process is gone and never comes back; once two
-//! take the place from each other, the one that came first keeps it while its connection lasts.
-//! Elsewhere: how a process tells its number (`dial`), how both are warned (`listener_notices`).
+//! Each process picks a random number at startup (its *life*) and sends it when it dials. A new
+//! number is always admitted, because it normally means that the peer restarted. A restarted peer's
+//! old number never returns, so if known numbers keep displacing each other, two processes are
+//! running, for example from a cloned disk. From then on, the process that we saw first is
+//! preferred for as long as it stays connected, and both are warned (see `listener_notices`).
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use crate::crypto::{Digest, Domain};
 
-/// Processes of one peer that are remembered.
+/// The number of processes that are remembered for each peer.
 const LIVES_MAX: usize = 4;
-/// So often one must come back before it counts: what a dead process had sent may arrive late, on
-/// each lane, and cut off the living one.
+/// The number of times that a known process must return before we conclude that there are two. A
+/// few returns are harmless, because a dead process's handshakes can arrive late on each lane and
+/// displace the live process.
 const RETURNS_MIN: u32 = 6;
-/// Who has the place is warned for so long after the other one knocked.
+/// How long the connected process is warned after the other one was rejected.
 const WARNED_FOR: Duration = Duration::from_secs(10);
 
-/// A number for this process: another one at each start and on each machine.
+/// Returns a number that identifies this process. It differs between restarts and between machines.
 pub(super) fn number(seed: u64, now_us: u64) -> u64 {
     let process = u64::from(std::process::id());
     let all = [seed, now_us, process].map(u64::to_le_bytes).concat();
@@ -26,21 +28,22 @@ pub(super) fn number(seed: u64, now_us: u64) -> u64 {
     u64::from_le_bytes([a, b, c, d, e, f, g, h])
 }
 
-/// The processes that showed one identity key.
+/// The processes that have connected with one identity key.
 #[derive(Debug, Default)]
 pub(super) struct Lives {
-    /// In the order in which they came first.
+    /// Their numbers, in order of first appearance.
     seen: VecDeque<u64>,
-    /// The one that has the place.
+    /// The process that was admitted last.
     present: Option<u64>,
-    /// How often one came back since a new one was seen.
+    /// How often a known process has returned since the last new one appeared.
     returns: u32,
-    /// When one was last refused.
+    /// When a process was last rejected.
     refused: Option<Instant>,
 }
 
 impl Lives {
-    /// Whether process `life` takes the place, where the one that has it `is_connected` or not.
+    /// Returns whether to admit process `life`. `is_connected` says whether the process that was
+    /// admitted last still has a connection.
     pub(super) fn admit(&mut self, life: u64, is_connected: bool) -> bool {
         if self.present == Some(life) {
             return true;
@@ -66,7 +69,7 @@ impl Lives {
         true
     }
 
-    /// Whether another process with the same identity knocked lately.
+    /// Returns whether a second process with this identity was rejected recently.
     pub(super) fn are_twins(&self) -> bool {
         self.refused.is_some_and(|at| at.elapsed() < WARNED_FOR)
     }

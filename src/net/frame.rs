@@ -1,11 +1,8 @@
-//! Frames: how payloads are told apart on a connection.
+//! Divides the byte stream of a connection into frames.
 //!
-//! In: a connection's bytes. Out: headers and payloads.
-//! Holds: no byte of a payload is allocated before its length is within its lane's bound.
-//! Elsewhere: what a payload means (`node`).
-//!
-//! A frame is a length (u32, little-endian, of the payload alone), a kind (one byte) and the
-//! payload. Heartbeats have no payload, and what ends tell of themselves is in words of 8 bytes.
+//! A frame consists of the payload's length (u32, little-endian), a kind (one byte) and the
+//! payload. Pings and pongs have no payload, and the payloads of notices consist of 8-byte words.
+//! The length is checked against the limit for the kind and lane before any memory is allocated.
 
 use std::time::Duration;
 
@@ -15,42 +12,44 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use super::Lane;
 use super::keyring::KEYS_MAX;
 
-/// The largest payload on [`Lane::Votes`]: 1 MiB.
+/// The maximum payload size on [`Lane::Votes`], which is 1 MiB.
 pub const VOTES_FRAME_BYTES_MAX: usize = 1 << 20;
-/// The largest payload on [`Lane::Bulk`]: 4 MiB.
+/// The maximum payload size on [`Lane::Bulk`], which is 4 MiB.
 pub const BULK_FRAME_BYTES_MAX: usize = 4 << 20;
 
-/// Length and kind.
+/// The size of the length and the kind.
 pub(super) const HEADER_BYTES: usize = 5;
-/// The payload of a frame that tells one number.
+/// The payload size of a frame that contains one number.
 pub(super) const WORD_BYTES: usize = 8;
-/// What a frame counts against the bounds beyond its payload, so that empty ones are not free.
+/// The credit that a frame costs in addition to its payload, so that empty frames are not free.
 pub(super) const FRAME_CHARGE_BYTES: usize = 256;
 
-/// Bytes that one connection reads ahead.
+/// The size of each connection's read buffer.
 const READ_BYTES: usize = 32 << 10;
-/// Payloads up to here are gathered in the read-ahead and copied; larger ones are read in place.
+/// Payloads up to this size are copied out of the read buffer. Larger ones are read directly into
+/// their own allocation.
 const GATHER_BYTES: usize = 16 << 10;
 
-/// What a frame is.
+/// The type of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A payload of the connection's lane.
+    /// A payload for the host.
     Payload,
-    /// Asks for a pong.
+    /// Requests a pong.
     Ping,
-    /// A sign of life.
+    /// Shows that the listener is alive.
     Pong,
-    /// The listener's word that the dialer is in.
+    /// Tells the dialer that the listener has accepted it.
     Welcome,
-    /// The dialer's first word: the number of its process. This and what follows is said only where
-    /// both ends offered it.
+    /// The dialer's first frame, which contains the number of its process. This kind and the
+    /// following ones are sent only if both ends offered them in the handshake.
     Life,
-    /// Behind a pong: the listener's wall clock in microseconds.
+    /// Follows a pong, and contains the listener's wall clock in microseconds.
     Clock,
-    /// The listener is connected to another process with the dialer's identity.
+    /// Warns that another process is connecting to the listener with the dialer's identity.
     Twin,
-    /// Behind a pong, where both ends take datagrams: how many the listener took, and its keys.
+    /// Follows a pong if both ends support datagrams. It contains the number of datagrams that the
+    /// listener has accepted, and the ids of its keys.
     Receipt,
 }
 
@@ -90,29 +89,30 @@ impl Kind {
     }
 }
 
-/// Why a connection's bytes are not frames, or ended. The other end is at fault for the first two.
+/// The reason why no frame could be read. The first two variants are protocol violations by the
+/// peer.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum FrameError {
-    /// Longer than the lane allows.
+    /// The frame is longer than its kind and lane allow.
     #[error("a frame of {length} bytes on a lane of {max}")]
     TooLong {
-        /// What the header says.
+        /// The length in the header.
         length: usize,
-        /// What the lane allows.
+        /// The maximum length.
         max: usize,
     },
-    /// A kind that has no place on this lane.
+    /// The kind is unknown, or is not allowed on this lane or in this direction.
     #[error("a frame of kind {kind}")]
     Kind {
-        /// What the header says.
+        /// The kind in the header.
         kind: u8,
     },
-    /// The connection ended, or fell silent.
+    /// The connection closed or timed out.
     #[error("the connection ended")]
     Ended,
 }
 
-/// The header of a frame of `kind` with `length` bytes of payload.
+/// Encodes the header of a frame with `length` bytes of payload.
 pub(super) fn header(kind: Kind, lane: Lane, length: usize) -> [u8; HEADER_BYTES] {
     let length = u32::try_from(length).expect("a payload within its lane's bound fits 32 bits");
     let mut bytes = [0; HEADER_BYTES];
@@ -121,7 +121,7 @@ pub(super) fn header(kind: Kind, lane: Lane, length: usize) -> [u8; HEADER_BYTES
     bytes
 }
 
-/// A frame of `kind` that tells `word`.
+/// Encodes a frame whose payload is the single number `word`.
 pub(super) fn telling(kind: Kind, lane: Lane, word: u64) -> [u8; HEADER_BYTES + WORD_BYTES] {
     let mut bytes = [0; HEADER_BYTES + WORD_BYTES];
     bytes[..HEADER_BYTES].copy_from_slice(&header(kind, lane, WORD_BYTES));
@@ -129,9 +129,8 @@ pub(super) fn telling(kind: Kind, lane: Lane, word: u64) -> [u8; HEADER_BYTES + 
     bytes
 }
 
-/// Reads a header of a connection of `lane`: the kind and the payload's length, within bounds.
-///
-/// Errors: [`FrameError::TooLong`], [`FrameError::Kind`].
+/// Decodes a frame header, and returns the kind and the payload's length. Fails if the kind is
+/// invalid on `lane` or the length exceeds its limit.
 pub(super) fn parse(bytes: [u8; HEADER_BYTES], lane: Lane) -> Result<(Kind, usize), FrameError> {
     let [a, b, c, d, byte] = bytes;
     let length = u32::from_le_bytes([a, b, c, d]) as usize;
@@ -146,7 +145,7 @@ pub(super) fn parse(bytes: [u8; HEADER_BYTES], lane: Lane) -> Result<(Kind, usiz
     Ok((kind, length))
 }
 
-/// Reads frames of one lane from a stream.
+/// Reads the frames of one lane from a stream.
 pub(super) struct FrameReader<S> {
     stream: S,
     lane: Lane,
@@ -155,7 +154,7 @@ pub(super) struct FrameReader<S> {
 }
 
 impl<S: AsyncRead + Unpin> FrameReader<S> {
-    /// A reader that gives up when `silence_max` passes without a byte.
+    /// Creates a reader that fails if no byte arrives for `silence_max`.
     pub(super) fn new(stream: S, lane: Lane, silence_max: Duration) -> Self {
         Self {
             stream,
@@ -165,12 +164,12 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
         }
     }
 
-    /// The stream, for writing.
+    /// Returns the stream, so that the caller can write to it.
     pub(super) fn stream(&mut self) -> &mut S {
         &mut self.stream
     }
 
-    /// The next frame's kind and length. Errors: [`FrameError`].
+    /// Reads the next header, and returns the frame's kind and length.
     pub(super) async fn header(&mut self) -> Result<(Kind, usize), FrameError> {
         self.gather(HEADER_BYTES).await?;
         let mut bytes = [0; HEADER_BYTES];
@@ -178,7 +177,7 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
         parse(bytes, self.lane)
     }
 
-    /// The payload of `length` bytes that follows a header. Errors: [`FrameError::Ended`].
+    /// Reads the payload of `length` bytes that follows a header.
     pub(super) async fn payload(&mut self, length: usize) -> Result<Bytes, FrameError> {
         assert!(
             length <= self.lane.frame_bytes_max(),
@@ -186,7 +185,7 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
         );
         if length <= GATHER_BYTES {
             self.gather(length).await?;
-            // A copy, so that a small payload does not keep the whole read-ahead alive.
+            // Copy, so that a small payload does not keep the whole read buffer allocated.
             let payload = Bytes::copy_from_slice(&self.ahead[..length]);
             self.ahead.advance(length);
             return Ok(payload);

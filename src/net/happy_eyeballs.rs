@@ -1,10 +1,12 @@
-//! Connects to whichever address of a peer answers first.
+//! Races connection attempts to a peer's addresses (Happy Eyeballs, RFC 8305, sections 4 and 5).
 //!
-//! Source: RFC 8305 (Happy Eyeballs), sections 4 and 5. In: the address that served last, a look-up
-//! under way. Out: connections, in the order in which they are made.
-//! Holds: no address is tried twice, and none that is silent holds up the next one for longer than
-//! [`ATTEMPT_DELAY`]; at most [`ADDRESSES_MAX`] are tried.
-//! Elsewhere: look-ups (`name_lookup`), who is at the other end (`dial`).
+//! The address that worked last is tried immediately, while the name is still being resolved.
+//! Connections are returned in the order in which they succeed, and `dial` checks who is at the
+//! other end.
+//!
+//! Invariants:
+//! - No address is tried twice, and at most [`ADDRESSES_MAX`] are tried.
+//! - An unresponsive address delays the next one by at most [`ATTEMPT_DELAY`].
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,28 +18,28 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// How long the next address waits while an attempt says nothing.
+/// How long an attempt may be pending before the next one starts. RFC 8305 recommends this value.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// Addresses of one name that are tried, at most.
+/// The maximum number of addresses that are tried for one name.
 const ADDRESSES_MAX: usize = 16;
 
 type Found = io::Result<Vec<SocketAddr>>;
 
-/// Attempts to reach one peer.
+/// The concurrent attempts to connect to one peer.
 pub(super) struct Race<'a> {
-    /// None once it has ended.
+    /// The name lookup, or `None` once it has finished.
     looking: Option<Pin<Box<dyn Future<Output = Found> + Send + 'a>>>,
-    /// Every address so far, in the order of their attempts.
+    /// All addresses found so far, in the order in which they are tried.
     known: Vec<SocketAddr>,
     waiting: VecDeque<SocketAddr>,
     running: JoinSet<Option<(SocketAddr, TcpStream)>>,
     next_at: Instant,
-    /// How long one attempt may take.
+    /// The timeout of one attempt.
     limit: Duration,
 }
 
 impl<'a> Race<'a> {
-    /// Begins with `last`, where the peer was last, while `looking` finds out where it is now.
+    /// Starts with the address that worked `last`, while `looking` resolves the current addresses.
     pub(super) fn new(
         last: Option<SocketAddr>,
         looking: impl Future<Output = Found> + Send + 'a,
@@ -55,7 +57,7 @@ impl<'a> Race<'a> {
         race
     }
 
-    /// The next connection that stands; none once every address was tried in vain.
+    /// Returns the next established connection, or `None` when no address is left.
     pub(super) async fn next(&mut self) -> Option<(SocketAddr, TcpStream)> {
         loop {
             if self.running.is_empty() || self.next_at <= Instant::now() {
@@ -73,7 +75,7 @@ impl<'a> Race<'a> {
                     if let Ok(Some(stands)) = ended {
                         return Some(stands);
                     }
-                    self.next_at = Instant::now(); // Refused: nothing to wait for.
+                    self.next_at = Instant::now(); // The attempt failed, so start the next one now.
                 }
                 () = sleep_until(self.next_at), if waits => {}
                 found = looking, if looks => {
@@ -107,8 +109,8 @@ impl<'a> Race<'a> {
     }
 }
 
-/// The families in turn, each in its order, from that of the first address on: where one family
-/// leads nowhere, the second attempt is of the other.
+/// Alternates between IPv4 and IPv6 addresses, starting with the family of the first one. If one
+/// family is unreachable, the second attempt then uses the other.
 fn interleaved(found: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let leads = found.first().is_some_and(SocketAddr::is_ipv6);
     let (first, second): (Vec<_>, Vec<_>) = found

@@ -1,9 +1,9 @@
-//! The keyring: keys that all members share, under which datagrams are encrypted.
+//! The keyring, which is the list of shared keys that encrypt datagrams.
 //!
-//! Source: the keyring of memberlist and Serf. In: text, and changes. Out: another keyring.
-//! Holds: a keyring never changes, so nobody sees half of a change; the first key encrypts and all
-//! decrypt; no change takes the first key away. Elsewhere: what a key does (`datagram`), the file
-//! (`node`).
+//! As in memberlist and Serf, the first key encrypts and all keys decrypt, so members can change
+//! keys without losing messages. A keyring is immutable: each change returns a new one, so readers
+//! never see a partial change. The first key cannot be removed. `node` stores the keyring in a
+//! file.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,24 +14,24 @@ use zeroize::Zeroizing;
 
 use crate::crypto::sha256;
 
-/// Keys of one keyring, at most: a datagram is tried with each.
+/// The maximum number of keys. Decrypting a datagram may have to try each of them.
 pub(crate) const KEYS_MAX: usize = 8;
-/// Characters of a key as text.
+/// The length of a key in base64.
 const KEY_TEXT_BYTES: usize = 44;
 
-/// 32 secret bytes; base64 in text.
+/// A secret key of 32 bytes, which is written in base64.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Key(pub(crate) Zeroizing<[u8; 32]>);
 
 impl Key {
-    /// What it is called where others may read.
+    /// Returns the key's id, which is safe to log and to send.
     pub(crate) fn id(&self) -> KeyId {
         let digest = sha256(&[b"consortium 1 keyring", self.0.as_slice()]);
         let [a, b, c, d, e, f, g, h, ..] = digest.0;
         KeyId([a, b, c, d, e, f, g, h])
     }
 
-    /// The secret as text.
+    /// Returns the secret key in base64.
     pub(crate) fn reveal(&self) -> Zeroizing<String> {
         Zeroizing::new(STANDARD.encode(self.0.as_slice()))
     }
@@ -53,14 +53,14 @@ impl fmt::Debug for Key {
     }
 }
 
-/// The name of a key, which tells nothing of it: 16 hex digits in text.
+/// A truncated hash that identifies a key without revealing it. It is written as 16 hex digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct KeyId(pub(super) [u8; 8]);
 
 impl FromStr for KeyId {
     type Err = KeyringError;
 
-    /// Of the id, or of the key itself.
+    /// Parses an id, or parses a key and returns its id.
     fn from_str(text: &str) -> Result<Self, KeyringError> {
         let mut id = [0; 8];
         match hex::decode_to_slice(text, &mut id) {
@@ -76,14 +76,12 @@ impl fmt::Display for KeyId {
     }
 }
 
-/// Distinct keys in their order. The default has none.
+/// An ordered list of distinct keys. The default is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Keyring(Vec<Key>);
 
 impl Keyring {
-    /// Reads keys, one a line.
-    ///
-    /// Errors: [`KeyringError::NoKey`], [`KeyringError::Full`], [`KeyringError::Empty`].
+    /// Parses one key per line. Fails if a key is invalid, or if there are none or too many.
     pub(crate) fn parse(text: &str) -> Result<Self, KeyringError> {
         let mut keyring = Self::default();
         for word in text.split_whitespace() {
@@ -95,9 +93,9 @@ impl Keyring {
         }
     }
 
-    /// The secrets as [`Keyring::parse`] reads them.
+    /// Returns the secret keys in the format that [`Keyring::parse`] reads.
     pub(crate) fn reveal(&self) -> Zeroizing<String> {
-        // With room for all of it, so that no part of it is left where the text grew out of.
+        // Reserve the full size, because a reallocation would leave a copy of the keys in memory.
         let mut text = Zeroizing::new(String::with_capacity(KEYS_MAX * (KEY_TEXT_BYTES + 1)));
         for key in &self.0 {
             text.push_str(&key.reveal());
@@ -106,17 +104,18 @@ impl Keyring {
         text
     }
 
-    /// Its keys; the first encrypts.
+    /// Returns the keys. The first one is used for encryption.
     pub(crate) fn keys(&self) -> &[Key] {
         &self.0
     }
 
-    /// Their ids.
+    /// Returns the ids of the keys, in order.
     pub(crate) fn ids(&self) -> Vec<KeyId> {
         self.0.iter().map(Key::id).collect()
     }
 
-    /// With `key` behind the others, unless it is there. Errors: [`KeyringError::Full`].
+    /// Returns a keyring with `key` appended, unless it is already present. Fails if there is no
+    /// room.
     pub(crate) fn with(&self, key: Key) -> Result<Self, KeyringError> {
         let mut keys = self.0.clone();
         if !keys.contains(&key) {
@@ -128,14 +127,14 @@ impl Keyring {
         }
     }
 
-    /// With the key of `id` first. Errors: [`KeyringError::Absent`].
+    /// Returns a keyring in which the key `id` is first. Fails if that key is not installed.
     pub(crate) fn using(&self, id: KeyId) -> Result<Self, KeyringError> {
         let mut keys = self.0.clone();
         keys[..=self.place(id)?].rotate_right(1);
         Ok(Self(keys))
     }
 
-    /// Without the key of `id`. Errors: [`KeyringError::Absent`], [`KeyringError::InUse`].
+    /// Returns a keyring without the key `id`. Fails if that key is not installed or is the first.
     pub(crate) fn without(&self, id: KeyId) -> Result<Self, KeyringError> {
         let mut keys = self.0.clone();
         match self.place(id)? {
@@ -151,22 +150,22 @@ impl Keyring {
     }
 }
 
-/// Why there is no such keyring. The operator is at fault; the one before stands.
+/// The reason why a keyring could not be parsed or changed. The previous keyring stays in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum KeyringError {
-    /// The text is not repeated: it may be a secret with one wrong character.
+    /// The text is not a key. The message does not quote it, because it may be a mistyped secret.
     #[error("that is no key: one is 32 bytes in base64, {KEY_TEXT_BYTES} characters")]
     NoKey,
-    /// No key could encrypt.
+    /// The keyring has no key to encrypt with.
     #[error("it has no key")]
     Empty,
-    /// One key too many.
+    /// The keyring would have too many keys.
     #[error("a keyring has at most {KEYS_MAX} keys")]
     Full,
-    /// It was never installed here, or was removed.
+    /// The key was never installed on this member, or has been removed.
     #[error("key {id} is not installed")]
     Absent { id: KeyId },
-    /// It is the first.
+    /// The key cannot be removed because it is the first.
     #[error("key {id} is the one that encrypts")]
     InUse { id: KeyId },
 }

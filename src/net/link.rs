@@ -1,8 +1,8 @@
-//! A peer as the network sees it: its queues, its credits, whether it is connected.
+//! The state that the network keeps for each peer: its send queues, its inbound credit and its
+//! connections.
 //!
-//! In: payloads, connections opening and closing. Out: [`Event`].
-//! Holds: an up is followed by a down before the next up.
-//! Elsewhere: dialing (`dial`), reading (`accept`).
+//! A link outlives individual connections. It reports an [`Event`] when the peer goes up or down,
+//! and these events strictly alternate.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -20,38 +20,38 @@ use super::tls::Agreed;
 use super::{Event, Lane, Limits, Peer, PeerId, Sent, Shared, lock};
 use crate::crypto::PublicKey;
 
-/// One peer of the list.
+/// The state of one peer.
 pub(super) struct Link {
     pub(super) id: PeerId,
     pub(super) key: PublicKey,
     address: Mutex<String>,
     lanes: [LinkLane; 2],
-    /// Open votes connections: ours to it, its to us.
+    /// The number of open connections on the votes lane: outgoing, and incoming.
     open: Mutex<(u32, u32)>,
     up: AtomicBool,
     is_connected: AtomicBool,
-    /// Whether the peer is a former member, see [`super::Net::set_peers_and_restricted`].
+    /// Whether the peer is a former member. See [`super::Net::set_peers_and_restricted`].
     is_restricted: AtomicBool,
     dialers: Mutex<Vec<AbortHandle>>,
-    /// The processes that came with its key.
+    /// The processes that have connected with the peer's key.
     pub(super) lives: Mutex<Lives>,
-    /// What it tells of itself, and of us.
+    /// The latest notices from the peer.
     pub(super) told: Mutex<Told>,
-    /// Whether it named our overlay in its last handshake.
+    /// Whether the peer offered our overlay in its last handshake.
     pub(super) shares_overlay: AtomicBool,
-    /// The way of our datagrams to it, where it takes any.
+    /// The UDP path to the peer, if it supports datagrams.
     pub(super) path: Mutex<Option<Path>>,
 }
 
-/// One lane of a peer.
+/// The state of one lane of a peer.
 pub(super) struct LinkLane {
     queue: Mutex<Queue>,
-    /// Told when the queue has something.
+    /// Wakes the writer when a payload is queued.
     pub(super) filled: Notify,
-    /// Told when an attempt is worth making now.
+    /// Wakes the dialer when it should retry immediately.
     pub(super) retry: Notify,
-    /// Bytes that the host may still be given. It outlives connections, so that reconnecting does
-    /// not buy a sender more memory.
+    /// The number of bytes that may still be delivered to the host. It is shared between successive
+    /// connections, so that a sender cannot use more memory by reconnecting.
     pub(super) credits: Arc<Semaphore>,
     pub(super) counters: Counters,
 }
@@ -77,7 +77,7 @@ impl LinkLane {
         sent
     }
 
-    /// Lets `take` have payloads in order until it says that it has enough.
+    /// Passes queued payloads to `take`, in order, until it returns false or the queue is empty.
     pub(super) fn drain(&self, mut take: impl FnMut(Bytes) -> bool) {
         let mut queue = lock(&self.queue);
         while let Some(payload) = queue.pop() {
@@ -89,7 +89,7 @@ impl LinkLane {
 }
 
 impl Link {
-    /// A peer that nothing is connected to yet.
+    /// Creates a link with no connections.
     pub(super) fn new(peer: &Peer, limits: &Limits) -> Self {
         Self {
             id: peer.id,
@@ -116,7 +116,7 @@ impl Link {
         lock(&self.address).clone()
     }
 
-    /// Takes a new address and tries it at once where we are not connected.
+    /// Sets the peer's address. If it changed, lanes that are not connected retry immediately.
     pub(super) fn move_to(&self, address: &str) {
         let mut now = lock(&self.address);
         if *now != address {
@@ -125,7 +125,7 @@ impl Link {
         }
     }
 
-    /// Cuts short the wait before the next attempt.
+    /// Skips the backoff before the next connection attempt.
     pub(super) fn retry(&self) {
         for lane in &self.lanes {
             lane.retry.notify_one();
@@ -144,7 +144,7 @@ impl Link {
         self.up.load(Ordering::Acquire)
     }
 
-    /// Whether a votes connection of either direction is open.
+    /// Returns whether the votes lane has an open connection in either direction.
     pub(super) fn is_connected(&self) -> bool {
         self.is_connected.load(Ordering::Acquire)
     }
@@ -159,12 +159,12 @@ impl Link {
         }
     }
 
-    /// Keeps the handle of a task that dials this peer.
+    /// Registers a task that dials this peer, so that it can be aborted.
     pub(super) fn own(&self, dialer: AbortHandle) {
         lock(&self.dialers).push(dialer);
     }
 
-    /// Ends the tasks that dial this peer.
+    /// Aborts the tasks that dial this peer.
     pub(super) fn abort(&self) {
         for dialer in lock(&self.dialers).drain(..) {
             dialer.abort();
@@ -175,13 +175,13 @@ impl Link {
 /// Which end opened a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Direction {
-    /// We did.
+    /// We dialed the peer.
     Out,
-    /// The peer did.
+    /// The peer dialed us.
     In,
 }
 
-/// An open connection; dropping it tells that it has closed, however that came about.
+/// A guard that counts a connection as open until it is dropped, even if its task is aborted.
 pub(super) struct Open {
     shared: Arc<Shared>,
     link: Arc<Link>,
@@ -190,7 +190,7 @@ pub(super) struct Open {
 }
 
 impl Open {
-    /// Tells that a connection has opened.
+    /// Records that a connection has opened.
     pub(super) fn new(
         shared: &Arc<Shared>,
         link: &Arc<Link>,
@@ -211,7 +211,7 @@ impl Open {
 
     fn tell(&self, step: impl Fn(u32) -> u32) {
         if self.lane == Lane::Votes {
-            // The lock is held while the host is told, so that it hears of changes in their order.
+            // Hold the lock while notifying the host, so that it receives the events in order.
             let mut open = lock(&self.link.open);
             match self.direction {
                 Direction::Out => open.0 = step(open.0),

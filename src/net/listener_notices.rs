@@ -1,11 +1,11 @@
-//! What the listener tells a dialer beside signs of life: its clock, a second process that
-//! holds the same identity, and which datagrams and keys it has.
+//! Reads the notices that a listener sends to the dialer along with its pongs.
 //!
-//! Source: Cristian, 'Probabilistic clock synchronization' (1989). In: the bytes that come back on
-//! a dialed connection. Out: how far the peer's clock is ahead, a word of warning.
-//! Holds: it is told only where both ends offered it in the handshake (`tls`); what is no frame
-//! ends the reading and not the connection, for every byte is a sign of life.
-//! Elsewhere: who notices the second process (`duplicate_identity`), what is made of it (`node`).
+//! A notice contains the listener's clock, a warning that a second process is using our identity
+//! (see `duplicate_identity`), or a receipt for datagrams. The clock offset is estimated from the
+//! round-trip time, as in Cristian's "Probabilistic clock synchronization" (1989).
+//!
+//! Notices are sent only if both ends offered them in the handshake. After a malformed frame we
+//! stop parsing but keep the connection, because any byte still shows that the peer is alive.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -14,53 +14,54 @@ use super::Lane;
 use super::frame::{HEADER_BYTES, Kind, WORD_BYTES, parse};
 use super::keyring::KeyId;
 
-/// Pings whose answers are waited for, at most; with more no clock is read any more.
+/// The maximum number of pings that await a clock notice. Beyond it, we stop parsing notices.
 const PINGS_MAX: usize = 64;
-/// An answer that took longer says too little of a clock.
+/// Responses that take longer than this are too imprecise for estimating the clock offset.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
-/// A warning that was not repeated for so long is over.
+/// A duplicate identity warning expires if it is not repeated within this time.
 const WARNING_LASTS: Duration = Duration::from_secs(30);
 
-/// The wall clock in microseconds since the Unix epoch.
+/// Returns the wall clock in microseconds since the Unix epoch.
 pub(super) fn wall_us() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     u64::try_from(since.unwrap_or_default().as_micros()).unwrap_or(u64::MAX)
 }
 
-/// What one peer told us last.
+/// The latest information from and about one peer.
 #[derive(Debug, Default)]
 pub(super) struct Told {
-    /// How far its clock is ahead of ours, in microseconds.
+    /// How far the peer's clock is ahead of ours, in microseconds.
     pub(super) ahead_us: Option<i64>,
-    /// When it warned of a second process with our identity.
+    /// When the peer last warned of a second process with our identity.
     twin: Option<Instant>,
-    /// Why its name was not found the last time.
+    /// The error from the last lookup of the peer's name, if that failed.
     pub(super) unknown: Option<String>,
-    /// How many of our datagrams it took, until the path has heard of it.
+    /// The number of our datagrams that the peer has accepted. It is cleared when it is passed to
+    /// the UDP path.
     pub(super) taken: Option<u64>,
-    /// Its keyring, where it takes datagrams.
+    /// The ids of the peer's keys, if it supports datagrams.
     pub(super) keys: Option<Vec<KeyId>>,
 }
 
 impl Told {
-    /// The peer is connected to another process with our identity.
+    /// Records the peer's warning that another process is using our identity.
     pub(super) fn warn(&mut self) {
         self.twin = Some(Instant::now());
     }
 
-    /// Whether it was so lately.
+    /// Returns whether the peer has sent that warning recently.
     pub(super) fn is_warning(&self) -> bool {
         self.twin.is_some_and(|at| at.elapsed() < WARNING_LASTS)
     }
 }
 
-/// Reads what comes back on one connection.
+/// Parses the frames that come back on one outgoing connection.
 pub(super) struct Back {
     lane: Lane,
-    /// Whether more than signs of life comes.
+    /// Whether we expect notices and are still parsing them.
     tells: bool,
     bytes: Vec<u8>,
-    /// When the pings were sent that have no answer yet.
+    /// The send times of the unanswered pings.
     pings: VecDeque<Instant>,
 }
 
@@ -75,12 +76,12 @@ impl Back {
         }
     }
 
-    /// The lane of the connection.
+    /// Returns the lane of the connection.
     pub(super) fn lane(&self) -> Lane {
         self.lane
     }
 
-    /// A ping leaves.
+    /// Records that a ping is being sent.
     pub(super) fn pinged(&mut self) {
         self.tells &= self.pings.len() < PINGS_MAX;
         if self.tells {
@@ -88,7 +89,7 @@ impl Back {
         }
     }
 
-    /// Takes in what was read while our clock shows `now_us`.
+    /// Parses the bytes that were `read` and updates `told`. `now_us` is our current wall clock.
     pub(super) fn take(&mut self, read: &[u8], now_us: u64, told: &mut Told) {
         if !self.tells {
             return;
@@ -100,7 +101,7 @@ impl Back {
                 return;
             };
             let Some(payload) = rest.get(..length) else {
-                return; // The rest is on its way.
+                return; // The frame is incomplete.
             };
             match (kind, <[u8; WORD_BYTES]>::try_from(payload)) {
                 (Kind::Clock, Ok(word)) => {
@@ -127,7 +128,8 @@ impl Back {
     }
 }
 
-/// How far a clock is ahead that showed `shown_us` half a round trip before ours shows `now_us`.
+/// Returns the peer's clock offset, assuming that it read `shown_us` half a round trip before
+/// `now_us`.
 fn ahead_us(shown_us: u64, now_us: u64, round_trip: Duration) -> i64 {
     let signed = |us: u64| i64::try_from(us).unwrap_or(i64::MAX);
     let on_its_way = u64::try_from(round_trip.as_micros() / 2).unwrap_or(u64::MAX);

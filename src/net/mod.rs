@@ -1,22 +1,23 @@
-//! Authenticated framed bytes between members.
+//! Authenticated connections between members, which carry opaque payloads.
 //!
-//! Source: RFC 8446 (TLS 1.3), RFC 7250 (raw public keys). In: payloads for peers, the list of
-//! peers. Out: payloads of peers with their sender, peers coming and going, counters.
-//! Holds: a stranger to the list gets no further than the handshake; every queue is bounded;
-//! bulk never delays a vote. Elsewhere: what a payload means (`node`), which members are on the
-//! list (`membership`).
+//! Connections use TLS 1.3 (RFC 8446) with raw public keys (RFC 7250). The *host*, which is the
+//! code that owns the [`Net`], supplies the list of peers and their keys. It receives their
+//! payloads, and an event when a peer goes up or down.
 //!
-//! A name is looked up anew for each attempt, apart from the attempt's own time, and of several
-//! addresses the first that answers is taken.
+//! Traffic is divided into two [lanes](Lane), and each connection carries one lane in one
+//! direction. Every member dials every other member once per lane, and sends only on the
+//! connections that it dialed. Two members therefore never race to open the same connection, and a
+//! restarted member can send immediately. Only pongs and notices flow back to the dialer. When a
+//! peer connects to us, we dial it without waiting for our backoff.
 //!
-//! Connections carry one direction of one lane: each member dials every other once per lane and
-//! sends on what it dialed, so two members never race for one connection and a restarted member
-//! speaks at once. What comes back on a dialed connection is heartbeat, and what the listener
-//! tells of itself. An arriving connection cuts short the wait of our own next attempt towards the
-//! same peer.
+//! Every connection attempt resolves the peer's name again, and uses the first address that
+//! responds. An overlay's small messages can also be sent as UDP datagrams, which use the same port
+//! number and a secret from the votes lane's handshake.
 //!
-//! Small messages of an overlay may travel as datagrams beside the votes' connection, on the same
-//! port and under a secret of its handshake (`overlay`).
+//! Invariants:
+//! - A key that is not on the peer list gets no further than the handshake.
+//! - Every queue is bounded.
+//! - A vote never queues behind bulk data.
 
 mod accept;
 mod datagram;
@@ -61,15 +62,16 @@ use link::Link;
 use options::{check, listen};
 use stats::Refusals;
 
-/// How a peer is named: its member id.
+/// Identifies a peer by its member id.
 pub type PeerId = Digest;
 
-/// A class of traffic with connections and queues of its own.
+/// A class of traffic that has its own connections and queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
-    /// Small and urgent; when its queue is full the oldest goes, for the protocol resends.
+    /// Small, urgent messages. If the queue is full, the oldest is dropped, because the protocol
+    /// resends what it still needs.
     Votes,
-    /// Large and patient; when its queue is full the newest goes.
+    /// Large messages that can wait. If the queue is full, the newest is dropped.
     Bulk,
 }
 
@@ -77,7 +79,7 @@ impl Lane {
     /// Both lanes.
     pub const ALL: [Lane; 2] = [Lane::Votes, Lane::Bulk];
 
-    /// The largest payload that a frame of this lane carries.
+    /// Returns the maximum payload size on this lane.
     pub const fn frame_bytes_max(self) -> usize {
         match self {
             Lane::Votes => VOTES_FRAME_BYTES_MAX,
@@ -100,59 +102,60 @@ impl Lane {
     }
 }
 
-/// Someone to speak with.
+/// A member or observer that we connect to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// Its member id.
+    /// The peer's member id.
     pub id: PeerId,
-    /// Its identity key: the only key that it is believed to be itself with.
+    /// The identity key with which the peer must authenticate.
     pub key: PublicKey,
-    /// Where it listens, as `host:port`; names are looked up at each attempt.
+    /// The peer's address as `host:port`. A name is resolved again for every connection attempt.
     pub address: String,
 }
 
-/// What arrived. Dropping it gives its sender room for more.
+/// A received payload. It counts against its sender's [`Limits::inbound_bytes_max`] until it is
+/// dropped.
 #[derive(Debug)]
 pub struct Inbound {
-    /// Who sent it, proved by the handshake.
+    /// The sender, as authenticated by the handshake.
     pub from: PeerId,
-    /// On which lane.
+    /// The lane on which the payload arrived.
     pub lane: Lane,
-    /// What it sent, at most [`Lane::frame_bytes_max`] bytes.
+    /// The payload, which has at most [`Lane::frame_bytes_max`] bytes.
     pub payload: Bytes,
     _credit: OwnedSemaphorePermit,
 }
 
-/// A peer came or went.
+/// A change in a peer's connection state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The votes lanes of both directions are open.
+    /// The votes lane is now open in both directions.
     Up(PeerId),
-    /// One of them has closed.
+    /// The votes lane has closed in at least one direction.
     Down(PeerId),
 }
 
-/// What became of a payload. None of these promises that it arrives.
+/// The result of queueing a payload. No variant guarantees delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sent {
-    /// It waits for the wire, whether the peer is up or not.
+    /// The payload was queued, whether or not the peer is up.
     Queued,
-    /// It waits, and the oldest of its lane were dropped for it.
+    /// The payload was queued, and older payloads were dropped to make room.
     Displaced,
-    /// The queue of its lane is full; it was dropped.
+    /// The payload was dropped because the lane's queue is full.
     Full,
-    /// It is larger than a frame of its lane; it was dropped.
+    /// The payload was dropped because it exceeds the lane's maximum frame size.
     TooLarge,
-    /// Nobody on the list has that id; it was dropped.
+    /// The payload was dropped because the recipient is not on the peer list.
     Stranger,
 }
 
-/// How long [`Net::shutdown`] lets connections finish what is queued.
+/// How long [`Net::shutdown`] lets connections send their queued payloads.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(1);
 
-/// The network: threads of its own that keep every peer reachable.
+/// The network, which runs its own threads to keep connections to all peers open.
 ///
-/// Every method is cheap and may be called from any thread.
+/// Its methods are cheap and can be called from any thread.
 pub struct Net {
     shared: Arc<Shared>,
     runtime: Mutex<Option<Runtime>>,
@@ -161,12 +164,16 @@ pub struct Net {
 }
 
 impl Net {
-    /// Listens, and starts to dial every peer.
+    /// Starts listening, and starts dialing every peer.
     ///
-    /// `deliver` gets every payload, in order per connection; `notice` gets peers coming and
-    /// going. Both run on the network's threads: they hand over and return, and may call any
-    /// method but [`Net::shutdown`].
-    /// Errors: [`NetError`]; a taken port names its address.
+    /// `deliver` receives every payload, in order for each connection, and `notice` receives an
+    /// event when a peer goes up or down. Both run on the network's threads, so they must not
+    /// block. They may call any method except [`Net::shutdown`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the limits or the identity key are invalid, the address cannot be bound, or the
+    /// threads cannot be started.
     pub fn start(
         options: Options,
         deliver: impl Fn(Inbound) + Send + Sync + 'static,
@@ -175,7 +182,7 @@ impl Net {
         Self::start_for(OverlayOptions::default(), options, deliver, notice)
     }
 
-    /// As [`Net::start`], for a member with this overlay.
+    /// Like [`Net::start`], but also offers `overlay` to the peers.
     pub(crate) fn start_for(
         overlay: OverlayOptions,
         options: Options,
@@ -185,7 +192,7 @@ impl Net {
         Self::start_on(System::default(), overlay, options, deliver, notice)
     }
 
-    /// As [`Net::start_for`], with the names and the clock of `system`.
+    /// Like [`Net::start_for`], but uses the resolver and the clock of `system`.
     fn start_on(
         system: System,
         overlay: OverlayOptions,
@@ -237,7 +244,7 @@ impl Net {
             local,
         };
         net.set_peers(options.peers);
-        // After the list is there, or its members would be taken for strangers.
+        // Accept only after the peer list is set, or the first peers would be rejected as unknown.
         net.handle
             .spawn(accept::accept(net.shared.clone(), listener));
         if let Some(reader) = reader {
@@ -247,12 +254,13 @@ impl Net {
         Ok(net)
     }
 
-    /// Queues `payload` for `to`; never waits.
+    /// Queues `payload` for `to` without blocking.
     pub fn send(&self, to: PeerId, lane: Lane, payload: Bytes) -> Sent {
         self.shared.send(&self.shared.book(), to, lane, payload)
     }
 
-    /// Queues `payload` for each of `to` without copying it; gives how many queues took it.
+    /// Queues `payload` for each peer in `to` without copying it, and returns how many queues
+    /// accepted it.
     pub fn broadcast(&self, to: &[PeerId], lane: Lane, payload: Bytes) -> usize {
         let book = self.shared.book();
         let took = to.iter().filter(|id| {
@@ -262,8 +270,10 @@ impl Net {
         took.count()
     }
 
-    /// Replaces the list of peers: dials the new, cuts off the gone, redials moved ones at their
-    /// new address once their connection ends. A peer whose key changed is another peer.
+    /// Replaces the peer list, dialing new peers and disconnecting removed ones.
+    ///
+    /// If a peer's address changed, the new address is used once the current connection ends. If
+    /// its key changed, it is treated as a new peer.
     pub fn set_peers(&self, peers: Vec<Peer>) {
         self.set_peers_and_restricted(peers, Vec::new());
     }
@@ -311,7 +321,8 @@ impl Net {
             })
             .cloned()
             .collect();
-        // The book first: a handshake that ends now meets it under the lock of `inbound`.
+        // Publish the new list before disconnecting anyone. A handshake that finishes concurrently
+        // checks the list under the `inbound` lock, so it is either rejected or aborted below.
         *self
             .shared
             .book
@@ -320,7 +331,7 @@ impl Net {
         for link in gone {
             self.shared.cut_off(&link);
         }
-        // Votes first: attempts take turns.
+        // Attempts queue for turns, so start those of the votes lane first.
         for lane in Lane::ALL {
             for link in &fresh {
                 let task = dial::keep_open(self.shared.clone(), link.clone(), lane);
@@ -344,14 +355,15 @@ impl Net {
         book.links.get(peer).is_some_and(|link| link.is_up())
     }
 
-    /// The peers that are up: the votes lanes of both directions are open.
+    /// Returns the peers whose votes lane is open in both directions.
     pub fn connected(&self) -> Vec<PeerId> {
         let book = self.shared.book();
         let up = book.all().filter(|link| link.is_up());
         up.map(|link| link.id).collect()
     }
 
-    /// How far the clocks of those who are up are ahead of ours, in microseconds, where they tell.
+    /// Returns how far each connected peer's clock is ahead of ours, in microseconds. Peers that
+    /// have not reported their clock are omitted.
     pub fn clocks(&self) -> BTreeMap<PeerId, i64> {
         let book = self.shared.book();
         let up = book.all().filter(|link| link.is_up());
@@ -359,14 +371,14 @@ impl Net {
             .collect()
     }
 
-    /// The peers that lately were connected to another process with our identity, beside this one.
+    /// Returns the peers that recently reported another process with our identity.
     pub fn twins(&self) -> Vec<PeerId> {
         let book = self.shared.book();
         let warning = book.all().filter(|link| lock(&link.told).is_warning());
         warning.map(|link| link.id).collect()
     }
 
-    /// Addresses whose names were not found the last time, and why.
+    /// Returns the addresses whose last name lookup failed, each with the error.
     pub fn unknown_names(&self) -> BTreeMap<String, String> {
         let book = self.shared.book();
         let links = book.all();
@@ -375,7 +387,7 @@ impl Net {
             .collect()
     }
 
-    /// The counters since the start, or since a peer was added.
+    /// Returns the counters. A peer's counters start when it is added to the list.
     pub fn stats(&self) -> Stats {
         let book = self.shared.book();
         Stats {
@@ -385,26 +397,28 @@ impl Net {
         }
     }
 
-    /// Where we listen.
+    /// Returns the address on which we listen.
     pub fn local_addr(&self) -> SocketAddr {
         self.local
     }
 
-    /// Lets every connection send what is queued, for a second at most, and ends all threads.
-    /// Waits for that, so not to be called by `deliver` or `notice`; later sends go nowhere.
-    /// Dropping a [`Net`] ends it without waiting.
+    /// Lets the connections send their queued payloads for up to a second, and then stops all
+    /// threads.
+    ///
+    /// This blocks, so `deliver` and `notice` must not call it. Later payloads are never sent.
+    /// Dropping a [`Net`] stops it without waiting.
     pub fn shutdown(&self) {
         self.shared.stop.send_replace(true);
         let Some(runtime) = lock(&self.runtime).take() else {
             return;
         };
         let shared = &self.shared;
-        // On a thread of its own, for a runtime must not be awaited from within another.
+        // Use a separate thread, because Tokio forbids blocking on a runtime from within another.
         std::thread::scope(|scope| {
             scope.spawn(move || {
                 let ended =
                     async { tokio::time::timeout(SHUTDOWN_MAX, shared.stop.closed()).await };
-                // Whether all ended in time or not, the runtime goes.
+                // The runtime is shut down whether or not all tasks ended in time.
                 let _late = runtime.block_on(ended);
                 runtime.shutdown_timeout(SHUTDOWN_MAX);
             });
@@ -427,7 +441,7 @@ impl std::fmt::Debug for Net {
     }
 }
 
-/// Who is on the list.
+/// The peer list, indexed by id and by key.
 #[derive(Default)]
 struct Book {
     links: BTreeMap<PeerId, Arc<Link>>,
@@ -450,10 +464,10 @@ impl Book {
     }
 }
 
-/// What the system tells beside what comes over sockets.
+/// The resolver and the clock, which tests replace.
 struct System {
     look_up: self::name_lookup::LookUp,
-    /// The wall clock in microseconds since the Unix epoch.
+    /// Returns the wall clock in microseconds since the Unix epoch.
     wall_us: Box<dyn Fn() -> u64 + Send + Sync>,
 }
 
@@ -466,34 +480,34 @@ impl Default for System {
     }
 }
 
-/// What all tasks share.
+/// The state that all network tasks share.
 struct Shared {
     identity: tls::Identity,
     /// See [`OverlayOptions::name`].
     overlay: Option<&'static str>,
     datagrams: Option<Datagrams>,
-    /// Which process this is, among those that hold the identity.
+    /// The number that distinguishes this process from others with the same identity.
     life: u64,
     system: System,
     book: RwLock<Arc<Book>>,
-    /// Held while the list of peers changes.
+    /// Serialises changes to the peer list.
     changes: Mutex<()>,
-    /// The reader per peer and lane: at most two per entry of the book.
+    /// The reader task of each peer and lane.
     inbound: Mutex<BTreeMap<(PeerId, Lane), AbortHandle>>,
     dial_turns: dial_turns::DialTurns,
-    /// The beat of all pings counts from here.
+    /// The common origin of all ping intervals.
     started: tokio::time::Instant,
     limits: Limits,
     seed: u64,
     deliver: Box<dyn Fn(Inbound) + Send + Sync>,
     notice: Box<dyn Fn(Event) + Send + Sync>,
-    /// Connections from outside that came to nothing.
+    /// The numbers of incoming connections that were rejected.
     refused: Refusals,
-    /// Our own attempts that came to nothing.
+    /// The numbers of outgoing connection attempts that failed.
     failed: Refusals,
-    /// True at the end; every task holds a receiver.
+    /// Becomes true at shutdown. Every task holds a receiver.
     stop: watch::Sender<bool>,
-    /// Marked at each count, for tests to wait on.
+    /// Is notified when counters or connections change, so that tests can wait for that.
     changed: watch::Sender<()>,
 }
 
@@ -513,7 +527,7 @@ impl Shared {
         }
     }
 
-    /// Whether a connection of this peer is read.
+    /// Returns whether an incoming connection of this peer is still being read.
     fn is_read(&self, link: &Link) -> bool {
         let inbound = lock(&self.inbound);
         let mut readers = Lane::ALL
@@ -541,9 +555,9 @@ impl Shared {
     }
 }
 
-/// Returns at the end of the network.
+/// Waits until the network shuts down.
 async fn stopped(stop: &mut watch::Receiver<bool>) {
-    // An error says that the network is gone, which is the same to a task.
+    // An error means that the network was dropped, which also ends the task.
     let _gone = stop.wait_for(|stop| *stop).await.is_ok();
 }
 

@@ -1,9 +1,8 @@
-//! Looks up the addresses of a peer's name.
+//! Resolves a peer's `host:port` to addresses, in the order that the system's resolver prefers.
 //!
-//! Source: getaddrinfo(3), resolv.conf(5). In: `host:port`. Out: addresses, as the system sorts
-//! them. Holds: a look-up takes as long as the system's name servers do, on a thread of its own,
-//! and one at a time is under way for each name's user: it cannot be cut short.
-//! Elsewhere: which address is taken (`happy_eyeballs`).
+//! `getaddrinfo` blocks for as long as the name servers take and cannot be cancelled, so it runs on
+//! a separate thread. If a caller stops waiting, its next attempt joins the lookup that is still
+//! running. This keeps a slow name server from accumulating threads.
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -11,18 +10,18 @@ use std::sync::Arc;
 
 use tokio::task::{JoinHandle, spawn_blocking};
 
-/// Gives the addresses of `host:port`; it may block.
+/// A function that resolves `host:port`. It may block.
 pub(super) type LookUp = Arc<dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync>;
 
-/// As the system looks names up.
+/// Returns the system's resolver.
 pub(super) fn by_system() -> LookUp {
     Arc::new(|name| Ok(name.to_socket_addrs()?.collect()))
 }
 
-/// The look-ups of one user of a name.
+/// The lookups of one dialer.
 pub(super) struct Names {
     look_up: LookUp,
-    /// What is looked up, where nobody waited for the answer.
+    /// The name and task of a lookup whose result has not been collected.
     under_way: Option<(String, JoinHandle<io::Result<Vec<SocketAddr>>>)>,
 }
 
@@ -32,15 +31,14 @@ impl Names {
         Self { look_up, under_way }
     }
 
-    /// The present addresses of `name`. Dropped on the way, it goes on with the same look-up the
-    /// next time.
+    /// Resolves `name`. If the future is dropped, the next call resumes the same lookup.
     ///
-    /// Errors: the system does not know the name, or reaches no name server.
+    /// Fails if the name is unknown or no name server can be reached.
     pub(super) async fn find(&mut self, name: &str) -> io::Result<Vec<SocketAddr>> {
         if let Ok(address) = name.parse() {
             return Ok(vec![address]);
         }
-        // What was found while nobody waited may be old.
+        // A lookup that finished while nobody was waiting may be stale, so it is not reused.
         let is_of_use =
             |(of, task): &(String, JoinHandle<_>)| of.as_str() == name && !task.is_finished();
         let (_, task) = match self.under_way.take().filter(is_of_use) {

@@ -1,8 +1,4 @@
-//! The options of a network, and why it may not start.
-//!
-//! In: what the host wants. Out: checked bounds, a listening socket.
-//! Holds: every queue holds at least one of the largest frames.
-//! Elsewhere: where the values come from (`node`).
+//! The options and limits of the network, and the errors that prevent it from starting.
 
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
@@ -11,34 +7,34 @@ use super::Peer;
 use super::frame::{BULK_FRAME_BYTES_MAX, FRAME_CHARGE_BYTES, HEADER_BYTES};
 use crate::crypto::{Digest, SecretKey};
 
-/// Two of the largest frames with all that is counted for them, 8 MiB and a little.
+/// Room for two frames of the maximum size with their overhead, which is slightly more than 8 MiB.
 const LANE_BYTES_MAX: usize = 2 * (BULK_FRAME_BYTES_MAX + FRAME_CHARGE_BYTES);
 
-/// The bounds; the defaults suit a committee.
+/// The network's limits and timeouts. The defaults are suitable for a committee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Handshakes under way from outside; when full the oldest is cut off for the newest, so that
-    /// silent strangers cannot keep members out.
+    /// The maximum number of concurrent incoming handshakes. When it is reached, the oldest is
+    /// aborted, so that idle connections from strangers cannot lock members out.
     pub handshakes_max: usize,
-    /// How long a handshake may take, on either side.
+    /// The timeout of an incoming or outgoing handshake.
     pub handshake_timeout: Duration,
-    /// Payloads that wait for one peer on one lane.
+    /// The maximum number of payloads that are queued for one peer on one lane.
     pub queue_messages_max: usize,
-    /// Bytes that wait for one peer on one lane.
+    /// The maximum number of bytes that are queued for one peer on one lane.
     pub queue_bytes_max: usize,
-    /// Bytes of [`Inbound`] of one peer and lane that the host holds; when full its connection is
-    /// not read.
+    /// The maximum number of bytes of [`Inbound`] values that the host may hold for one peer and
+    /// lane. When it is reached, that connection is not read until the host drops some.
     pub inbound_bytes_max: usize,
-    /// The first wait between two attempts to reach a peer.
+    /// The initial delay between attempts to connect to a peer.
     pub backoff_min: Duration,
-    /// The longest wait between two attempts to reach a peer.
+    /// The maximum delay between attempts to connect to a peer.
     pub backoff_max: Duration,
-    /// How often a connection is asked for a sign of life; one of the bulk lane half as often,
-    /// where `silence_max` leaves room for that.
+    /// The time between pings. The bulk lane uses twice this interval if `silence_max` is at least
+    /// four times as long.
     pub ping_interval: Duration,
-    /// How long the other end may be silent, or take nothing, before the connection is given up.
+    /// How long a peer may neither send nor read before its connection is closed.
     pub silence_max: Duration,
-    /// Threads that carry all connections.
+    /// The number of threads that serve all connections.
     pub threads: usize,
 }
 
@@ -59,66 +55,66 @@ impl Default for Limits {
     }
 }
 
-/// Where to listen.
+/// The socket on which to accept connections.
 #[derive(Debug)]
 pub enum Listen {
-    /// Bind this address; port 0 takes a free one.
+    /// Binds this address. Port 0 selects a free port.
     Address(SocketAddr),
-    /// A socket that is bound already.
+    /// Uses a socket that is already bound.
     Bound(TcpListener),
 }
 
-/// What a [`Net`] is made of.
+/// The options for starting a [`Net`].
 pub struct Options {
-    /// Our identity key; it signs the handshakes.
+    /// Our identity key, which signs the handshakes.
     pub identity: SecretKey,
-    /// The chain id; members of another chain are refused.
+    /// The chain id. Peers that belong to another chain are rejected.
     pub chain: Digest,
-    /// Where we listen.
+    /// The socket on which to accept connections.
     pub listen: Listen,
-    /// Whom we speak with; our own entry is ignored.
+    /// The initial peer list. An entry with our own key is ignored.
     pub peers: Vec<Peer>,
-    /// The bounds.
+    /// The limits and timeouts.
     pub limits: Limits,
-    /// Seeds the jitter of the waits between attempts.
+    /// The seed for the jitter between connection attempts.
     pub seed: u64,
 }
 
-/// Why the network did not start. Nothing was left behind.
+/// The reason why the network did not start. No thread or socket remains open.
 #[derive(Debug, thiserror::Error)]
 pub enum NetError {
-    /// The port is taken or not ours to take.
+    /// The address is in use, or we are not permitted to bind it.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// Where we wanted to listen.
+        /// The address that could not be bound.
         address: String,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// The identity key is not an ed25519 key; the simulated scheme has no place here.
+    /// The identity key is not an Ed25519 key. The simulator's keys cannot be used for TLS.
     #[error("the identity key does not make TLS signatures: {reason}")]
     Identity {
-        /// What the TLS library said.
+        /// The TLS library's error.
         reason: String,
     },
-    /// A queue could not hold one frame, a count or a time is zero, or a pause outlasts what it is
-    /// measured against; times are in milliseconds.
+    /// A limit is too low. For example, a queue could not hold one frame, a count or a time is
+    /// zero, or `silence_max` is shorter than two ping intervals.
     #[error("limit {name} is below {least}")]
     Limit {
-        /// Which limit.
+        /// The name of the field in [`Limits`].
         name: &'static str,
-        /// The least that works.
+        /// The lowest valid value, in milliseconds if the limit is a time.
         least: usize,
     },
-    /// The system gave no threads.
+    /// The network's threads could not be started.
     #[error("cannot start the network's threads: {source}")]
     Threads {
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
 }
 
-/// Refuses bounds that nothing could pass. Errors: [`NetError::Limit`].
+/// Fails with [`NetError::Limit`] if a limit is too low for the network to work.
 pub(super) fn check(limits: &Limits) -> Result<(), NetError> {
     let frame = BULK_FRAME_BYTES_MAX + HEADER_BYTES;
     let ms = |span: Duration| usize::try_from(span.as_millis()).unwrap_or(usize::MAX);
@@ -149,7 +145,7 @@ pub(super) fn check(limits: &Limits) -> Result<(), NetError> {
     }
 }
 
-/// Binds where asked. Errors: [`NetError::Listen`].
+/// Returns the non-blocking listening socket and its address, binding it first if necessary.
 pub(super) fn listen(listen: Listen) -> Result<(TcpListener, SocketAddr), NetError> {
     let named = |address: String| move |source| NetError::Listen { address, source };
     let listener = match listen {

@@ -1,10 +1,7 @@
-//! What the network does for an overlay: it finds out who runs the same, and chooses the way of
-//! each message.
+//! Sends an overlay's messages, by UDP if possible and otherwise by TCP.
 //!
-//! In: the overlay's name, its payloads. Out: datagrams, or frames on a link.
-//! Holds: nothing is sent to a peer that did not name the same overlay in its last handshake; a
-//! payload that cannot be a datagram takes the link. Elsewhere: the names (`tls`), datagrams
-//! (`datagram_socket`).
+//! Members may run different overlays, so each offers its overlay's name in the TLS handshake.
+//! Overlay messages are sent only to peers that offered the same name in their last handshake.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -16,41 +13,42 @@ use super::keyring::{KeyId, Keyring};
 use super::link::Link;
 use super::{Lane, Net, PeerId, lock};
 
-/// What a network is told of its member's overlay. The default is one that asks for nothing.
+/// The network options for a member's overlay. The default offers no overlay and no datagrams.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OverlayOptions {
-    /// Its name; none for one that takes every peer to run it too.
+    /// The overlay's name, or `None` if the overlay assumes that every peer runs it too.
     pub(crate) name: Option<&'static str>,
-    /// The keyring, where datagrams are wanted. They need a name.
+    /// The keyring, if the overlay uses datagrams. It has no effect without a name.
     pub(crate) keyring: Option<Keyring>,
-    /// Datagrams of a hundred that are lost on purpose.
+    /// The percentage of datagrams that are dropped deliberately to simulate loss.
     pub(crate) loss_percent: u8,
 }
 
-/// Which way small messages of the overlay take to a peer.
+/// How an overlay's small messages reach a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
-    /// There is no link.
+    /// The peer is not connected.
     Down,
-    /// None: it runs another overlay.
+    /// The peer runs a different overlay, so nothing is sent.
     Foreign,
-    /// The link.
+    /// Messages use the TCP connection.
     Link,
-    /// They are datagrams.
+    /// Messages use UDP.
     Datagrams,
 }
 
-/// What is known of a peer's end.
+/// The route to a peer, and the keys that it has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PeerRoute {
-    /// The way to it.
+    /// How messages reach the peer.
     pub(crate) route: Route,
-    /// Its keyring, as it told last on a link that stands; none where it takes no datagrams.
+    /// The key ids that the peer last reported, or `None` if it is down or does not support
+    /// datagrams.
     pub(crate) keys: Option<Vec<KeyId>>,
 }
 
 impl Net {
-    /// Whether `peer` runs our overlay.
+    /// Returns whether `peer` runs our overlay.
     pub(crate) fn shares_overlay(&self, peer: &PeerId) -> bool {
         let book = self.shared.book();
         self.shared.overlay.is_none() || book.get(peer).is_some_and(|link| self.shares(link))
@@ -60,7 +58,7 @@ impl Net {
         self.shared.overlay.is_none() || link.shares_overlay.load(Ordering::Acquire)
     }
 
-    /// Sends a payload of the overlay: as a datagram where it `may_be_lost` and that works.
+    /// Sends an overlay payload. It uses UDP if it `may_be_lost`, fits, and the path is open.
     pub(crate) fn send_overlay(&self, to: PeerId, lane: Lane, payload: Bytes, may_be_lost: bool) {
         let book = self.shared.book();
         let Some(link) = book.get(&to).filter(|link| self.shares(link)) else {
@@ -70,26 +68,26 @@ impl Net {
         if datagrams.is_some_and(|datagrams| datagrams.send(link, &payload)) {
             return;
         }
-        // What waited for the next link might reach a process that runs another overlay.
+        // Do not queue for a disconnected peer, because it may return with a different overlay.
         if self.shared.overlay.is_none() || link.is_connected() {
             datagrams.inspect(|datagrams| datagrams.count(Fate::Diverted));
             self.shared.send(&book, to, lane, payload);
         }
     }
 
-    /// Datagrams are under this keyring from now on.
+    /// Replaces the keyring that encrypts datagrams.
     pub(crate) fn set_keyring(&self, keyring: &Keyring) {
         if let Some(datagrams) = &self.shared.datagrams {
             datagrams.set_keyring(keyring);
         }
     }
 
-    /// The counters of datagrams; none where there is no socket for them.
+    /// Returns the datagram counters, or `None` if there is no UDP socket.
     pub(crate) fn datagram_stats(&self) -> Option<DatagramStats> {
         Some(self.shared.datagrams.as_ref()?.stats())
     }
 
-    /// The way to each peer.
+    /// Returns the route to each peer.
     pub(crate) fn routes(&self) -> BTreeMap<PeerId, PeerRoute> {
         let of = |link: &Link| {
             let is_open = lock(&link.path).as_ref().is_some_and(|path| path.is_open());

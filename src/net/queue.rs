@@ -1,8 +1,4 @@
-//! The bounded queue of payloads that wait for one peer on one lane.
-//!
-//! In: payloads from any thread. Out: payloads in order, for the writer.
-//! Holds: never more messages or bytes than its bounds.
-//! Elsewhere: the wire (`dial`).
+//! The send queue of one peer and lane, which is bounded in both messages and bytes.
 
 use std::collections::VecDeque;
 
@@ -11,7 +7,7 @@ use bytes::Bytes;
 use super::frame::HEADER_BYTES;
 use super::{Lane, Limits, Sent};
 
-/// Payloads in order of sending.
+/// The queued payloads, oldest first.
 #[derive(Debug)]
 pub(super) struct Queue {
     waiting: VecDeque<Bytes>,
@@ -21,7 +17,7 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// An empty queue with the bounds of `limits`.
+    /// Creates an empty queue with the bounds in `limits`.
     pub(super) fn new(limits: &Limits) -> Self {
         Self {
             waiting: VecDeque::new(),
@@ -31,13 +27,13 @@ impl Queue {
         }
     }
 
-    /// Adds `payload` as the rule of `lane` allows; gives what became of it and how many payloads
-    /// were dropped.
+    /// Adds `payload`, applying the overflow policy of `lane`. Returns the outcome and the number
+    /// of payloads that were dropped.
     pub(super) fn push(&mut self, lane: Lane, payload: Bytes) -> (Sent, u64) {
         let mut dropped = 0;
         while !self.has_room(&payload) {
-            // Votes are resent and the newest says most; bulk is fetched again and the oldest is
-            // nearest to being used.
+            // Votes are resent, and the newest is the most useful. Bulk data is fetched again, and
+            // the oldest is needed first.
             match lane {
                 Lane::Votes if self.pop().is_some() => dropped += 1,
                 Lane::Votes | Lane::Bulk => return (Sent::Full, dropped + 1),
@@ -53,14 +49,14 @@ impl Queue {
         (sent, dropped)
     }
 
-    /// Takes the oldest.
+    /// Removes and returns the oldest payload.
     pub(super) fn pop(&mut self) -> Option<Bytes> {
         let payload = self.waiting.pop_front()?;
         self.bytes -= cost(&payload);
         Some(payload)
     }
 
-    /// How many wait.
+    /// Returns the number of queued payloads.
     pub(super) fn len(&self) -> usize {
         self.waiting.len()
     }

@@ -1,39 +1,38 @@
-//! Counters: what was sent, received, dropped and refused.
+//! Counters for the payloads and connections of the network.
 //!
-//! In: counts from every task. Out: [`Stats`]. Holds: a counter never goes back; the set
-//! of counters does not grow with what strangers do.
-//! Elsewhere: metrics (`api`).
+//! Counters never decrease. Rejected connections are counted by reason, not by address or key, so
+//! strangers cannot make the set of counters grow.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::PeerId;
 
-/// Why a connection came to nothing.
+/// The reason why a connection was not established.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Refusal {
-    /// The key that the other end showed is not the one asked for.
+    /// The other end presented a key that we did not expect.
     StrangerKey,
-    /// The other end belongs to another chain or version.
+    /// The other end belongs to another chain, or uses another protocol version.
     WrongChain,
-    /// The other end does not speak TLS 1.3 with raw public keys.
+    /// The other end did not follow the protocol, which is TLS 1.3 with raw public keys.
     Malformed,
-    /// The handshake took too long.
+    /// The handshake timed out.
     Timeout,
-    /// Too many handshakes were under way; this was the oldest.
+    /// Too many handshakes were in progress, and this one was the oldest.
     Crowded,
-    /// Nobody answers at the address.
+    /// No TCP connection could be made to the address.
     Unreachable,
-    /// The other end does not know our key.
+    /// The other end rejected our key.
     Denied,
-    /// The other end hung up during the handshake.
+    /// The other end closed the connection during the handshake.
     HungUp,
-    /// Another process holds the same identity, and has the place.
+    /// Another process with the same identity is already connected.
     Twin,
 }
 
 impl Refusal {
-    /// All reasons.
+    /// All variants.
     pub const ALL: [Refusal; 9] = [
         Refusal::StrangerKey,
         Refusal::WrongChain,
@@ -47,7 +46,7 @@ impl Refusal {
     ];
 }
 
-/// One counter per reason.
+/// One counter for each [`Refusal`].
 #[derive(Debug, Default)]
 pub(super) struct Refusals([AtomicU64; 9]);
 
@@ -77,7 +76,6 @@ pub(super) struct Counters {
     pub(super) faults: AtomicU64,
 }
 
-/// Adds to a counter.
 pub(super) fn add(counter: &AtomicU64, count: u64) {
     counter.fetch_add(count, Ordering::Relaxed);
 }
@@ -99,47 +97,47 @@ impl Counters {
     }
 }
 
-/// What happened with one peer on one lane.
+/// The counters of one peer on one lane.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LaneStats {
-    /// Payloads that wait now.
+    /// The number of payloads that are currently queued.
     pub queued: usize,
-    /// Payloads handed to the system's socket.
+    /// The number of payloads written to the socket.
     pub sent: u64,
-    /// Their bytes, without headers.
+    /// The size of the sent payloads, excluding frame headers.
     pub sent_bytes: u64,
-    /// Payloads that arrived.
+    /// The number of payloads received.
     pub received: u64,
-    /// Their bytes, without headers.
+    /// The size of the received payloads, excluding frame headers.
     pub received_bytes: u64,
-    /// Payloads dropped because the queue was full, or lost with their connection.
+    /// The number of payloads dropped because the queue was full or a write failed.
     pub dropped: u64,
-    /// Times that our connection to the peer was opened; all but the first are reconnects.
+    /// The number of times that our connection to the peer was opened, including the first.
     pub connects: u64,
-    /// Times that our attempt to open it came to nothing.
+    /// The number of failed attempts to connect to the peer.
     pub failures: u64,
-    /// Times that the peer's connection was closed for a faulty frame.
+    /// The number of times that we closed the peer's connection because of an invalid frame.
     pub faults: u64,
 }
 
-/// What happened with one peer.
+/// The state and counters of one peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerStats {
-    /// Whether the votes lanes of both directions are open.
+    /// Whether the votes lane is open in both directions.
     pub up: bool,
-    /// The votes lane.
+    /// The counters of the votes lane.
     pub votes: LaneStats,
-    /// The bulk lane.
+    /// The counters of the bulk lane.
     pub bulk: LaneStats,
 }
 
-/// What happened since the start.
+/// The network's counters since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// By peer; one that left the list takes its counters along.
+    /// The counters of each peer. They are discarded when the peer is removed from the list.
     pub peers: BTreeMap<PeerId, PeerStats>,
-    /// Connections from outside that were refused, by reason; every reason is there.
+    /// The number of rejected incoming connections for every reason, including zero counts.
     pub refused: BTreeMap<Refusal, u64>,
-    /// Our own attempts that came to nothing, by reason; every reason is there.
+    /// The number of failed outgoing attempts for every reason, including zero counts.
     pub failed: BTreeMap<Refusal, u64>,
 }

@@ -1,15 +1,13 @@
-//! The TLS of both ends: version 1.3, raw public keys, no authority.
+//! Configures mutual TLS 1.3 with raw Ed25519 public keys (RFC 7250 and RFC 8410).
 //!
-//! Source: RFC 8446, RFC 7250, RFC 8410 (encodings of ed25519 keys). In: our identity key, the
-//! chain id, the list of keys. Out: configurations for dialing and listening.
-//! Holds: a handshake ends well only between two keys that expect each other, on one chain.
-//! Elsewhere: who is on the list (`membership`).
+//! There is no certificate authority. A handshake succeeds only if each end expects the other's
+//! identity key and both belong to the same chain. Sessions are never resumed, because a resumed
+//! session would not present its key.
 //!
-//! The chain id and the lane travel as the protocol name (ALPN, RFC 7301), so an end of another
-//! chain is refused at its first message. A second name for each lane says that the end also tells
-//! of itself (`listener_notices`); it is agreed on where both ends offer it. So are two more, which
-//! name the end's overlay and say that it takes datagrams. Sessions are never resumed: a resumed
-//! one would not show its key.
+//! The ALPN protocol name (RFC 7301) contains the chain id and the lane, so a member of another
+//! chain is rejected at its first message. Optional features are negotiated by offering longer
+//! names. Their suffixes announce, in this order, support for notices (`listener_notices`), the
+//! overlay's name, and support for datagrams. The longest name that both ends offer is selected.
 
 use std::sync::Arc;
 
@@ -32,46 +30,46 @@ use zeroize::Zeroizing;
 use super::{Lane, NetError, Refusal};
 use crate::crypto::{Digest, PublicKey, SecretKey};
 
-/// The version of frames and lanes; ends that differ in it do not talk.
+/// The version of the framing protocol. Ends with different versions cannot connect.
 const WIRE_VERSION: u8 = 1;
 
-/// So much of an overlay's name is told: a protocol name has at most 255 bytes.
+/// An overlay's name is truncated to this length, because an ALPN name has at most 255 bytes.
 const NAME_CHARS_MAX: usize = 128;
 
-/// What stands before a seed in a PKCS#8 document of version 1.
+/// The DER bytes that precede an Ed25519 seed in a version 1 PKCS#8 document (RFC 8410).
 const PKCS8_PREFIX: [u8; 16] = [
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];
-/// What stands before the key in a SubjectPublicKeyInfo.
+/// The DER bytes that precede an Ed25519 key in a SubjectPublicKeyInfo.
 const SPKI_PREFIX: [u8; 12] = [
     0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00,
 ];
 
-/// What the ends of a connection agreed on.
+/// The lane and features that a handshake negotiated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Agreed {
-    /// Which lane it carries.
+    /// The lane that the connection carries.
     pub(super) lane: Lane,
-    /// Whether the ends tell of themselves: which process it is, what its clock shows.
+    /// Whether the ends exchange process numbers and notices.
     pub(super) tells: bool,
-    /// Whether both named the same overlay.
+    /// Whether both ends offered the same overlay.
     pub(super) shares_overlay: bool,
-    /// Whether both take datagrams.
+    /// Whether both ends support datagrams.
     pub(super) has_datagrams: bool,
 }
 
-/// Our key and chain, ready for handshakes.
+/// Our identity key and chain id, from which TLS configurations are built.
 pub(super) struct Identity {
     public: PublicKey,
     chain: Digest,
     certified: Arc<CertifiedKey>,
     provider: Arc<CryptoProvider>,
-    /// What we offer beyond a lane; each only together with those before it.
+    /// The optional ALPN suffixes. Each can be negotiated only together with all earlier ones.
     offers: Vec<String>,
 }
 
 impl Identity {
-    /// Readies `secret`. Errors: [`NetError::Identity`].
+    /// Loads `secret` into the TLS library. Fails if it is not an Ed25519 key.
     pub(super) fn new(secret: &SecretKey, chain: Digest) -> Result<Self, NetError> {
         let refused = |error: Error| NetError::Identity {
             reason: error.to_string(),
@@ -82,7 +80,7 @@ impl Identity {
         let signer = ring::sign::any_eddsa_type(&PrivatePkcs8KeyDer::from(&document[..]))
             .map_err(refused)?;
         let public = secret.public();
-        // A key of the simulated scheme has a public half that is no ed25519 key.
+        // This rejects the simulator's keys, whose public keys are not derived as in Ed25519.
         let ours = spki(&public);
         if signer.public_key().is_none_or(|key| key.as_ref() != ours) {
             return Err(NetError::Identity {
@@ -99,7 +97,7 @@ impl Identity {
         })
     }
 
-    /// The same, which also offers the `overlay` of that name, and perhaps datagrams for it.
+    /// Also offers `overlay`, and datagrams for it if `has_datagrams` is true.
     pub(super) fn offering(mut self, overlay: Option<&str>, has_datagrams: bool) -> Self {
         if let Some(name) = overlay {
             self.offers
@@ -114,7 +112,7 @@ impl Identity {
         self.public
     }
 
-    /// The protocol names of a lane, the best first.
+    /// Returns the ALPN names that we offer for `lane`, most preferred first.
     pub(super) fn protocols(&self, lane: Lane) -> Vec<Vec<u8>> {
         let mut name = format!("consortium/{WIRE_VERSION}/{}/{}", self.chain, lane.name());
         let mut names = vec![name.clone().into_bytes()];
@@ -125,7 +123,7 @@ impl Identity {
         names
     }
 
-    /// What a handshake agreed on.
+    /// Decodes the negotiated ALPN name. Returns `None` if it is missing or is not one of ours.
     pub(super) fn agreed(&self, protocol: Option<&[u8]>) -> Option<Agreed> {
         Lane::ALL.into_iter().find_map(|lane| {
             let mut names = self.protocols(lane).into_iter().rev();
@@ -139,7 +137,7 @@ impl Identity {
         })
     }
 
-    /// For dialing the holder of `key` on `lane`.
+    /// Returns the configuration for dialing the peer with `key` on `lane`.
     pub(super) fn client(&self, key: PublicKey, lane: Lane) -> Arc<ClientConfig> {
         let verifier = Arc::new(Expected {
             allowed: Box::new(move |shown| *shown == key),
@@ -159,7 +157,7 @@ impl Identity {
         Arc::new(config)
     }
 
-    /// For listening to the holders of `allowed` keys, on both lanes.
+    /// Returns the configuration for accepting peers with `allowed` keys on either lane.
     pub(super) fn server(
         &self,
         allowed: impl Fn(&PublicKey) -> bool + Send + Sync + 'static,
@@ -182,22 +180,23 @@ impl Identity {
     }
 }
 
-/// The name that a dialer must give and that nobody reads: keys are pinned, and it is not sent.
+/// Returns a placeholder for the server name that rustls requires. It is neither sent nor checked,
+/// because keys are pinned.
 pub(super) fn any_name() -> ServerName<'static> {
     ServerName::try_from("member").expect("a plain word is a name")
 }
 
-/// The key that the other end showed, if it is an ed25519 key.
+/// Returns the key that the other end presented, if it is a single Ed25519 key.
 pub(super) fn shown_key(shown: Option<&[CertificateDer<'_>]>) -> Option<PublicKey> {
     let [one] = shown? else { return None };
     let key = one.as_ref().strip_prefix(SPKI_PREFIX.as_slice())?;
     Some(PublicKey(Digest(key.try_into().ok()?)))
 }
 
-/// Why a handshake failed.
+/// Classifies the error of a failed handshake.
 pub(super) fn reason(error: &std::io::Error) -> Refusal {
     let inner = error.get_ref().and_then(|e| e.downcast_ref::<Error>());
-    // What the TLS library did not object to, the socket did.
+    // An error that is not from the TLS library comes from the socket.
     let Some(inner) = inner else {
         return Refusal::HungUp;
     };
@@ -219,7 +218,7 @@ fn spki(key: &PublicKey) -> Vec<u8> {
     [SPKI_PREFIX.as_slice(), key.as_bytes()].concat()
 }
 
-/// Believes the keys of a list, and nothing else.
+/// A certificate verifier that accepts only the allowed raw keys.
 struct Expected {
     allowed: Box<dyn Fn(&PublicKey) -> bool + Send + Sync>,
     provider: Arc<CryptoProvider>,
@@ -264,7 +263,7 @@ impl Expected {
     }
 }
 
-/// Version 1.2 is not compiled in; should it ever be, it is refused here.
+/// Rejects TLS 1.2, in case support for it is ever compiled in.
 fn refuse_old() -> Result<HandshakeSignatureValid, Error> {
     Err(Error::General("TLS 1.2 is not spoken".into()))
 }
