@@ -1,8 +1,8 @@
-//! The rows that an event changed, each as a CloudEvent with what it was before and is after.
+//! Converts the row changes of a ledger event into CloudEvents 1.0.
 //!
-//! Source: CloudEvents 1.0; `data` has the fields of Debezium's envelope. In: an event, members.
-//! Out: JSON. Holds: `before` is the ledger's own earlier version, proved; `source` and `id` name
-//! one change, whichever member gives it. Elsewhere: whole transactions as CloudEvents (`api`).
+//! `data` has the fields of Debezium's envelope. An event contains only the new row, so `before` is
+//! read from the key's history and verified with a proof. `source` and `id` identify a change
+//! uniquely, whichever member served the event.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,16 +17,19 @@ use crate::api::DetailedEvent;
 use crate::application::records::Query;
 use crate::client::{AskError, Members, Rules};
 
-/// Earlier versions that are asked for at once.
+/// The maximum number of concurrent queries for previous versions.
 const UNDER_WAY_MAX: usize = 16;
-/// An event leaves before its block is certified: so often, and so long, that is waited for.
+/// An event can arrive before its block is certified, so the query is retried at this interval for
+/// up to `CERTIFIED_WITHIN`.
 const AGAIN: Duration = Duration::from_millis(10);
 const CERTIFIED_WITHIN: Duration = Duration::from_secs(30);
 
-/// A CloudEvent for each row in the [`parts`](Part::of_event) of `event` whose key begins with
-/// `prefix`. Where the earlier version is kept no longer, `before` is null.
+/// Returns a CloudEvent for each row in the [`parts`](Part::of_event) of `event` whose key starts
+/// with `prefix`. `before` is null if the previous version is no longer retained.
 ///
-/// Errors: those of [`Members::query`].
+/// # Errors
+///
+/// Fails if [`Members::query`] fails, or if the event's block is not certified in time.
 pub async fn row_events(
     (event, parts): (&DetailedEvent, &BTreeMap<String, Part>),
     prefix: &[u8],
@@ -74,7 +77,7 @@ async fn before(
     Err(AskError::Silent)
 }
 
-/// A row as JSON; null where there is none.
+/// Parses a row as a JSON object. Returns null if it is missing or invalid.
 fn object(row: Option<&[u8]>) -> Value {
     let read = |row| serde_json::from_slice(row).ok().map(Value::Object);
     row.and_then(read).unwrap_or_default()

@@ -1,12 +1,13 @@
-//! Tables of members' databases as they stand on a ledger of `records`, for whoever reads them.
+//! The representation of shared database tables as keys of the `records` application.
 //!
-//! Source: `docs/reference/tables.md`. In: keys, values, events. Out: [`Place`]s, [`Part`]s.
-//! Holds: nothing here knows a database; what another member wrote is checked before it is used.
-//! Elsewhere: who may write these keys (`application::records`), PostgreSQL (`postgres`).
+//! Each member has one space, which contains its replication position, its tables' schemas and
+//! their rows. This module encodes and decodes those keys and values, and turns ledger events into
+//! row changes. It does not depend on a particular database. The values come from other members, so
+//! they are validated before use. `docs/reference/tables.md` specifies the format.
 //!
 //! ```text
-//! _tables/alice/position           how far alice's database is on the ledger
-//! _tables/alice/schema/invoice     columns and key
+//! _tables/alice/position           how far alice's database has been copied to the ledger
+//! _tables/alice/schema/invoice     the table's columns and key
 //! _tables/alice/table/invoice/17   {"id":"17","status":"paid"}
 //! ```
 

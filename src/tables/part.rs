@@ -1,8 +1,7 @@
-//! What an event, or a page of state, changes in the tables of one member.
+//! Extracts the changes to shared tables from a ledger event or from a listing of the state.
 //!
-//! Source: `docs/reference/tables.md`. In: events, entries. Out: [`Part`]s.
-//! Holds: whether a row is new is what the ledger found, not what its owner says; a key without a
-//! meaning here is passed over. Elsewhere: the keys (`place`), applying it (`postgres::apply`).
+//! Whether a row already existed is taken from the operation's result, so the owner cannot
+//! misreport it. Keys that are not a position, a schema or a row are ignored.
 
 use std::collections::BTreeMap;
 
@@ -16,62 +15,63 @@ use crate::application::Application;
 use crate::application::records::{Effect, Entry, Operation, Records};
 use crate::blocks::time;
 
-/// A transaction of a member's database; of one that is too large for an operation, a part.
+/// The changes that one ledger operation makes to one member's tables. This is a whole source
+/// transaction, or part of one that was too large for a single operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Part {
-    /// The member's position afterwards; it [is open](Position::is_open) until the last part.
+    /// The member's position after this part. It [is open](Position::is_open) until the last part.
     pub position: Option<Position>,
-    /// The tables that are new or otherwise.
+    /// The schemas of new or altered tables, by table name.
     pub schemas: BTreeMap<String, Schema>,
-    /// Each row once.
+    /// The changed rows. Each row appears once.
     pub changes: Vec<Change>,
 }
 
-/// What becomes of one row.
+/// An insertion, update or deletion of one row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Change {
-    /// Its table.
+    /// The table's name.
     pub table: String,
-    /// As [`join_key`](super::join_key) writes it.
+    /// The row's key, as encoded by [`join_key`](super::join_key).
     pub key: String,
-    /// The JSON of a [`Row`](super::Row); none where it is deleted.
+    /// The new [`Row`](super::Row) as JSON, or `None` if the row was deleted.
     pub row: Option<String>,
-    /// Whether it was there before.
+    /// Whether the row existed before this change.
     pub existed: bool,
-    /// Counts the changes of this key, from 1.
+    /// The version number of the key, starting at 1.
     pub version: u64,
-    /// When it was written, where that is not with the transaction that brings it.
+    /// When and by whom the row was written, if it comes from a listing rather than from an event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stamp: Option<Stamp>,
 }
 
-/// When something was written, and by whom.
+/// When a value was written, and by whom.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
-    /// Its block.
+    /// The height of the block.
     pub height: u64,
-    /// That block's time, in microseconds since the Unix epoch.
+    /// The time of the block, in microseconds since the Unix epoch.
     pub time_us: u64,
-    /// `alice`, `alice/billing`, or a key in hex digits.
+    /// The signer, for example `alice`, `alice/billing` or a key in hexadecimal.
     pub signer: String,
 }
 
-/// A member wrote something that is no position, schema or row.
+/// A member wrote a value that is not a valid position, schema or row.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key:?} cannot be read: {why}")]
 pub struct PartError {
-    /// Whose space it is in.
+    /// The member that owns the space.
     pub owner: String,
-    /// Where it stands.
+    /// The ledger key of the invalid value.
     pub key: String,
-    /// What is wrong.
+    /// The reason why the value is invalid.
     pub why: String,
 }
 
 impl Stamp {
-    /// That of an event.
+    /// Returns the height, time and signer of `event`.
     pub fn of(event: &DetailedEvent) -> Self {
         let key = || event.event.client.to_string();
         Self {
@@ -83,9 +83,12 @@ impl Stamp {
 }
 
 impl Part {
-    /// What `event` changed, by owner, for those whom `is_wanted`; nothing where it was refused.
+    /// Returns the changes of `event` for each owner that `is_wanted`. The map is empty if the
+    /// operation was rejected or is not a `transact`.
     ///
-    /// Errors: [`PartError`].
+    /// # Errors
+    ///
+    /// Fails if a wanted owner wrote an invalid position, schema or row.
     pub fn of_event(
         event: &DetailedEvent,
         is_wanted: impl Fn(&str) -> bool,
@@ -115,9 +118,11 @@ impl Part {
         Ok(parts)
     }
 
-    /// Adds an entry of a listing, as if it were new.
+    /// Adds an entry from a listing of the state, treating a row as newly inserted.
     ///
-    /// Errors: [`PartError`].
+    /// # Errors
+    ///
+    /// Fails if the entry is invalid or its version is no longer retained.
     pub fn add_entry(&mut self, entry: &Entry) -> Result<(), PartError> {
         let Some((owner, place)) = Place::of(&entry.key) else {
             return Ok(());
@@ -170,7 +175,7 @@ impl Part {
 }
 
 impl Change {
-    /// About what it takes in memory.
+    /// Returns the approximate size of this change in memory.
     pub fn bytes(&self) -> usize {
         let row = self.row.as_ref().map_or(0, String::len);
         size_of::<Self>() + self.table.len() + self.key.len() + row

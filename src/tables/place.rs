@@ -1,27 +1,28 @@
-//! Where a member's position, schemas and rows stand among the keys of the ledger.
+//! The ledger keys under which a member's position, schemas and rows are stored.
 //!
-//! Source: `docs/reference/tables.md`. In: names, the values of a row's key. Out: keys, and back.
-//! Holds: a listing gives a member's position, then its schemas, then its rows.
-//! Elsewhere: the values (`position`, `schema`, `row`).
+//! The names are chosen so that a listing in key order returns the position first, then the
+//! schemas, and then the rows.
 
 use crate::application::records::TABLES;
 
-/// Bytes of a name in PostgreSQL, at most: it would cut a longer one short.
+/// The maximum length of a name. PostgreSQL would truncate a longer one.
 pub const NAME_BYTES_MAX: usize = 63;
 
-/// What stands under a key of a member's space.
+/// The meaning of a key in a member's space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place<'a> {
-    /// Its [`Position`](super::Position).
+    /// The member's [`Position`](super::Position).
     Position,
-    /// The [`Schema`](super::Schema) of this table.
+    /// The [`Schema`](super::Schema) of the named table.
     Schema(&'a str),
-    /// Of this table, the [`Row`](super::Row) with this key, as [`join_key`] writes it.
+    /// A [`Row`](super::Row), identified by its table's name and its key as encoded by
+    /// [`join_key`].
     Row(&'a str, &'a str),
 }
 
 impl<'a> Place<'a> {
-    /// Its key in the space of `owner`. With an empty last name it is the prefix of its kind.
+    /// Returns the ledger key in the space of `owner`. If the last field is empty, the result is
+    /// the prefix of all schemas, or of all rows of the table.
     pub fn key(self, owner: &str) -> String {
         match self {
             Self::Position => [TABLES, owner, "/position"].concat(),
@@ -30,7 +31,7 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// The owner of `key` and its place; none where it has no meaning here.
+    /// Parses a ledger key into its owner and place. Returns `None` for any other key.
     pub fn of(key: &'a [u8]) -> Option<(&'a str, Self)> {
         let key = str::from_utf8(key).ok()?.strip_prefix(TABLES)?;
         let place = match key.split_once('/')? {
@@ -45,18 +46,18 @@ impl<'a> Place<'a> {
     }
 }
 
-/// The prefix of the space of `owner`.
+/// Returns the prefix of the space that contains the tables of `owner`.
 pub fn space_of(owner: &str) -> String {
     [TABLES, owner, "/"].concat()
 }
 
-/// Whether a table can be shared under this name.
+/// Returns whether a table can be shared under this name.
 pub fn is_table_name(name: &str) -> bool {
     let is_odd = |letter: char| letter.is_control() || letter == '/' || letter == '.';
     (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(is_odd)
 }
 
-/// The values of a row's key with `/` between them; within one `%` is `%25` and `/` is `%2F`.
+/// Joins the values of a row's key columns with `/`, escaping `%` as `%25` and `/` as `%2F`.
 pub fn join_key<'a>(values: impl IntoIterator<Item = &'a str>) -> String {
     let mut key = String::new();
     for value in values {
@@ -73,7 +74,7 @@ pub fn join_key<'a>(values: impl IntoIterator<Item = &'a str>) -> String {
     key
 }
 
-/// The values that [`join_key`] made `key` of.
+/// Splits a key into the values that were passed to [`join_key`].
 pub fn split_key(key: &str) -> Vec<String> {
     let value = |text: &str| text.replace("%2F", "/").replace("%25", "%");
     key.split('/').map(value).collect()

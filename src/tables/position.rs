@@ -1,55 +1,58 @@
-//! How far a member's database is on the ledger.
+//! The position, which records how far a member's database has been copied to the ledger.
 //!
-//! Source: `docs/reference/tables.md`. In, out: JSON. Holds: each operation of a source replaces
-//! the position on the condition that it is the one before, so none runs twice or out of turn.
-//! Elsewhere: who writes it (`postgres::share`).
+//! Every operation of `share` replaces the position, on the condition that it still has the value
+//! that the previous operation wrote. No operation can therefore execute twice or out of order.
 
 use serde::{Deserialize, Serialize};
 
-/// The value of [`Place::Position`](super::Place).
+/// The value that is stored at [`Place::Position`](super::Place).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Position {
-    /// Names the database.
+    /// Identifies the source database.
     pub source: String,
-    /// Drawn whenever a writer begins: what an earlier one still has under way then fails.
+    /// A random number that a writer chooses when it starts. Pending operations of an earlier
+    /// writer then fail their condition.
     pub run: u32,
-    /// Counts the operations.
+    /// The number of operations so far.
     pub step: u64,
-    /// Where the last whole transaction ends in the database's log; 0 before a first snapshot.
+    /// The WAL position at which the last complete transaction ends, or 0 before the first
+    /// snapshot.
     pub lsn: u64,
-    /// The transaction of which a part is here.
+    /// The source transaction that has been shared only in part, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfinished: Option<Unfinished>,
-    /// Whether a table is being compared with a snapshot, and is whole only afterwards.
+    /// Whether tables are being compared with a snapshot. They are incomplete until that has
+    /// finished.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub copying: bool,
-    /// What was shared so far.
+    /// The amount of data that has been shared so far.
     pub totals: Totals,
 }
 
-/// A transaction that was too large for one operation.
+/// The progress of a source transaction that is too large for one operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unfinished {
-    /// Where its commit stands in the log.
+    /// The WAL position at which its commit record starts.
     pub lsn: u64,
-    /// So many of its changes are here.
+    /// The number of its changes that are already on the ledger.
     pub changes: u64,
 }
 
-/// The source's own counts, for lag and progress.
+/// Totals that the source reports about itself. They are used to show lag and progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Totals {
-    /// Changes of rows.
+    /// The number of row changes.
     pub rows: u64,
-    /// Their keys and values.
+    /// The size of the changed rows' keys and values.
     pub bytes: u64,
-    /// About so many rows are there.
+    /// The approximate number of rows that currently exist.
     pub held: u64,
 }
 
 impl Position {
-    /// Whether the tables stand as the database never had them: readers wait for further parts.
+    /// Returns whether a transaction or a copy is only partly on the ledger. The rows are then not
+    /// a state that ever existed in the source, so readers must wait for the remaining parts.
     pub fn is_open(&self) -> bool {
         self.copying || self.unfinished.is_some()
     }

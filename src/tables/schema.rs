@@ -1,8 +1,8 @@
-//! The columns and the key of a shared table, and which types it may name.
+//! The schema of a shared table, and the column types that it may use.
 //!
-//! Source: `docs/reference/tables.md`; the names are those of PostgreSQL's `format_type`.
-//! In, out: JSON. Holds: a type that was read is one of a fixed list, so it may stand in SQL as it
-//! is. Elsewhere: which type stands for which at the source (`postgres::catalog`).
+//! A schema comes from another member, and its type names are inserted into SQL statements without
+//! quoting. They are therefore checked against a fixed list, which uses the spelling of
+//! PostgreSQL's `format_type`.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::place::NAME_BYTES_MAX;
 
-/// Types that every server has and reads the same way, without their modifiers.
+/// The built-in types whose text means the same on every server, without their modifiers.
 const TYPES: &str = "\"bit\",\"char\",bigint,bit,bit varying,boolean,box,bpchar,bytea,character,\
     character varying,cidr,circle,date,datemultirange,daterange,double precision,inet,\
     int4multirange,int4range,int8multirange,int8range,integer,interval,interval day,\
@@ -22,41 +22,43 @@ const TYPES: &str = "\"bit\",\"char\",bigint,bit,bit varying,boolean,box,bpchar,
     timestamp without time zone,tsmultirange,tsquery,tsrange,tstzmultirange,tstzrange,tsvector,\
     uuid,xml";
 
-/// Types that fill a value up to their length, and the longest that is shared as such: else a few
-/// bytes on the ledger could be gigabytes in everybody's database.
+/// The types that pad a value to their declared length, which `PADDED_MAX` limits. Without a limit,
+/// a few bytes on the ledger could expand to gigabytes in every member's database.
 const PADDED: [&str; 3] = ["bit", "bpchar", "character"];
 const PADDED_MAX: i32 = 255;
 
-/// Tables of one member, at most: one transaction of a database locks them all.
+/// The maximum number of tables per member. One database transaction may have to lock all of them.
 pub const TABLES_MAX: usize = 256;
 
-/// The value of [`Place::Schema`](super::Place).
+/// The definition of a table, which is stored at [`Place::Schema`](super::Place).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Schema {
-    /// In the order of the source.
+    /// The columns, in the same order as in the source.
     pub columns: Vec<Column>,
-    /// The columns that name a row.
+    /// The names of the key columns.
     pub key: Vec<String>,
-    /// The source's mark of the definition under which it last compared all rows; none while that
-    /// is due.
+    /// A fingerprint of the table definition under which all rows were last compared with the
+    /// source, or `None` while a comparison is pending.
     pub copied: Option<String>,
 }
 
-/// One column.
+/// A column of a shared table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Column {
-    /// Any text that PostgreSQL takes as a name.
+    /// The column's name, which can be any valid PostgreSQL identifier.
     pub name: String,
-    /// See [`is_portable`].
+    /// The column's type, which must satisfy [`is_portable`].
     #[serde(rename = "type")]
     pub kind: String,
 }
 
 impl Schema {
-    /// Reads what a member wrote.
+    /// Parses and validates a schema that a member wrote.
     ///
-    /// Errors: why no table can be made of it.
+    /// # Errors
+    ///
+    /// Returns the reason if the JSON, a column name, a type or the key is invalid.
     pub fn read(json: &[u8]) -> Result<Self, String> {
         let schema: Self = serde_json::from_slice(json).map_err(|error| error.to_string())?;
         let mut names = BTreeSet::new();
@@ -75,14 +77,14 @@ impl Schema {
         }
     }
 
-    /// The places of the key's columns among the columns.
+    /// Returns the indexes of the key columns.
     pub fn key_places(&self) -> Vec<usize> {
         let place = |name: &String| self.columns.iter().position(|it| it.name == *name);
         self.key.iter().filter_map(place).collect()
     }
 }
 
-/// Whether `kind` is a known type, maybe with numbers in parentheses, maybe as an array.
+/// Returns whether `kind` is a permitted type, optionally with numeric modifiers or as an array.
 pub fn is_portable(kind: &str) -> bool {
     let element = kind.strip_suffix("[]");
     let kind = element.unwrap_or(kind);
