@@ -1,9 +1,12 @@
-//! What a database says of its tables, and whether they can be shared.
+//! Reads table definitions from PostgreSQL's system catalogs, and checks whether they can be
+//! shared.
 //!
-//! Source: PostgreSQL's 'System Catalogs' and 'Publication'. In: a session, tables' numbers.
-//! Out: [`Table`]s, each with its flaws. Holds: a table without a flaw can be published without
-//! harm to those who write it; its mark changes with whatever changes rows past the change stream.
-//! Elsewhere: the publication (`share::source`), which types travel (`tables`).
+//! Each problem is reported as a [`Flaw`], together with the statement that fixes it. Publishing a
+//! table without flaws cannot break the applications that write to it.
+//!
+//! Some operations, such as `ALTER TABLE`, change rows without sending them through the replication
+//! stream. Each table therefore has a *mark*, which is a fingerprint of its definition that changes
+//! with every such operation.
 
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
@@ -12,11 +15,13 @@ use super::connect::{qualified, quoted};
 use super::halt::{Halt, plain};
 use crate::tables::{Column, NAME_BYTES_MAX, Schema, is_portable, is_table_name};
 
-/// The tables of publication `$2`, and those numbered `$1`, without the copies that `apply` keeps
-/// unless they are asked for. Before version 15 a publication has no columns and no filter.
+/// Selects the tables of publication `$2` and the tables with the OIDs in `$1`. The copies that
+/// `apply` maintains are excluded unless they are in `$1`. Before PostgreSQL 15, a publication has
+/// no column lists or row filters.
 const TABLES: &str = include_str!("catalog.sql");
 
-/// The type below each domain, by its name; null for one that is there no more.
+/// Selects the name of each type, resolving a domain to its base type. The name is null if the type
+/// has been dropped.
 const TYPES: &str = "
     WITH RECURSIVE below(place, type, modifier) AS (
         SELECT place, type, modifier FROM unnest($1, $2) WITH ORDINALITY u(type, modifier, place)
@@ -26,36 +31,37 @@ const TYPES: &str = "
     SELECT format_type(t.oid, modifier) FROM below LEFT JOIN pg_type t ON t.oid = type
     WHERE typtype IS DISTINCT FROM 'd' ORDER BY place";
 
-/// One table of the source.
+/// A table in the source database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Table {
     pub(super) number: u32,
-    /// Its name on the ledger.
+    /// The table's name on the ledger.
     pub(super) name: String,
-    /// Its name in SQL; with ONLY, unless its rows are those of its partitions.
+    /// The qualified name for use in SQL. It starts with `ONLY` unless the table is partitioned.
     pub(super) target: String,
-    /// The condition of its publication.
+    /// The publication's row filter.
     pub(super) filter: Option<String>,
-    /// What it is copied under is its mark.
+    /// The columns and key. `schema.copied` contains the table's current mark.
     pub(super) schema: Schema,
-    /// Changes when its rows are written anew, which a snapshot of before does not see.
+    /// Identifies the table's data files. It changes when the table is rewritten, after which an
+    /// older snapshot no longer sees the rows.
     pub(super) files: String,
-    /// Whether `REPLICA IDENTITY FULL` is harmless: all its columns are published.
+    /// Whether all columns are published, which makes `REPLICA IDENTITY FULL` safe to use.
     pub(super) may_be_full: bool,
-    /// Why it cannot be shared.
+    /// The reasons why the table cannot be shared.
     pub(super) flaws: Vec<Flaw>,
 }
 
-/// What is wrong, and the statement that mends it.
+/// A problem with a table, and the SQL statement that fixes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Flaw {
     what: String,
     mend: String,
-    /// While the table is published, its owner can neither update nor delete.
+    /// Whether PostgreSQL rejects updates and deletions for as long as the table is published.
     pub(super) breaks_writes: bool,
 }
 
-/// The tables of `publication`, and those that are `numbered`.
+/// Returns the tables of `publication` and the tables whose OIDs are in `numbered`.
 pub(super) async fn tables(
     client: &Client,
     numbered: &[u32],
@@ -82,7 +88,7 @@ pub(super) async fn tables(
     Ok(tables)
 }
 
-/// The name of each type, by its number and modifier.
+/// Returns the type name for each pair of OID and modifier.
 pub(super) async fn type_names(
     client: &Client,
     kinds: impl Iterator<Item = (u32, i32)>,
@@ -97,14 +103,15 @@ pub(super) async fn type_names(
     Ok(names.map(Option::unwrap_or_default).collect())
 }
 
-/// The column as others get it: a type that they may lack, as an enum, becomes text.
+/// Returns a column as it is shared. A type that other members may lack, such as an enum, becomes
+/// `text`.
 pub(super) fn column(name: &str, kind: &str) -> Column {
     let kind = if is_portable(kind) { kind } else { "text" };
     let (name, kind) = (name.into(), kind.into());
     Column { name, kind }
 }
 
-/// What a column should be whose values mean something only in the database that has them.
+/// Returns a replacement for a type whose values are meaningful only in the source database.
 fn instead_of(kind: &str) -> Option<String> {
     let element = kind.strip_suffix("[]");
     let instead = match element.unwrap_or(kind) {
@@ -116,7 +123,7 @@ fn instead_of(kind: &str) -> Option<String> {
     Some([instead, element.map_or("", |_| "[]")].concat())
 }
 
-/// Stops at the flaws of `tables`, with the statements to run.
+/// Fails if any table has a flaw, and lists the statements that fix them.
 pub(super) fn demand_fit(tables: &[Table]) -> Result<(), Halt> {
     let flaws = || tables.iter().flat_map(|table| &table.flaws);
     let what: Vec<String> = flaws().map(|flaw| plain(&flaw.what)).collect();
@@ -129,7 +136,7 @@ pub(super) fn demand_fit(tables: &[Table]) -> Result<(), Halt> {
 }
 
 impl Table {
-    /// The table in a row of [`TABLES`]; `types` has the names of its columns' types next.
+    /// Builds a table from a row of [`TABLES`], taking its columns' type names from `types`.
     fn of(row: &tokio_postgres::Row, types: &mut impl Iterator<Item = String>) -> Self {
         let (name, names): (String, Vec<String>) = (row.get("name"), row.get("columns"));
         let kinds: Vec<String> = types.take(names.len()).collect();
@@ -172,7 +179,8 @@ impl Table {
         table
     }
 
-    /// `without` are the table, or those of its partitions, whose old rows the log does not name.
+    /// Checks the key and the replica identity. `without` lists the table or those of its
+    /// partitions for which the WAL does not identify old rows.
     fn judge_identity(&mut self, without: Vec<String>) {
         if self.schema.key.is_empty() {
             let what = "it has no primary key, or one that is deferrable";
@@ -202,7 +210,7 @@ impl Table {
         });
     }
 
-    /// What stands behind FROM for its shared rows.
+    /// Returns the SQL that follows `FROM` in a query for the table's shared rows.
     pub(super) fn from(&self) -> String {
         match &self.filter {
             Some(filter) => format!("{} WHERE {filter}", self.target),

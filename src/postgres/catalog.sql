@@ -6,7 +6,7 @@ WITH published AS (
     WHERE p.pubname = $2 AND n.nspname <> 'consortium'
         AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = 'consortium_copy')
 ), identity AS NOT MATERIALIZED (
-    -- The columns by which the log names the old rows of a table; under FULL, its primary key.
+    -- The columns that identify an old row in the WAL. With FULL, we use the primary key.
     SELECT c.oid, c.relreplident, ARRAY(
         SELECT a.attname::text
         FROM pg_index i, unnest(i.indkey) WITH ORDINALITY k(attnum, place), pg_attribute a
@@ -22,9 +22,9 @@ SELECT c.oid AS number, n.nspname::text AS schema, c.relname::text AS name,
     coalesce(modifiers, '{}') AS modifiers, coalesce(without_identity, '{}') AS without_identity,
     coalesce(files, '') AS files, coalesce(unlogged, '{}') AS unlogged, is_whole,
     concat_ws(' ', c.oid, own.key, versions, how ->> 'rowfilter',
-        -- A partition is attached, detached or truncated without a word in the stream.
+        -- The stream does not report that a partition was attached, detached or truncated.
         CASE c.relkind WHEN 'p' THEN files END,
-        -- So are changes left out while the table was not published.
+        -- It also omits the changes that were made while the table was not published.
         (SELECT r.oid FROM pg_publication_rel r JOIN pg_publication p ON p.oid = r.prpubid
          WHERE r.prrelid = c.oid AND p.pubname = $2)) AS mark
 FROM (SELECT oid FROM published UNION SELECT unnest($1)) wanted
@@ -36,7 +36,7 @@ LATERAL (
     SELECT array_agg(attname::text ORDER BY attnum) AS columns,
         array_agg(atttypid ORDER BY attnum) AS types,
         array_agg(atttypmod ORDER BY attnum) AS modifiers,
-        -- A column's row is written anew whenever it is altered, and so is a label of an enum.
+        -- Altering a column changes its xmin. Enum labels are included to detect renames.
         array_agg(concat(attnum, ':', a.xmin, ARRAY(
             SELECT enumlabel FROM pg_enum e JOIN pg_type t ON e.enumtypid IN (t.oid, t.typelem)
             WHERE t.oid = atttypid ORDER BY e.oid)) ORDER BY attnum) AS versions
@@ -53,7 +53,7 @@ LATERAL (
         array_agg(leaf.oid::regclass::text ORDER BY leaf.oid) FILTER (
             WHERE i.relreplident = 'n'
                 OR i.relreplident <> 'f' AND (i.key = '{}' OR NOT i.key @> own.key)
-                -- From version 18 on a generated column counts as one that is not published.
+                -- Since PostgreSQL 18, a generated column counts as unpublished.
                 OR i.relreplident = 'f' AND NOT is_whole
                     AND current_setting('server_version_num')::int >= 180000
         ) AS without_identity,

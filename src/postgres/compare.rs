@@ -1,9 +1,8 @@
-//! A table of a database beside its rows on the ledger, key by key.
+//! Compares a database table with its certified rows on the ledger.
 //!
-//! In: a table, certified pages. Out: each key with the row on either side.
-//! Holds: both sides are read in the order of the keys' bytes, a page at a time, so memory does not
-//! grow with the table. Elsewhere: who mends a difference (`share::copy`), or tells it
-//! (`apply::check`).
+//! This is a merge join. Both sides are read incrementally in the byte order of their keys, so
+//! memory use does not depend on the size of the table. `share::copy` uses it to share the
+//! differences, and `apply::check` to report them.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -20,37 +19,38 @@ use crate::application::records::{LIMIT_MAX, Moment, Query, Range};
 use crate::client::{Members, Page, Rules};
 use crate::tables::{Row, Schema};
 
-/// A member proves a state a moment after it told of it: so often, and so long, it is asked again.
+/// A member can prove a state only shortly after it has reported it, so a query is retried at this
+/// interval for up to `CERTIFIED_WITHIN`.
 const AGAIN: Duration = Duration::from_millis(10);
 const CERTIFIED_WITHIN: Duration = Duration::from_secs(10);
 
-/// The members, and what their pages are checked against.
+/// The members to query, and the rules for verifying their responses.
 #[derive(Clone)]
 pub(crate) struct Ledger {
     pub(crate) members: Members,
     pub(crate) rules: Rules,
 }
 
-/// Which state of the ledger is read.
+/// Selects the state of the ledger to read.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum State {
-    /// Any from this height on.
+    /// Any state at or above this height.
     Since(u64),
-    /// The one after this block.
+    /// The state after the block at this height.
     At(u64),
 }
 
-/// The entries of a prefix, read as they are needed.
+/// The entries under a key prefix, which are fetched one page at a time.
 pub(super) struct Listing {
     ledger: Ledger,
     state: State,
     prefix_bytes: usize,
     next: Option<Query>,
-    /// Keys without the prefix, and values.
+    /// The fetched keys, without the prefix, and their values.
     entries: VecDeque<(String, Bytes)>,
 }
 
-/// One key of a table: the row in the database, and what the ledger holds.
+/// A key, its row in the database, and its value on the ledger.
 pub(super) type Pair<'a> = (&'a str, Option<Row<'a>>, Option<Bytes>);
 
 impl State {
@@ -63,7 +63,7 @@ impl State {
 }
 
 impl Ledger {
-    /// The answer of a state that is new enough.
+    /// Runs `query`, retrying until the response is from a state that is recent enough.
     pub(super) async fn page(&self, query: &Query, state: State) -> Result<Page, Halt> {
         let (State::Since(height) | State::At(height), start) = (state, Instant::now());
         while start.elapsed() < CERTIFIED_WITHIN {
@@ -95,7 +95,7 @@ impl Ledger {
 }
 
 impl Listing {
-    /// The next entry, if its key `is_due`.
+    /// Returns the next entry if its key satisfies `is_due`.
     pub(super) async fn next_if(
         &mut self,
         is_due: impl FnOnce(&str) -> bool,
@@ -118,7 +118,8 @@ impl Listing {
     }
 }
 
-/// Gives `each` every key of `held` and of the rows that `from` selects: a table, maybe with WHERE.
+/// Calls `each` for every key that is in `held` or in the table. `from` is a table name with an
+/// optional `WHERE` clause.
 pub(super) async fn compare(
     (client, from, schema): (&Client, &str, &Schema),
     mut held: Listing,
@@ -149,15 +150,15 @@ pub(super) async fn compare(
     Ok(())
 }
 
-/// The rows in the order of their keys on the ledger.
+/// Returns a query for the rows in the order of their ledger keys.
 fn select(from: &str, schema: &Schema) -> String {
     let columns: Vec<String> = schema.columns.iter().map(|it| quoted(&it.name)).collect();
     let (columns, key) = (columns.join(", "), key_text(schema));
     format!("SELECT {columns} FROM {from} ORDER BY convert_to({key}, 'UTF8')")
 }
 
-/// A row's key on the ledger, in SQL. `format` writes a value as a client gets it; a cast to text
-/// does not.
+/// Returns an SQL expression for a row's ledger key. It uses `format` because that produces the
+/// same text that a client receives, which a cast to `text` does not always do.
 pub(super) fn key_text(schema: &Schema) -> String {
     let text = |name: &String| {
         let name = quoted(name);

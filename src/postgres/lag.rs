@@ -1,39 +1,38 @@
-//! What `share` and `apply` tell while they run: notes, progress, and how far they are behind.
+//! The interface through which `share` and `apply` report notes, progress and lag.
 //!
-//! Source: `docs/use/postgres.md`. In: counts. Out: calls of a [`Report`].
-//! Elsewhere: bars, metrics and the file that `status` reads (`cli`).
+//! `cli` implements it with progress bars, metrics and the file that `status` reads.
 
 use std::time::{Duration, SystemTime};
 
-/// So often lag is measured, and the tables' definitions are looked at.
+/// The interval at which the lag is measured and table definitions are checked for changes.
 pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// What is on one side and not yet on the other.
+/// The changes that have not reached their destination yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Lag {
     pub(crate) rows: u64,
     pub(crate) bytes: u64,
-    /// The age of the oldest of it.
+    /// The age of the oldest of these changes.
     pub(crate) seconds: f64,
 }
 
-/// Who hears of the work.
+/// Receives the status of a running `share` or `apply`.
 pub(crate) trait Report {
-    /// Something that a person should know.
+    /// Reports something that the operator should know.
     fn note(&self, text: &str);
-    /// What the work waits for; none once it goes on.
+    /// Reports why the work is waiting, or `None` when it resumes.
     fn waits(&self, why: Option<&str>);
-    /// A long act begins, of about so many rows; the one before is over.
+    /// Starts a long task of approximately `rows` rows, and ends the previous task.
     fn begin(&self, what: &'static str, rows: u64);
-    /// So many of them are done.
+    /// Reports the total number of rows that the current task has processed.
     fn advance(&self, rows: u64);
-    /// The long act is over.
+    /// Ends the current task.
     fn end(&self);
-    /// What was just measured.
+    /// Reports the latest lag measurement.
     fn lag(&self, lag: Lag);
 }
 
-/// Seconds since `time`; 0 where that is to come.
+/// Returns the seconds since `time`, or 0 if it is in the future.
 pub(super) fn age(time: SystemTime) -> f64 {
     time.elapsed().unwrap_or_default().as_secs_f64()
 }

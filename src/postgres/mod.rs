@@ -1,8 +1,9 @@
-//! PostgreSQL at both ends of the ledger: `share` puts tables on it, `apply` keeps their copies.
+//! Replicates PostgreSQL tables through the ledger.
 //!
-//! Source: `docs/use/postgres.md`. In: a database, members. Out: operations, or rows.
-//! Holds: each position moves together with the rows that it counts, on the ledger and in a copy,
-//! so either program may end at any moment. Elsewhere: what stands on the ledger (`tables`).
+//! `share` copies tables to the ledger and follows their changes, and `apply` maintains copies of
+//! them in another database. Each updates its position atomically with the rows that the position
+//! covers, so either can be killed at any time. `tables` defines the format on the ledger, and
+//! `docs/use/postgres.md` describes the commands.
 //!
 //! ```text
 //! alice's database --pgoutput--> share --operations--> ledger --events--> apply --> bob's database

@@ -1,42 +1,42 @@
-//! The messages of a logical replication stream.
+//! Parses the messages of a logical replication stream.
 //!
-//! Source: PostgreSQL's 'Streaming Replication Protocol', and version 1 of its 'Logical Replication
-//! Message Formats'. In: the bytes of one CopyData. Out: a [`Message`] that borrows them.
-//! Holds: no length is believed beyond the bytes that are there. Elsewhere: sockets
-//! (`replication`), what a message means for the ledger (`share::follow`).
+//! The formats are specified in the PostgreSQL manual under "Streaming Replication Protocol" and
+//! "Logical Replication Message Formats" (version 1). The input is the body of one CopyData
+//! message, from which the parsed [`Message`] borrows. Every length is checked against the
+//! remaining input.
 
 use std::time::{Duration, SystemTime};
 
-/// PostgreSQL's times count microseconds from 2000 on.
+/// The offset of PostgreSQL's epoch, 1 January 2000, from the Unix epoch.
 const EPOCH: Duration = Duration::from_secs(946_684_800);
 
-/// The bytes are no message.
+/// A malformed message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the change stream cannot be read: {0}")]
 pub(super) struct Unreadable(&'static str);
 
-/// What a server sends.
+/// A message from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Message<'a> {
-    /// Everything below `lsn` was sent; the server may want to hear how far it is safe.
+    /// Everything below `lsn` has been sent. The server may request a status update.
     Keepalive { lsn: u64, wants_answer: bool },
-    /// A transaction follows, whose commit begins at `lsn`.
+    /// Starts a transaction whose commit record starts at `lsn`.
     Begin { lsn: u64, time: SystemTime },
-    /// It is whole, and its commit ends at `lsn`.
+    /// Ends a transaction whose commit record ends at `lsn`.
     Commit { lsn: u64 },
-    /// How the rows of a table look from here on.
+    /// Gives a table's OID and the columns that its rows have from now on.
     Relation(u32, Vec<Attribute<'a>>),
-    /// A change of a transaction.
+    /// A change within the current transaction.
     Change(Change<'a>),
-    /// An origin, or the name of a type.
+    /// An Origin or Type message, which we ignore.
     Other,
 }
 
-/// One change; a table is named by its number.
+/// A change to tables, which are identified by their OIDs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Change<'a> {
     Insert(u32, Tuple<'a>),
-    /// The old row, or its key, is there only where the key changed or the identity is full.
+    /// The old row or its key is present only if the key changed or the replica identity is `FULL`.
     Update(u32, Option<Tuple<'a>>, Tuple<'a>),
     Delete(u32, Tuple<'a>),
     Truncate(Vec<u32>),
@@ -46,9 +46,9 @@ pub(super) enum Change<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Attribute<'a> {
     pub(super) name: &'a str,
-    /// Whether old rows have it.
+    /// Whether the column is part of the replica identity, and is therefore included in old rows.
     pub(super) is_identity: bool,
-    /// The number of its type, and its modifier.
+    /// The OID of the column's type, and its modifier.
     pub(super) kind: (u32, i32),
 }
 
@@ -58,7 +58,7 @@ pub(super) type Tuple<'a> = Vec<Cell<'a>>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cell<'a> {
     Null,
-    /// A long value that the update did not touch, and the log does not repeat.
+    /// A TOASTed value that the update did not change, and that the WAL therefore omits.
     Unchanged,
     Text(&'a str),
 }
@@ -81,14 +81,15 @@ impl<'a> Message<'a> {
                 let wants_answer = reader.byte()? == 1;
                 Ok(Self::Keepalive { lsn, wants_answer })
             }
-            // Where it begins, where the log ends, and the clock.
+            // Skip the XLogData header: the start position, the end of the WAL and the clock.
             b'w' => reader.take(24).and_then(|_| reader.message()),
             _ => Err(Unreadable("it is neither data nor a keepalive")),
         }
     }
 }
 
-/// The answer that everything below `lsn` is safe; the server is asked for a keepalive or not.
+/// Encodes a status update which confirms everything below `lsn`. `wants_answer` requests a
+/// keepalive in response.
 pub(super) fn status(lsn: u64, wants_answer: bool) -> Vec<u8> {
     let now = (SystemTime::UNIX_EPOCH + EPOCH).elapsed();
     let now = u64::try_from(now.unwrap_or_default().as_micros()).unwrap_or_default();

@@ -1,9 +1,12 @@
-//! A replication session: logging in, making a slot with its snapshot, and the change stream.
+//! A replication connection, which creates slots and receives the change stream.
 //!
-//! Source: PostgreSQL's protocol, 'Start-up', 'SASL' and 'Streaming Replication Protocol';
-//! `tokio-postgres` speaks none of the last. In: a link. Out: the bytes of messages.
-//! Holds: reading may be dropped and begun again; a server that asked for a password by SCRAM has
-//! shown that it knows it. Elsewhere: what the messages are (`pgoutput`), TLS (`connect`).
+//! `tokio-postgres` does not support the streaming replication protocol, so this file implements
+//! it, together with the startup and authentication messages that precede it. `pgoutput` parses the
+//! stream.
+//!
+//! Invariants:
+//! - Reading is cancellation safe, because partial messages stay in the buffer.
+//! - If the server requests SCRAM authentication, it must also prove that it knows the password.
 
 use bytes::{Buf, Bytes, BytesMut};
 use postgres_protocol::authentication::md5_hash;
@@ -19,12 +22,12 @@ use super::connect::{Address, Link, SETTINGS, application, in_time, quoted};
 use super::halt::Halt;
 use super::pgoutput;
 
-/// Bytes that are asked of the socket at once.
+/// The number of bytes that are reserved for each read from the socket.
 const READ_BYTES: usize = 64 << 10;
-/// PostgreSQL sends no longer message.
+/// The maximum size of a PostgreSQL message.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
-/// What a server asks for at the start, by the number in its message.
+/// The codes of the server's authentication messages, starting with AuthenticationOk.
 const LET_IN: u32 = 0;
 const PASSWORD: u32 = 3;
 const MD5: u32 = 5;
@@ -32,17 +35,18 @@ const SASL: u32 = 10;
 const SASL_GOES_ON: u32 = 11;
 const SASL_ENDS: u32 = 12;
 
-/// One session.
+/// An authenticated replication connection.
 pub(super) struct Replication {
     link: Link,
     read: BytesMut,
 }
 
-/// The database as it was at one place of its log, for as long as the session that made it rests.
+/// A snapshot that was exported with a new slot. It can be imported until the connection that
+/// created it runs another command or closes.
 pub(super) struct Snapshot {
-    /// It has the transactions whose commit begins below.
+    /// The snapshot contains the transactions whose commit record starts below this position.
     pub(super) lsn: u64,
-    /// For `SET TRANSACTION SNAPSHOT`.
+    /// The name to pass to `SET TRANSACTION SNAPSHOT`.
     pub(super) name: String,
 }
 
@@ -69,7 +73,8 @@ impl Replication {
         .await
     }
 
-    /// Makes a slot; waits for the transactions that have written something and are still open.
+    /// Creates a slot and exports its snapshot. The server first waits for open transactions that
+    /// have written something.
     pub(super) async fn make_slot(
         &mut self,
         name: &str,
@@ -86,14 +91,14 @@ impl Replication {
         Ok(Snapshot { lsn, name })
     }
 
-    /// Has the transactions sent whose commit begins at `lsn` or later.
+    /// Starts streaming the transactions whose commit record starts at or after `lsn`.
     pub(super) async fn start(
         &mut self,
         slot: &str,
         publication: &str,
         lsn: u64,
     ) -> Result<(), Halt> {
-        // This grammar knows no backslashes.
+        // Replication commands do not support the backslash escapes that `escape_literal` produces.
         let names = quoted(publication).replace('\'', "''");
         let (slot, lsn, version) = (quoted(slot), PgLsn::from(lsn), escape_literal("1"));
         let start = format!(
@@ -103,7 +108,7 @@ impl Replication {
         self.command(&start, b'W').await.map(drop)
     }
 
-    /// The next message of the stream.
+    /// Returns the next message of the stream.
     pub(super) async fn next(&mut self) -> Result<Bytes, Halt> {
         loop {
             match self.message().await? {
@@ -114,7 +119,7 @@ impl Replication {
         }
     }
 
-    /// Tells the server that it need not keep its log below `lsn`.
+    /// Tells the server that it may discard the WAL below `lsn`.
     pub(super) async fn confirm(&mut self, lsn: u64, wants_answer: bool) -> Result<(), Halt> {
         let status = pgoutput::status(lsn, wants_answer);
         self.send(|out| frontend::CopyData::new(&status[..]).map(|data| data.write(out)))
@@ -185,7 +190,8 @@ impl Replication {
         }
     }
 
-    /// Sends `text` and reads up to a message of kind `last`; gives the last row before it.
+    /// Sends the command `text` and reads until a message of type `last`. Returns the last data
+    /// row.
     async fn command(&mut self, text: &str, last: u8) -> Result<Option<Bytes>, Halt> {
         self.send(|out| frontend::query(text, out)).await?;
         let mut row = None;
@@ -208,7 +214,7 @@ impl Replication {
         Ok(self.link.flush().await?)
     }
 
-    /// The kind and the body of the next message, unless that is an error.
+    /// Returns the type and body of the next message. An ErrorResponse becomes an error.
     async fn message(&mut self) -> Result<(u8, Bytes), Halt> {
         loop {
             if let Some([kind, length @ ..]) = self.read.first_chunk::<5>().copied() {
@@ -232,7 +238,7 @@ impl Replication {
     }
 }
 
-/// The text at `place` of a DataRow.
+/// Returns the text of the column at index `place` in a DataRow.
 fn field(row: &[u8], place: usize) -> Option<&str> {
     let (mut rest, mut field) = (row.get(2..)?, &[][..]);
     for _ in 0..=place {
@@ -242,7 +248,7 @@ fn field(row: &[u8], place: usize) -> Option<&str> {
     str::from_utf8(field).ok()
 }
 
-/// What an ErrorResponse says.
+/// Converts an ErrorResponse into an error.
 fn refusal(body: &[u8]) -> Halt {
     let field = |kind: u8| {
         let mut fields = body.split(|byte| *byte == 0);

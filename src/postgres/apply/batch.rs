@@ -1,8 +1,10 @@
-//! Changes of many transactions, written by three statements for each table.
+//! Merges the row changes of many transactions, and writes them with three statements per table.
 //!
-//! Source: `docs/reference/tables.md`. In: changes. Out: statements. Holds: a row that the ledger
-//! had must be in the copy, and one that it had not must not; what members wrote reaches the server
-//! as parameters, quoted names and known types. Elsewhere: the commit (`writer`).
+//! Invariants:
+//! - A row exists in the copy exactly if it existed on the ledger. If an update or deletion finds
+//!   no row, or an insertion finds one, `apply` stops and reports that the copy has diverged.
+//! - Data from other members reaches the server only as parameters, quoted names and permitted
+//!   types.
 
 use std::collections::BTreeMap;
 
@@ -18,24 +20,24 @@ use super::state::Source;
 use super::{FILL_AGAIN, stop_at};
 use crate::tables::{Change, Column, Row, Schema, Stamp, split_key};
 
-/// The rows `r` of a statement, with their places `n`.
+/// Expands the statement's parameter into rows `r` with their 1-based indexes `n`.
 const ROWS: &str = "unnest($1::jsonb[]) WITH ORDINALITY u(r, n)";
-/// Microseconds since the Unix epoch as a time.
+/// Converts the number of microseconds since the Unix epoch that follows it into a timestamp.
 pub(super) const TIME: &str = "timestamptz 'epoch' + interval '1 microsecond' *";
 
-/// By key: whether the row was there before, and what it is now.
+/// For each key, whether the row existed before the batch, and its latest value.
 type Rows = BTreeMap<String, (bool, Option<String>)>;
 
-/// What waits to be written.
+/// The changes that have not been written yet.
 pub(super) struct Batch {
-    /// By owner and table.
+    /// The changed rows, by owner and table.
     tables: BTreeMap<(String, String), Rows>,
-    /// Every version, by owner, where history is kept.
+    /// All versions by owner, if history is enabled.
     history: Option<BTreeMap<String, Vec<(Change, Stamp)>>>,
     bytes: usize,
 }
 
-/// The copy of one table.
+/// The local copy of one shared table.
 struct Copy<'a> {
     client: &'a Client,
     owner: &'a str,
@@ -56,7 +58,7 @@ impl Batch {
         self.bytes
     }
 
-    /// Adds changes that take effect `at`.
+    /// Adds changes. `at` is the stamp for those that do not have their own.
     pub(super) fn add(&mut self, owner: &str, changes: Vec<Change>, at: &Stamp) {
         if let Some(history) = &mut self.history {
             let stamped = |it: &Change| (it.clone(), it.stamp.as_ref().unwrap_or(at).clone());
@@ -133,7 +135,8 @@ impl Copy<'_> {
         let key = all.filter(|column| self.schema.key.contains(&column.name));
         let same = key.map(|column| format!("t.{} = {}", quoted(&column.name), value(column)));
         let same = same.collect::<Vec<_>>().join(" AND ");
-        // In this order, since 1.0 and 1.00 are two keys on the ledger and one here.
+        // Delete first, because keys such as 1.0 and 1.00 differ on the ledger but are equal in the
+        // copy.
         let delete = format!("DELETE FROM {name} t USING {ROWS} WHERE {same}");
         self.meet(&delete, &deleted).await?;
         let update = format!("UPDATE {name} t SET ({names}) = ROW({values}) FROM {ROWS}");
@@ -148,7 +151,7 @@ impl Copy<'_> {
         Ok(())
     }
 
-    /// Runs a statement that must meet each of `rows`, which are given with their keys.
+    /// Runs a statement that must match every one of `rows`, which are pairs of key and JSON.
     async fn meet(&self, statement: &str, rows: &[(&String, &str)]) -> Result<(), Halt> {
         if rows.is_empty() {
             return Ok(());
@@ -170,14 +173,14 @@ impl Copy<'_> {
         Err(stop_at(owner, what, FILL_AGAIN))
     }
 
-    /// The columns of a key as a row.
+    /// Returns a JSON row that contains only the key columns.
     fn key_json(&self, key: &str) -> String {
         let values: BTreeMap<_, _> = self.schema.key.iter().zip(split_key(key)).collect();
         serde_json::to_string(&values).expect("text has a JSON form")
     }
 }
 
-/// The value of `column` in the row `r`.
+/// Returns an SQL expression for the value of `column` in the row `r`.
 fn value(column: &Column) -> String {
     format!(
         "(u.r ->> {})::{}",
@@ -186,7 +189,7 @@ fn value(column: &Column) -> String {
     )
 }
 
-/// Why the server did not take what `owner` has for `table`.
+/// Converts a server error that occurred while writing the `table` of `owner`.
 pub(super) fn at_fault(owner: &str, table: &str, error: tokio_postgres::Error) -> Halt {
     let code = error.code().cloned();
     let how = match code == Some(SqlState::UNIQUE_VIOLATION) {
@@ -194,7 +197,7 @@ pub(super) fn at_fault(owner: &str, table: &str, error: tokio_postgres::Error) -
         false => "cannot be written",
     };
     match Halt::from(error) {
-        // The same rows would take as much memory again.
+        // Running out of memory is fatal, because a retry would write the same rows.
         Halt::Passing(why) if code != Some(SqlState::OUT_OF_MEMORY) => Halt::Passing(why),
         Halt::Passing(why) | Halt::Stop(why, _) => {
             let what = format!("the copy of {owner}.{table} {how}: {why}");
@@ -203,7 +206,8 @@ pub(super) fn at_fault(owner: &str, table: &str, error: tokio_postgres::Error) -
     }
 }
 
-/// Adds `versions` to the history; a fill brings some again.
+/// Inserts `versions` into the history. Duplicates are ignored, because a fill can repeat a
+/// version.
 async fn remember(
     client: &Client,
     owner: &str,
@@ -234,7 +238,8 @@ async fn remember(
     client.execute_typed(&insert, &values).await
 }
 
-/// After a fill, ends the history of the rows that are gone; nobody here knows who deleted them.
+/// After a fill, records a deletion in the history for each row that has disappeared. The signer of
+/// such a deletion is unknown.
 pub(super) async fn bury(
     client: &Client,
     (owner, source): (&str, &Source),

@@ -1,8 +1,7 @@
-//! Makes the copy of a table, and keeps its columns those of its owner.
+//! Creates the copy of a table, and keeps its columns in step with the owner's schema.
 //!
-//! Source: `docs/use/postgres.md`. In: a schema. Out: statements, or those that a person must run.
-//! Holds: nothing is changed that `apply` did not make, and no value is lost but by a person's
-//! statement. Elsewhere: which names and types a member can give (`tables`), rows (`batch`).
+//! `apply` never changes an object that it did not create. It adds new columns automatically, but
+//! if a change could lose data, it stops and prints the statements for the operator to run.
 
 use std::collections::BTreeMap;
 
@@ -16,19 +15,20 @@ use super::batch::at_fault;
 use super::{FILL_AGAIN, stop_at};
 use crate::tables::{Column, NAME_BYTES_MAX, Schema};
 
-/// Whether the schema `$1` has anything that is no copy, and whether `$2` in it is one.
+/// Selects whether the schema `$1` contains any relation, and whether its relation `$2` is a copy
+/// (null if it does not exist).
 const PLACE: &str = "
     WITH there AS (
         SELECT relname, EXISTS (
             SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = 'consortium_copy') AS is_copy
         FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = $1)
     SELECT EXISTS (SELECT FROM there), (SELECT is_copy FROM there WHERE relname = $2)";
-/// The columns of the table `$1`.
+/// Selects the names and types of the columns of table `$1`.
 const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, atttypmod) FROM pg_attribute \
     WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped";
 
-/// Gives the copy of `table` the columns of `schema`; `known` are the owner's tables so far. For a
-/// fill it is emptied.
+/// Creates or alters the copy of `table` to match `schema`, and empties it if `is_fill` is true.
+/// `known` contains the owner's tables so far.
 pub(super) async fn adopt(
     client: &Client,
     (owner, table): (&str, &str),
@@ -84,8 +84,9 @@ fn create(owner: &str, name: &str, schema: &Schema) -> String {
     )
 }
 
-/// The statements that add columns to a copy that was made after `before` and has the columns that
-/// are `there`; or those that a person must run first.
+/// Returns the statements that add the new columns of `schema` to a copy. `before` is the previous
+/// schema, and `there` contains the copy's actual columns. The error lists statements that the
+/// operator must run first.
 fn alter(
     name: &str,
     (before, there): (&Schema, &BTreeMap<String, String>),

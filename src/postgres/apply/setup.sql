@@ -1,6 +1,6 @@
 CREATE SCHEMA consortium;
 
--- Every event below `next` is applied. It moves in the same commit as the rows.
+-- Every event below `next` has been applied. It is updated in the same commit as the rows.
 CREATE TABLE consortium.position (
     is_one boolean PRIMARY KEY DEFAULT true CHECK (is_one),
     chain text NOT NULL,
@@ -8,9 +8,9 @@ CREATE TABLE consortium.position (
     has_history boolean NOT NULL,
     excepted text[] NOT NULL
 );
--- How far each member's database is here, and its tables as it describes them.
+-- Each member's applied position and table schemas, as JSON.
 CREATE TABLE consortium.sources (owner text PRIMARY KEY, state text NOT NULL);
--- Parts of a transaction wait here for its last one.
+-- The parts of a split transaction are buffered here until the last one arrives.
 CREATE TABLE consortium.parts (
     owner text,
     number bigint,
@@ -19,7 +19,7 @@ CREATE TABLE consortium.parts (
 );
 ALTER TABLE consortium.parts ALTER changes SET STORAGE EXTERNAL;
 
--- Each version of each row; one without a value is a deletion.
+-- Every version of every row. A version without a value is a deletion.
 CREATE TABLE consortium.history (
     owner text COLLATE "C",
     name text COLLATE "C",
@@ -31,7 +31,7 @@ CREATE TABLE consortium.history (
     value jsonb,
     PRIMARY KEY (owner, name, key, version)
 );
--- From when, and until when, history lacks versions, since the copies were filled from a state.
+-- The periods that are missing from the history because the copies were reloaded.
 CREATE TABLE consortium.gaps (
     owner text COLLATE "C",
     heights int8range,

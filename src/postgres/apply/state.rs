@@ -1,7 +1,6 @@
-//! What `apply` remembers in its database, in the schema `consortium` (`setup.sql`).
+//! Loads and saves the state of `apply`, which is stored in the schema `consortium` (`setup.sql`).
 //!
-//! In: a session. Out: the position, and how far each source is. Holds: it is written in the
-//! transaction that writes the rows. Elsewhere: when that is (`writer`).
+//! The state is saved in the same database transaction as the rows, so the two always agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,41 +12,43 @@ use super::super::Halt;
 use super::{Plan, stop_at};
 use crate::tables::{Position, Schema, TABLES_MAX};
 
-/// Where the copies stand, and how they are kept.
+/// The stored position and options of `apply`.
 pub(super) struct Kept {
     pub(super) chain: String,
-    /// The first event that is not applied.
+    /// The sequence number of the first event that has not been applied.
     pub(super) next: u64,
     pub(super) has_history: bool,
     pub(super) excepted: BTreeSet<String>,
     pub(super) sources: BTreeMap<String, Source>,
 }
 
-/// One member's database, as far as it is here.
+/// How much of one member's database has been applied.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Source {
-    /// After its last transaction that is applied, and the height of that.
+    /// The member's position after its last applied transaction. `height` is that transaction's
+    /// block.
     pub(super) position: Position,
     pub(super) height: u64,
-    /// Its tables that have a copy.
+    /// The schemas of the member's tables that have a copy.
     pub(super) schemas: BTreeMap<String, Schema>,
-    /// Its transaction whose last part is still to come.
+    /// The member's transaction whose last part has not arrived yet.
     pub(super) waiting: Option<Waiting>,
 }
 
-/// A transaction whose parts stand in `consortium.parts`.
+/// An incomplete transaction, whose parts are buffered in `consortium.parts`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Waiting {
     pub(super) parts: i64,
     pub(super) rows: u64,
-    /// The last schema that it gives each table.
+    /// The latest schema that the transaction has set for each table.
     pub(super) schemas: BTreeMap<String, Schema>,
-    /// Whether it has all rows, and replaces those that are there.
+    /// Whether this is a fill, which contains all rows and replaces the existing ones.
     pub(super) is_fill: bool,
 }
 
 impl Source {
-    /// The transaction at hand, which has these `schemas` too.
+    /// Adds `schemas` to the incomplete transaction, starting one if necessary, and returns it.
+    /// Fails if the owner would have too many tables.
     pub(super) fn wait_with(
         &mut self,
         owner: &str,
@@ -71,7 +72,7 @@ impl Source {
     }
 }
 
-/// Whether `apply` has been at work in this database.
+/// Returns whether `apply` has created its tables in this database.
 pub(super) async fn is_set_up(client: &Client) -> Result<bool, Halt> {
     let ask = "SELECT to_regclass('consortium.position') IS NOT NULL";
     Ok(client.query_typed_one(ask, &[]).await?.get(0))
@@ -81,7 +82,7 @@ pub(super) async fn set_up(client: &Client) -> Result<(), Halt> {
     Ok(client.batch_execute(include_str!("setup.sql")).await?)
 }
 
-/// None before the first commit.
+/// Loads the state, or returns `None` if nothing has been committed yet.
 pub(super) async fn load(client: &Client) -> Result<Option<Kept>, Halt> {
     let ask = "SELECT chain, next, has_history, excepted FROM consortium.position";
     let Some(position) = client.query_typed_opt(ask, &[]).await? else {
@@ -105,7 +106,7 @@ pub(super) async fn load(client: &Client) -> Result<Option<Kept>, Halt> {
     }))
 }
 
-/// Writes the position, and the sources that `changed`.
+/// Saves the position and the sources that have `changed`.
 pub(super) async fn save<'a>(
     client: &Client,
     (plan, next): (&Plan<'_>, u64),

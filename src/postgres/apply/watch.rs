@@ -1,7 +1,8 @@
-//! Measures how far the copies are behind what members have shared.
+//! Measures how far the copies lag behind the ledger.
 //!
-//! Source: `docs/use/postgres.md`. In: the sources' positions, on the ledger and here. Out: lag.
-//! Holds: it goes on while applying waits for the database. Elsewhere: applying (`writer`).
+//! It compares the totals in each member's position on the ledger with those that were applied. It
+//! runs concurrently with the writer, so the lag is still reported while the database is
+//! unavailable.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,11 +19,11 @@ use super::state::Source;
 use crate::application::records::{Query, Range, TABLES};
 use crate::tables::{Place, Position, Totals};
 
-/// What the database has.
+/// The progress that the writer has committed.
 #[derive(Debug, Default)]
 pub(super) struct Applied {
     totals: BTreeMap<String, Totals>,
-    /// Whatever is missing was shared later than this.
+    /// All changes that have not been applied were shared after this time.
     since: Option<SystemTime>,
 }
 
@@ -32,7 +33,7 @@ impl Applied {
         self.totals = sources.iter().map(totals).collect();
     }
 
-    /// An event of a block of that time is at hand.
+    /// Records the block time of the event that is being applied.
     pub(super) fn works_on(&mut self, time_us: u64) {
         self.since = SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(time_us));
     }
@@ -52,18 +53,18 @@ impl Applied {
     }
 }
 
-/// Tells the lag again and again.
+/// Reports the lag periodically.
 pub(super) async fn watch(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Infallible {
     loop {
         sleep(LOOK_EVERY).await;
-        // Why the ledger does not answer is said by who applies.
+        // Ignore errors, because the applying task already reports an unavailable ledger.
         if let Ok(shared) = positions(plan).await {
             plan.report.lag(applied.borrow_mut().behind(&shared));
         }
     }
 }
 
-/// The members who share and are not left out, each with its position on the ledger.
+/// Returns the ledger position of each member that shares tables and is not excluded.
 pub(super) async fn positions(plan: &Plan<'_>) -> Result<Vec<(String, Position)>, Halt> {
     let (mut next, mut found) = (Some(Query::Spaces(Range::of(TABLES))), Vec::new());
     while let Some(query) = next {

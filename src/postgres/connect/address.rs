@@ -1,8 +1,11 @@
-//! Connection strings as `psql` takes them: a URL, `key=value` pairs, or a database's name.
+//! Parses connection strings as `psql` does: a URL, `key=value` pairs or a database name.
 //!
-//! Source: libpq's 'Connection Strings', 'Environment Variables' and 'The Password File'.
-//! In: text, variables, `~/.pgpass`. Out: [`Address`]. Holds: no message has the password; a key
-//! that would change who is trusted is refused, never passed over. Elsewhere: using it (`link`).
+//! Missing parameters come from libpq's environment variables, and the password can also come from
+//! `~/.pgpass`.
+//!
+//! Invariants:
+//! - No error message contains the password.
+//! - An unsupported parameter that would affect which server is trusted is rejected, never ignored.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -11,7 +14,7 @@ use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 
-/// The keys that are understood, each with the variable that stands in for it.
+/// The supported parameters, each with the environment variable that provides its default.
 const KEYS: [(&str, &str); 15] = [
     ("application_name", "PGAPPNAME"),
     ("channel_binding", "PGCHANNELBINDING"),
@@ -29,7 +32,7 @@ const KEYS: [(&str, &str); 15] = [
     ("sslrootcert", "PGSSLROOTCERT"),
     ("user", "PGUSER"),
 ];
-/// Beginnings of keys that change nothing here.
+/// The prefixes of parameters that are accepted but ignored.
 const PASSED_OVER: [&str; 5] = [
     "client_encoding",
     "fallback_application_name",
@@ -37,7 +40,8 @@ const PASSED_OVER: [&str; 5] = [
     "target_session_attrs",
     "tcp_user_timeout",
 ];
-/// Variables that narrow whom `psql` trusts, and would narrow nothing here.
+/// Unsupported variables that can restrict which servers `psql` trusts. Ignoring them would be
+/// unsafe.
 const REFUSED: [&str; 5] = [
     "PGREQUIREAUTH",
     "PGREQUIREPEER",
@@ -45,12 +49,12 @@ const REFUSED: [&str; 5] = [
     "PGSSLCRL",
     "PGSSLCRLDIR",
 ];
-/// Where servers keep their sockets: Debian's, then PostgreSQL's own default.
+/// The directories to search for the server's socket: Debian's, and then PostgreSQL's default.
 const SOCKETS: [&str; 2] = ["/var/run/postgresql", "/tmp"];
 const PORT: u16 = 5432;
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
 
-/// What `sslmode` asks for; each demands more than the one before.
+/// The values of `sslmode`, from the weakest to the strictest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Tls {
     Disable,
@@ -60,7 +64,7 @@ pub(super) enum Tls {
     VerifyFull,
 }
 
-/// One database, and how to be let in.
+/// The location of a database and the credentials for it.
 #[derive(Clone)]
 pub(crate) struct Address {
     given: BTreeMap<String, String>,
@@ -72,9 +76,8 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    /// Reads `text`, and takes what it leaves open from the environment.
-    ///
-    /// Errors: what is wrong with it.
+    /// Parses `text`, and takes missing parameters from the environment. The error describes what
+    /// is invalid.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         Self::with(text, |name| std::env::var(name).ok())
     }
@@ -151,7 +154,7 @@ impl Address {
         self.get("dbname").unwrap_or(&self.user)
     }
 
-    /// The socket of the server; none where it is reached by TCP.
+    /// Returns the path of the server's Unix socket, or `None` if the connection uses TCP.
     pub(super) fn socket(&self) -> Option<PathBuf> {
         let inside = |folder: &str| Path::new(folder).join(format!(".s.PGSQL.{}", self.port));
         match (self.get("hostaddr"), self.get("host")) {
@@ -164,19 +167,21 @@ impl Address {
         }
     }
 
-    /// The name that the server's certificate must have.
+    /// Returns the host name that the server's certificate must contain.
     pub(super) fn host(&self) -> &str {
         let named = self.get("host").or(self.get("hostaddr"));
         named.unwrap_or("localhost")
     }
 
-    /// The file that `key` names, or else the one called `usual` in the home, if that is there.
+    /// Returns the path in the parameter `key`, or else the file `usual` in the home directory if
+    /// it exists.
     pub(super) fn file(&self, key: &str, usual: &str) -> Option<PathBuf> {
         let usual = || Some(self.home.join(usual)).filter(|path| path.exists());
         self.get(key).map(PathBuf::from).or_else(usual)
     }
 
-    /// The password that is given, or the first that fits in a file that only its owner reads.
+    /// Returns the given password, or else the first match in the password file. As in libpq, the
+    /// file is ignored if other users have access to it.
     pub(in crate::postgres) fn password(&self) -> Option<String> {
         if let Some(password) = self.get("password") {
             return Some(password.into());
@@ -191,9 +196,9 @@ impl Address {
     }
 }
 
-/// What follows `postgres://`.
+/// Parses the part of a URL that follows `postgres://`.
 fn of_url(rest: &str) -> Result<BTreeMap<String, String>, String> {
-    // A password may have a `?`, but no `/`.
+    // Split off the login first, because a password may contain `?`. It cannot contain `/`.
     let (login, rest) = match rest.find(['@', '/']).map(|at| rest.split_at(at)) {
         Some((login, rest)) if rest.starts_with('@') => (login, &rest[1..]),
         Some(_) | None => ("", rest),
@@ -220,7 +225,8 @@ fn of_url(rest: &str) -> Result<BTreeMap<String, String>, String> {
     pairs.into_iter().map(decoded).collect()
 }
 
-/// `key = value`, where a value with spaces stands in single quotes, and `\` takes a letter as is.
+/// Parses `key = value` pairs. A value with spaces is enclosed in single quotes, and `\` escapes
+/// the next character.
 fn of_pairs(mut text: &str) -> Result<BTreeMap<String, String>, String> {
     let mut pairs = BTreeMap::new();
     while !text.trim().is_empty() {
@@ -238,7 +244,8 @@ fn of_pairs(mut text: &str) -> Result<BTreeMap<String, String>, String> {
     Ok(pairs)
 }
 
-/// The password of a line `host:port:database:user:password`, if its fields are `*` or `wanted`.
+/// Returns the password from a line `host:port:database:user:password` if each of the other fields
+/// is `*` or equals its entry in `wanted`.
 fn password_in(mut line: &str, wanted: [&str; 4]) -> Option<String> {
     for wanted in wanted {
         let (field, rest) = until(line, |letter| letter == ':');
@@ -248,7 +255,8 @@ fn password_in(mut line: &str, wanted: [&str; 4]) -> Option<String> {
     Some(until(line, |letter| letter == ':').0)
 }
 
-/// The text before the first letter that `is_end` and has no `\` before it, and what follows that.
+/// Splits `text` at the first unescaped character that satisfies `is_end`. Returns the unescaped
+/// first part, and the rest if such a character was found.
 fn until(text: &str, is_end: impl Fn(char) -> bool) -> (String, Option<&str>) {
     let (mut value, mut letters) = (String::new(), text.chars());
     while let Some(letter) = letters.next() {

@@ -1,8 +1,7 @@
-//! A socket to a database, with TLS where its address asks for it, before anybody is let in.
+//! Opens an unauthenticated connection to a database, with TLS if the address requests it.
 //!
-//! Source: PostgreSQL's protocol, 'SSL Session Encryption'. In: an address. Out: a [`Link`].
-//! Holds: SQL and the change stream get their links here alone, so they trust the same servers.
-//! Elsewhere: whom they trust (`tls`), logging in (`connect`, `replication`).
+//! SQL sessions and replication connections both get their [`Link`] here, so they trust the same
+//! servers. See "SSL Session Encryption" in the PostgreSQL manual.
 
 use std::io;
 use std::pin::Pin;
@@ -21,16 +20,16 @@ use super::super::halt::Halt;
 use super::address::{Address, Tls};
 use super::tls;
 
-/// A server that vanished is missed after so many seconds of silence, and as many probes.
+/// The idle time before the first TCP keepalive probe, and the interval between probes.
 const KEEPALIVE_SECONDS: u64 = 10;
 
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
-/// Bytes to and from one server.
+/// A byte stream to one server.
 pub(in crate::postgres) struct Link {
     socket: Box<dyn Socket>,
-    /// What binds a password to this connection; none without TLS.
+    /// The `tls-server-end-point` data for SCRAM channel binding, or `None` without TLS.
     pub(in crate::postgres) end_point: Option<Vec<u8>>,
 }
 
@@ -73,7 +72,7 @@ impl Link {
         }
     }
 
-    /// The link with TLS, or why the two do not agree on it.
+    /// Performs the TLS handshake. The inner error says why TLS could not be negotiated.
     async fn secure(socket: TcpStream, address: &Address) -> Result<Result<Self, String>, Halt> {
         let Ok(name) = ServerName::try_from(address.host().to_owned()) else {
             return Ok(Err("no certificate can have this name".into()));
@@ -119,7 +118,8 @@ fn no_server(place: impl std::fmt::Display) -> impl FnOnce(io::Error) -> Halt {
     move |error| Halt::passing(format!("no database answers at {place}: {error}"))
 }
 
-/// Gives `tokio-postgres` a link as it is, where that would begin TLS.
+/// A TLS connector for `tokio-postgres` that returns the link unchanged, because we have already
+/// negotiated TLS.
 pub(super) struct Opened;
 
 impl TlsConnect<Link> for Opened {

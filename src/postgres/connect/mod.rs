@@ -1,8 +1,8 @@
-//! Sessions with a database, all of which write and read values as the same text.
+//! Opens database sessions with fixed settings.
 //!
-//! Source: `docs/reference/tables.md`. In: an address. Out: a client for SQL.
-//! Holds: no setting of a server or role changes a value's text, and no name is looked for outside
-//! the system's catalog. Elsewhere: the session of the change stream (`replication`).
+//! Rows are shared as text, so the text of a value must not depend on the configuration of a server
+//! or a role. The search path is also fixed, so that a user's objects cannot shadow those in
+//! `pg_catalog`.
 
 mod address;
 mod link;
@@ -18,7 +18,8 @@ pub(crate) use self::address::Address;
 pub(super) use self::link::Link;
 use super::halt::Halt;
 
-/// What every session begins with. A server misses a client that vanished, and frees its locks.
+/// The statements that start every session. The keepalives let the server notice a client that has
+/// disappeared, and release its locks.
 pub(super) const SETTINGS: &str = "\
     SET search_path = pg_catalog, pg_temp; SET datestyle = 'ISO, YMD'; SET timezone = 'UTC';
     SET intervalstyle = postgres; SET extra_float_digits = 3; SET bytea_output = hex;
@@ -30,12 +31,12 @@ pub(super) const SETTINGS: &str = "\
     SELECT set_config(name, '0', false) FROM pg_settings
     WHERE name IN ('idle_session_timeout', 'transaction_timeout')";
 
-/// What the server's list of sessions calls ours.
+/// Returns the name under which our sessions appear in `pg_stat_activity`.
 pub(super) fn application(address: &Address) -> &str {
     address.get("application_name").unwrap_or("consortium")
 }
 
-/// What `opening` gives, unless it takes longer than the address allows.
+/// Runs `opening` with the address's connection timeout.
 pub(super) async fn in_time<T>(
     address: &Address,
     opening: impl Future<Output = Result<T, Halt>>,
@@ -44,7 +45,7 @@ pub(super) async fn in_time<T>(
     opened.unwrap_or_else(|_| Err(Halt::passing("the database does not answer in time")))
 }
 
-/// A session for SQL; it ends when the client is dropped.
+/// Opens an SQL session, which ends when the client is dropped.
 pub(super) async fn session(address: &Address) -> Result<Client, Halt> {
     let mut config = Config::new();
     config.user(&address.user).dbname(address.database());
@@ -65,7 +66,7 @@ pub(super) async fn session(address: &Address) -> Result<Client, Halt> {
     in_time(address, async {
         let link = Link::open(address).await?;
         let (client, connection) = config.connect_raw(link, link::Opened).await?;
-        // Why it ended is told to whoever uses the client next.
+        // If the connection fails, the next use of the client reports an error.
         tokio::spawn(connection);
         client.batch_execute(SETTINGS).await?;
         Ok(client)
@@ -73,7 +74,8 @@ pub(super) async fn session(address: &Address) -> Result<Client, Halt> {
     .await
 }
 
-/// Makes this session the only one of the database that does `what`, for as long as it lasts.
+/// Takes an advisory lock named after `what` for the rest of the session. Fails with a transient
+/// error if another session holds it.
 pub(super) async fn alone(client: &Client, what: &str) -> Result<(), Halt> {
     let take = "SELECT pg_try_advisory_lock(hashtextextended('consortium ' || $1, 0))";
     let taken = client.query_typed_one(take, &[(&what, Type::TEXT)]).await?;
@@ -82,12 +84,12 @@ pub(super) async fn alone(client: &Client, what: &str) -> Result<(), Halt> {
     taken.get::<_, bool>(0).then_some(()).ok_or_else(other)
 }
 
-/// A name as SQL takes it.
+/// Quotes an SQL identifier.
 pub(super) fn quoted(name: &str) -> String {
     escape_identifier(name)
 }
 
-/// A table's name as SQL takes it.
+/// Returns the quoted, schema-qualified name of a table.
 pub(super) fn qualified(schema: &str, table: &str) -> String {
     format!("{}.{}", quoted(schema), quoted(table))
 }

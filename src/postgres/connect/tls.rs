@@ -1,8 +1,7 @@
-//! Whom a connection to a database trusts, and what it shows of itself.
+//! Configures TLS for database connections: the trusted roots and the client certificate.
 //!
-//! Source: libpq's 'SSL Support'; RFC 5929. In: an address, files in PEM. Out: settings of TLS.
-//! Holds: as in libpq, `require` checks the certificate only where a file of roots is there.
-//! Elsewhere: the handshake (`link`).
+//! The behaviour follows "SSL Support" in the libpq manual. In particular, `sslmode=require`
+//! verifies the server's certificate only if a root certificate file exists.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -22,7 +21,7 @@ use x509_cert::der::oid::db::rfc5912 as signed;
 use super::super::halt::Halt;
 use super::address::{Address, Tls};
 
-/// What `address` asks of TLS.
+/// Builds the TLS configuration for `address`.
 pub(super) fn config(address: &Address) -> Result<ClientConfig, Halt> {
     let provider = ring::default_provider();
     let vouching = vouching(address)?;
@@ -49,7 +48,7 @@ pub(super) fn config(address: &Address) -> Result<ClientConfig, Halt> {
     config.map_err(|why| unusable(&path, why))
 }
 
-/// The certificates that may vouch for the server; none where anybody is taken.
+/// Returns the trusted root certificates, or `None` if any server is accepted.
 fn vouching(address: &Address) -> Result<Option<Vec<CertificateDer<'static>>>, Halt> {
     match address.file("sslrootcert", ".postgresql/root.crt") {
         Some(path) if path == Path::new("system") => {
@@ -78,7 +77,8 @@ fn unusable(path: &Path, why: impl Display) -> Halt {
     Halt::stop(format!("{}: {why}", path.display()), next)
 }
 
-/// `tls-server-end-point`: the certificate under the hash that it is signed with.
+/// Returns the `tls-server-end-point` channel binding (RFC 5929), which is the certificate's digest
+/// under the hash function of its signature.
 pub(super) fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
     let read = x509_cert::Certificate::from_der(certificate).ok()?;
     match read.signature_algorithm.oid {
@@ -116,7 +116,7 @@ impl ServerCertVerifier for Trust {
             return Ok(ServerCertVerified::assertion());
         };
         let parsed = ParsedCertificate::try_from(own)?;
-        // A server that signs its own certificate is trusted by naming that very one.
+        // A self-signed certificate is trusted if it is itself in the root certificate file.
         if !vouching.iter().any(|known| known == own) {
             let algorithms = self.algorithms.all;
             verify_server_cert_signed_by_trust_anchor(

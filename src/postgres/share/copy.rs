@@ -1,9 +1,10 @@
-//! Makes tables on the ledger what they are in a snapshot: the first copy, and every later one.
+//! Brings tables on the ledger up to date with a database snapshot.
 //!
-//! Source: PostgreSQL's 'Exported Snapshots' and the caveats of its MVCC. In: the tables.
-//! Out: their differences, as one transaction. Holds: the snapshot stands at an exact place of the
-//! stream, so no change is missed or made twice; a copy that was cut off goes on with what differs.
-//! Elsewhere: finding the differences (`compare`), the stream (`follow`).
+//! This is used for the initial copy, and again whenever the replication stream cannot describe a
+//! change. The snapshot is exported with a replication slot, so it corresponds to an exact position
+//! in the stream. We follow the stream up to that position, and then share the differences between
+//! the snapshot and the ledger as one transaction. No change is therefore missed or shared twice,
+//! and an interrupted copy resumes with the rows that still differ.
 
 use std::time::SystemTime;
 
@@ -21,7 +22,7 @@ use super::outbox::Outbox;
 use super::source::Source;
 use crate::tables::{Place, Schema};
 
-/// Copies those of `tables` that the ledger does not have under their present definition.
+/// Copies the `tables` that have not been compared with the ledger under their current definition.
 pub(super) async fn catch_up(
     plan: &Plan<'_>,
     source: &Source,
@@ -38,7 +39,8 @@ pub(super) async fn catch_up(
         return Ok(());
     }
     let (snapshot, lsn) = snapshot(plan, source, &due, is_first).await?;
-    // Rows that were written anew since are not in the snapshot; from the lock on nobody can.
+    // A table that was rewritten after the snapshot was taken appears empty in it. We now hold
+    // locks that prevent rewrites, so one check is enough.
     if source.tables().await? != tables {
         return Err(Halt::passing("a table was altered while its copy began"));
     }
@@ -66,8 +68,8 @@ pub(super) async fn catch_up(
     Ok(())
 }
 
-/// A session that sees the database as it is now, and that place of the log. The first one comes
-/// with the slot; a later one with a slot that goes at once.
+/// Returns a session in a new snapshot with `tables` locked, and the snapshot's WAL position. The
+/// first copy creates the permanent slot, and later copies use a temporary one.
 async fn snapshot(
     plan: &Plan<'_>,
     source: &Source,

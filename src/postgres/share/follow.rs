@@ -1,9 +1,17 @@
-//! The change stream, transaction by transaction, into the outbox.
+//! Turns the logical replication stream into row changes in the outbox.
 //!
-//! Source: PostgreSQL's 'Logical Replication Protocol Message Flow'. In: messages of pgoutput.
-//! Out: changes of rows, confirmations. Holds: the server is told that its log may go only up to
-//! what is durable on the ledger; doing a change again that was cut in two does no harm.
-//! Elsewhere: the bytes (`pgoutput`), tables that the stream cannot carry (`copy`).
+//! The server sends committed transactions in order, each as Begin, its changes and Commit. We
+//! confirm a WAL position only when everything below it is durable on the ledger, so the server can
+//! resend whatever a crash loses.
+//!
+//! A large transaction is split over several ledger operations, and the position records how many
+//! of its changes are complete. After a restart, the server resends the whole transaction and we
+//! skip that many changes. A split can also fall inside one change, such as a `TRUNCATE` or an
+//! update of a key. That change is then repeated, so every change must be idempotent.
+//!
+//! If the stream cannot describe a table completely, for example after `ALTER TABLE`, the table is
+//! marked as stale. `follow` then returns at the end of the transaction, and `copy` compares the
+//! table with a snapshot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,18 +28,19 @@ use super::outbox::Outbox;
 use super::source::{COMPARE_AGAIN, Source};
 use crate::tables::{Place, Row, Schema, Unfinished};
 
-/// A table whose changes are shared.
+/// A table whose changes are being shared, with the columns that the stream last described.
 struct Followed {
     name: String,
     schema: Schema,
     key_places: Vec<usize>,
 }
 
-/// The transaction at hand.
+/// The source transaction that is being read.
 struct Current {
-    /// Where its commit begins.
+    /// The WAL position at which its commit record starts.
     lsn: u64,
-    /// Its changes so far, and how many of them the ledger has from before.
+    /// The number of its changes read so far. The first `shared` changes are skipped because they
+    /// are already on the ledger, and `u64::MAX` skips the whole transaction.
     count: u64,
     shared: u64,
 }
@@ -43,14 +52,14 @@ struct Follower<'a, 'b> {
     outbox: &'a mut Outbox<'b>,
     followed: BTreeMap<u32, Arc<Followed>>,
     current: Option<Current>,
-    /// Every transaction below was read.
+    /// All transactions below this WAL position have been read.
     seen: u64,
     /// Whether some table has to be compared with a snapshot.
     is_stale: bool,
 }
 
-/// Shares the transactions whose commit begins below `until`; without it, all until the definition
-/// of a table changes.
+/// Shares the transactions whose commit record starts below `until`. If `until` is `None`,
+/// continues until some table has to be compared with a snapshot.
 pub(super) async fn follow(
     plan: &Plan<'_>,
     source: &Source,
@@ -106,8 +115,11 @@ impl Follower<'_, '_> {
         self.current.is_none() && until.map_or(self.is_stale, |until| self.seen >= until)
     }
 
-    /// Up to where the server need not keep its log. Where nothing is under way that is all that it
-    /// has read, or a quiet table of a busy database would have the log kept for ever.
+    /// Returns the WAL position that can be confirmed to the server.
+    ///
+    /// If nothing is pending, this is everything that we have read, even beyond the position on the
+    /// ledger. Otherwise a busy database whose shared tables rarely change would retain its WAL
+    /// indefinitely.
     fn safe(&self) -> u64 {
         match self.outbox.is_idle() && self.outbox.position.unfinished.is_none() {
             true => self.seen,
@@ -115,7 +127,8 @@ impl Follower<'_, '_> {
         }
     }
 
-    /// The stream says nothing of an altered table before one of its rows changes.
+    /// Polls the catalog for changed table definitions. The stream does not report an altered table
+    /// until one of its rows changes.
     async fn look(&mut self) -> Result<(), Halt> {
         let now = self.source.tables().await?;
         let marks = |tables: &[Table]| -> Vec<(String, Option<String>)> {
@@ -126,7 +139,7 @@ impl Follower<'_, '_> {
         Ok(())
     }
 
-    /// Gives whether the server wants an answer.
+    /// Handles one message, and returns whether the server requested a status update.
     async fn take(&mut self, message: Message<'_>) -> Result<bool, Halt> {
         match (message, &mut self.current) {
             (Message::Keepalive { lsn, wants_answer }, current) => {
@@ -137,7 +150,8 @@ impl Follower<'_, '_> {
                 let unfinished = &mut self.outbox.position.unfinished;
                 let Unfinished { lsn: due, changes } =
                     *unfinished.get_or_insert(Unfinished { lsn, changes: 0 });
-                // One that comes before the unfinished one had nothing to share.
+                // The server may resend transactions that precede the unfinished one. They had
+                // nothing to share, so skip them entirely.
                 let (count, shared) = (0, if lsn < due { u64::MAX } else { changes });
                 if lsn > due {
                     return Err(Halt::stop("a transaction is left out", COMPARE_AGAIN));
@@ -168,7 +182,10 @@ impl Follower<'_, '_> {
         Ok(false)
     }
 
-    /// Follows a table under these columns, if the ledger has it and they name its rows.
+    /// Handles a Relation message, which gives the columns of a table's subsequent changes.
+    ///
+    /// The table is followed only if the ledger has its schema and the replica identity includes
+    /// its key. If the key is missing or the columns changed, the table is marked as stale.
     async fn describe(&mut self, number: u32, attributes: &[Attribute<'_>]) -> Result<(), Halt> {
         self.followed.remove(&number);
         let table = self.tables.iter().find(|table| table.number == number);
@@ -197,7 +214,8 @@ impl Follower<'_, '_> {
         Ok(())
     }
 
-    /// Notes on the ledger, with this transaction, that the stream does not tell all of a table.
+    /// Marks a table as stale. The mark is written to the ledger with the current transaction, so
+    /// it survives a restart.
     async fn compare_later(&mut self, table: &str, mut schema: Schema) -> Result<(), Halt> {
         (schema.copied, self.is_stale) = (None, true);
         self.outbox.set_schema(table, schema).await
@@ -238,14 +256,15 @@ impl Follower<'_, '_> {
                 .set_row((&table.name, key), existed, Some(row))
                 .await?;
         }
-        // The old key goes last: if this change is done again, its long values are still there.
+        // Delete the old key last. If this change is repeated after a crash, its unchanged TOASTed
+        // values can then still be read from the old row.
         match old_key.filter(|old| Some(old) != new_key.as_ref()) {
             Some(key) => self.outbox.set_row((&table.name, &key), true, None).await,
             None => Ok(()),
         }
     }
 
-    /// Takes the long values that an update left alone from the row on the ledger.
+    /// Fills in the unchanged TOASTed values, which the stream omits, from the row on the ledger.
     async fn complete<'r>(
         &mut self,
         table: &'r Followed,
@@ -267,7 +286,7 @@ impl Follower<'_, '_> {
             Some(key) => self.outbox.row(&table.name, key).await?,
             None => None,
         };
-        // As where an update brings a row into the publication's filter.
+        // The old row can be missing, for example if the update made it match the row filter.
         let Some(mut held) = held.and_then(|held| Row::read(&table.schema, &held)) else {
             return self.compare_later(&table.name, table.schema.clone()).await;
         };
@@ -280,7 +299,7 @@ impl Follower<'_, '_> {
         Ok(())
     }
 
-    /// Deletes every row, so that none can be proved as present any more.
+    /// Deletes each row of the truncated tables, so that none of them can still be proved to exist.
     async fn truncate(&mut self, numbers: &[u32]) -> Result<(), Halt> {
         let tables = numbers
             .iter()

@@ -1,14 +1,14 @@
-//! `share`: tables of a database go on the ledger, and then every transaction that changes them.
+//! The `share` command, which copies tables to the ledger and then follows their changes.
 //!
-//! Source: `docs/use/postgres.md`. In: a [`Plan`]. Out: operations, until something stops it.
-//! Holds: all that it remembers is on the ledger, and each round begins by reading that.
-//! Elsewhere: slot and publication (`source`), what goes into one operation (`outbox`).
+//! `share` keeps no local state. At startup and after every transient error, it reads its position
+//! from the ledger and continues from there. `source` manages the slot and the publication, and
+//! `outbox` packs changes into ledger operations.
 //!
 //! ```text
 //!            a table is new, or its definition changed
-//!          +-------------------------------------------+
-//!          v                                           |
-//!  take a snapshot -> follow up to it -> compare and mend -> follow
+//!          +--------------------------------------------------------+
+//!          v                                                        |
+//!  take a snapshot -> follow up to it -> share the differences -> follow
 //! ```
 
 mod copy;
@@ -28,35 +28,36 @@ use super::{Address, Halt, Report};
 use crate::client::Client;
 use crate::crypto::Digest;
 
-/// Which tables are shared.
+/// Selects the tables to share.
 #[derive(Clone, Debug)]
 pub(crate) enum Choice {
-    /// These, as `psql` would name them.
+    /// The tables with these names, which are resolved as in `psql`.
     Tables(Vec<String>),
-    /// Those of a publication that the database's owner keeps.
+    /// The tables of a publication that the database's owner manages.
     Publication(String),
 }
 
-/// What is to be shared, and by whom.
+/// The options of `share`.
 pub(crate) struct Plan<'a> {
     pub(crate) address: Address,
     pub(crate) choice: Choice,
-    /// The member whose tables they are.
+    /// The name of the member that owns the tables.
     pub(crate) owner: String,
     pub(crate) ledger: Ledger,
-    /// Signs as the owner, or as one of its clients; has one group under way.
+    /// Signs as the owner or as one of its clients. It has only one group in flight, which keeps
+    /// the operations in order.
     pub(crate) client: Client,
     pub(crate) operation_bytes_max: usize,
-    /// Whether a row above the bound goes without its longest values.
+    /// Whether an oversized row is shared without its longest values (`--leave-out`).
     pub(crate) leaves_out: bool,
-    /// Of the log that the slot keeps; beyond it the slot is given up.
+    /// The maximum amount of WAL that the slot may retain before it is dropped (`--keep-mib`).
     pub(crate) kept_bytes_max: u64,
-    /// Whether to begin with a new slot and compare all rows.
+    /// Whether to start with a new slot and compare all rows (`--again`).
     pub(crate) is_again: Cell<bool>,
     pub(crate) report: &'a dyn Report,
 }
 
-/// Shares until something needs a person.
+/// Shares the tables until an error needs the operator, and returns that error.
 pub(crate) async fn run(plan: &Plan<'_>) -> Halt {
     let backlog = Cell::default();
     let beyond = tokio::select! {
@@ -66,7 +67,7 @@ pub(crate) async fn run(plan: &Plan<'_>) -> Halt {
     watch::give_up(plan, beyond).await
 }
 
-/// Removes what sharing made in the database; gives whether there was anything.
+/// Drops the slot and the publication that `share` created. Returns whether either existed.
 pub(crate) async fn end(
     address: &Address,
     (chain, owner): (&Digest, &str),
@@ -99,7 +100,7 @@ async fn round(plan: &Plan<'_>, backlog: &Cell<Backlog>) -> Result<Infallible, H
     advice.iter().for_each(|advice| plan.report.note(advice));
     let Err(halt) = share(plan, &mut source, &mut outbox).await;
     if let Halt::Stop(..) = halt {
-        // What came before is whole, and need not wait for a person.
+        // The operations that were already sent are valid, so let them finish before we exit.
         let _shared_later = outbox.drain().await;
     }
     Err(halt)
@@ -121,7 +122,7 @@ async fn share(
         let names = names.join(", ");
         plan.report.note(&format!("{} shares: {names}", plan.owner));
         follow::follow(plan, source, &tables, outbox, None).await?;
-        // A name may stand for another table now.
+        // A name may now refer to a different table, so resolve the names again.
         source.publish(&plan.choice, false).await?;
     }
 }

@@ -1,9 +1,8 @@
-//! Changes of rows become operations: one for a transaction, or as many as its size needs.
+//! Packs row changes into ledger operations, and tracks them until they are durable.
 //!
-//! Source: `docs/reference/tables.md`. In: rows, schemas, the end of a transaction.
-//! Out: operations, and how far they are durable. Holds: each operation demands the position that
-//! the one before wrote, so after one fails all later ones do; what waits is bounded.
-//! Elsewhere: where the changes come from (`follow`, `copy`), groups and signatures (`client`).
+//! Changes accumulate in a *draft*, which is sent when the source transaction ends or the draft is
+//! full. A bounded number of operations can be in flight. Each is conditional on the position that
+//! its predecessor wrote, so if one fails, all later ones fail too and no gap can appear.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
@@ -26,24 +25,24 @@ use crate::application::records::{Code, Condition, Operation, Rules, Transaction
 use crate::client::ClientError;
 use crate::tables::{Place, Position, Row, Schema, TABLES_MAX, space_of};
 
-/// Operations that wait for their answer, and their bytes, at most. They may all come into one
-/// block: members execute so many rows well within the time that they give a leader.
+/// The limits on the number and size of operations in flight. All of them may end up in one block,
+/// and members must be able to execute that block well within the leader timeout.
 const UNDER_WAY_MAX: usize = 512;
 const UNDER_WAY_BYTES_MAX: usize = 256 << 10;
-/// Of an operation, for two positions with their keys.
+/// The space reserved in each operation for the old and the new position with their keys.
 const POSITIONS_BYTES: usize = 1024;
-/// Of an operation, for each change beside its key and value.
+/// The encoding overhead of one change, in addition to its key and value.
 const CHANGE_BYTES: usize = 9;
 
-/// What was read from the database and is not durable on the ledger.
+/// The changes that have been read from the database but are not durable on the ledger yet.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Backlog {
     pub(super) rows: u64,
-    /// When the oldest of it was committed.
+    /// When the oldest of them was committed in the database.
     pub(super) since: Option<SystemTime>,
 }
 
-/// One operation that waits for its answer.
+/// An operation in flight.
 struct Sent {
     told: oneshot::Receiver<Result<Box<Submitted>, ClientError>>,
     bytes: usize,
@@ -52,31 +51,31 @@ struct Sent {
     committed: SystemTime,
 }
 
-/// Everything between the database and the ledger.
+/// The changes on their way from the database to the ledger.
 pub(super) struct Outbox<'a> {
     plan: &'a Plan<'a>,
     backlog: &'a Cell<Backlog>,
-    /// What the next operation writes.
+    /// The position that the next operation will write.
     pub(super) position: Position,
-    /// When the transaction at hand was committed.
+    /// When the current source transaction was committed.
     pub(super) committed: SystemTime,
-    /// Those of the ledger, once everything here is on it.
+    /// The schemas that the ledger will have once all pending changes have executed.
     pub(super) schemas: BTreeMap<String, Schema>,
-    /// The position that the last operation wrote, and whether readers wait for more.
+    /// The encoded position that the last operation wrote. `is_open` says whether it was open.
     written: Option<Bytes>,
     is_open: bool,
     draft: BTreeMap<String, Option<Bytes>>,
     draft_bytes: usize,
     under_way: VecDeque<Sent>,
     under_way_bytes: usize,
-    /// Of the last operation that is durable.
+    /// The WAL position in the last durable operation.
     pub(super) durable_lsn: u64,
     durable_rows: u64,
     height: u64,
 }
 
 impl<'a> Outbox<'a> {
-    /// The owner's position on the ledger, and its bytes.
+    /// Returns the owner's position on the ledger, both parsed and as stored.
     pub(super) async fn position_of(plan: &Plan<'_>) -> Result<Option<(Position, Bytes)>, Halt> {
         let key = Place::Position.key(&plan.owner);
         let held = plan.ledger.get(key, State::Since(0)).await?;
@@ -84,7 +83,8 @@ impl<'a> Outbox<'a> {
         Ok(held.map(read))
     }
 
-    /// Takes over from whoever wrote the position `before`, for the database `source`.
+    /// Takes over sharing for the database `source`. It replaces the position `before` with one
+    /// that has a new run number, which invalidates the pending operations of any earlier writer.
     pub(super) async fn claim(
         plan: &'a Plan<'a>,
         (source, before): (&str, Option<(Position, Bytes)>),
@@ -125,12 +125,13 @@ impl<'a> Outbox<'a> {
         Ok(outbox)
     }
 
-    /// Whether `table` was compared under its present definition.
+    /// Returns whether `table` has been compared with the ledger under its current definition.
     pub(super) fn has(&self, table: &Table) -> bool {
         self.schemas.get(&table.name) == Some(&table.schema)
     }
 
-    /// Stops where the owner would have more tables than copies take.
+    /// Fails if sharing `tables` would exceed the number of tables that `apply` accepts from one
+    /// member.
     pub(super) fn demand_room(&self, tables: &[Table]) -> Result<(), Halt> {
         let new = tables
             .iter()
@@ -142,14 +143,15 @@ impl<'a> Outbox<'a> {
         }
     }
 
-    /// What the ledger holds below `place`, once all that was sent is on it.
+    /// Waits until all sent operations are durable, and then lists the ledger's entries under
+    /// `place`.
     pub(super) async fn list(&mut self, place: Place<'_>) -> Result<Listing, Halt> {
         self.drain().await?;
         let prefix = place.key(&self.plan.owner);
         Ok(self.plan.ledger.list(prefix, State::Since(self.height)))
     }
 
-    /// The row as the last change left it.
+    /// Returns the latest value of a row, from the draft or else from the ledger.
     pub(super) async fn row(&mut self, table: &str, key: &str) -> Result<Option<Bytes>, Halt> {
         let key = Place::Row(table, key).key(&self.plan.owner);
         if let Some(drafted) = self.draft.get(&key) {
@@ -159,7 +161,7 @@ impl<'a> Outbox<'a> {
         self.plan.ledger.get(key, State::Since(self.height)).await
     }
 
-    /// The keys of `table` that are in the next operation.
+    /// Returns the keys of `table` that are in the draft.
     pub(super) fn drafted(&self, table: &str) -> Vec<String> {
         let prefix = Place::Row(table, "").key(&self.plan.owner);
         let keys = self
@@ -169,7 +171,8 @@ impl<'a> Outbox<'a> {
         keys.map(str::to_owned).collect()
     }
 
-    /// The bytes of `row`, within the bound.
+    /// Encodes `row` so that it fits into one operation, leaving out values if the options allow
+    /// it.
     pub(super) fn fitted(&self, table: &str, key: &str, mut row: Row<'_>) -> Result<Bytes, Halt> {
         let key_bytes = Place::Row(table, "").key(&self.plan.owner).len() + key.len();
         let named = || format!("the row {} of {table}", plain(key));
@@ -200,7 +203,8 @@ impl<'a> Outbox<'a> {
         }
     }
 
-    /// Sets a row, which `existed` or not, to what was [fitted](Self::fitted), or deletes it.
+    /// Writes a row that was encoded by [`fitted`](Self::fitted), or deletes it if `row` is `None`.
+    /// `existed` is used only for the totals.
     pub(super) async fn set_row(
         &mut self,
         (table, key): (&str, &str),
@@ -229,7 +233,7 @@ impl<'a> Outbox<'a> {
         self.set(Place::Schema(table), Some(json.into())).await
     }
 
-    /// Ends a transaction, or a copy, at `lsn`.
+    /// Ends a source transaction or a copy at `lsn`. Sends nothing if readers would see no change.
     pub(super) async fn finish(&mut self, lsn: u64) -> Result<(), Halt> {
         (self.position.lsn, self.position.unfinished) = (lsn, None);
         match self.draft.is_empty() && self.is_open == self.position.is_open() {
@@ -238,12 +242,13 @@ impl<'a> Outbox<'a> {
         }
     }
 
-    /// Whether everything that was given is durable.
+    /// Returns whether all changes are durable.
     pub(super) fn is_idle(&self) -> bool {
         self.under_way.is_empty() && self.draft.is_empty()
     }
 
-    /// Waits for the answer to the oldest operation, if there is one; may be dropped.
+    /// Waits for the result of the oldest operation, or forever if none is in flight. This is
+    /// cancellation safe.
     pub(super) async fn settle(&mut self) -> Result<(), Halt> {
         let Some(oldest) = self.under_way.front_mut() else {
             return std::future::pending().await;
@@ -258,7 +263,7 @@ impl<'a> Outbox<'a> {
         Ok(())
     }
 
-    /// Waits until all that was sent is durable.
+    /// Waits until all sent operations are durable.
     pub(super) async fn drain(&mut self) -> Result<(), Halt> {
         while !self.under_way.is_empty() {
             self.settle().await?;
@@ -282,7 +287,8 @@ impl<'a> Outbox<'a> {
         Ok(())
     }
 
-    /// Makes an operation of the draft and the position.
+    /// Sends the draft and the new position as one operation, first waiting if too much is in
+    /// flight.
     async fn send(&mut self) -> Result<(), Halt> {
         while self.under_way.len() >= UNDER_WAY_MAX || self.under_way_bytes > UNDER_WAY_BYTES_MAX {
             self.settle().await?;
@@ -322,7 +328,7 @@ impl<'a> Outbox<'a> {
     }
 }
 
-/// Makes the owner's space, unless it is there.
+/// Creates the owner's space unless it already exists.
 async fn make_space(plan: &Plan<'_>) -> Result<(), Halt> {
     let rules = Rules {
         writers: [Who::Member(plan.owner.clone())].into(),

@@ -1,8 +1,8 @@
-//! The database that is shared: its settings, and the slot and the publication that are made there.
+//! Checks the source database's settings, and manages its replication slot and publication.
 //!
-//! Source: PostgreSQL's 'Logical Replication' and `pg_replication_slots`. In: a session.
-//! Out: statements. Holds: no table with a flaw is published; a stream is taken up only from the
-//! slot that the ledger's position came from. Elsewhere: what a flaw is (`catalog`).
+//! Invariants:
+//! - A table with a flaw (see `catalog`) is never added to our publication.
+//! - The stream is resumed only from the slot that produced the position on the ledger.
 
 use std::time::Duration;
 
@@ -18,20 +18,21 @@ use super::Choice;
 use crate::crypto::Digest;
 use crate::tables::Position;
 
-/// The oldest server that tells whether a slot is lost.
+/// PostgreSQL 13 is the first version that reports whether a slot has lost WAL.
 const VERSION_LEAST: i32 = 130_000;
-/// Between two looks whether the last reader of the slot is gone.
+/// The interval for checking whether the slot's previous reader has exited.
 const AGAIN: Duration = Duration::from_millis(20);
 const BOUND: &str = "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB';";
 pub(super) const COMPARE_AGAIN: &str = "add --again: it compares the tables with the ledger, \
     shares the difference as one transaction, and goes on from there";
 
-/// A session with the database.
+/// An SQL session with the source database.
 pub(super) struct Source {
     pub(super) client: Client,
-    /// Of this server, its timeline and this database, however they are reached.
+    /// A digest that identifies the server, its timeline and the database, independently of the
+    /// address.
     pub(super) identity: String,
-    /// The name of the slot, and of the publication unless another one is chosen.
+    /// The name of the slot. It is also the name of the publication, unless the operator chose one.
     pub(super) slot: String,
     pub(super) publication: String,
 }
@@ -39,7 +40,8 @@ pub(super) struct Source {
 impl Source {
     pub(super) async fn open(address: &Address, chain: &Digest, owner: &str) -> Result<Self, Halt> {
         let client = session(address).await?;
-        // Behind an ALTER that waits for our own snapshot, a look at the catalog would never end.
+        // Without a timeout, a catalog query could block forever behind an `ALTER TABLE` that is
+        // itself waiting for our snapshot's locks.
         client.batch_execute("SET lock_timeout = '10s'").await?;
         let who = "SELECT system_identifier || left(pg_walfile_name(pg_current_wal_lsn()), 8), \
             oid::text FROM pg_control_system(), pg_database WHERE datname = current_database()";
@@ -58,12 +60,12 @@ impl Source {
         })
     }
 
-    /// Makes this session the only one that uses the slot.
+    /// Takes the lock that makes this session the slot's only user.
     pub(super) async fn claim(&self) -> Result<(), Halt> {
         alone(&self.client, &format!("share {}", self.slot)).await
     }
 
-    /// Stops where the server cannot stream changes; gives what else it should be told.
+    /// Fails if the server cannot stream changes. Otherwise returns warnings for the operator.
     pub(super) async fn check_server(&self) -> Result<Vec<String>, Halt> {
         let ask = "SELECT current_setting('server_version_num')::int4, \
             current_setting('wal_level') = 'logical', \
@@ -100,7 +102,7 @@ impl Source {
             .collect())
     }
 
-    /// Advice on each slot that was made here for another ledger or member, and that nobody reads.
+    /// Returns a warning for each inactive slot that was created for another ledger or member.
     pub(super) async fn other_slots(&self) -> Result<Vec<String>, Halt> {
         let ask = "SELECT slot_name::text FROM pg_replication_slots WHERE NOT active \
             AND database = current_database() AND slot_name ~ '^consortium_' AND slot_name <> $1";
@@ -117,7 +119,7 @@ impl Source {
         Ok(rows.iter().map(|row| advice(row.get(0))).collect())
     }
 
-    /// Stops unless every change after `position` is still to be had here.
+    /// Fails unless this database can still deliver every change after `position`.
     pub(super) async fn check_continues(
         &self,
         position: &Position,
@@ -156,8 +158,10 @@ impl Source {
         }
     }
 
-    /// Has the publication hold what was chosen. While a transaction `is_open` on the ledger no
-    /// table leaves it, since copies would show half of that.
+    /// Makes sure that the publication contains the chosen tables.
+    ///
+    /// If a transaction `is_open` on the ledger, no table may be removed, because copies would then
+    /// show only part of that transaction.
     pub(super) async fn publish(&mut self, choice: &Choice, is_open: bool) -> Result<(), Halt> {
         self.publication = self.publication_of(choice).into();
         let ask = "SELECT pubinsert AND pubupdate AND pubdelete AND pubtruncate \
@@ -212,7 +216,7 @@ impl Source {
         Ok(self.client.batch_execute(&statement).await?)
     }
 
-    /// The numbers of the tables that the role's own search path finds under these names.
+    /// Resolves table names to OIDs, using the role's default search path.
     async fn find(&self, names: &[String]) -> Result<Vec<u32>, Halt> {
         let ask = "SELECT c.oid FROM pg_catalog.pg_class c \
             WHERE c.oid = pg_catalog.to_regclass($1) AND relkind IN ('r', 'p') \
@@ -238,14 +242,14 @@ impl Source {
         Ok(numbers)
     }
 
-    /// The published tables, all of them fit.
+    /// Returns the published tables. Fails if any of them has a flaw.
     pub(super) async fn tables(&self) -> Result<Vec<Table>, Halt> {
         let tables = self.published().await?;
         demand_fit(&tables).map(|()| tables)
     }
 
-    /// The published tables. One that has lost its key leaves our own publication, in which its
-    /// owner could neither update nor delete.
+    /// Returns the published tables. A table that has lost its key is also removed from our own
+    /// publication, because PostgreSQL would otherwise reject updates and deletions on it.
     async fn published(&self) -> Result<Vec<Table>, Halt> {
         let tables = catalog::tables(&self.client, &[], &self.publication).await?;
         let is_harmed = |table: &&Table| table.flaws.iter().any(|flaw| flaw.breaks_writes);
@@ -257,7 +261,8 @@ impl Source {
         Ok(tables)
     }
 
-    /// Ends whoever still reads the slot: a session of ours that has not noticed its client's end.
+    /// Terminates any backend that is still reading the slot. It belongs to an earlier connection
+    /// of ours whose loss the server has not noticed yet.
     pub(super) async fn free_slot(&self) -> Result<(), Halt> {
         let end = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots \
                    WHERE slot_name = $1 AND active";
@@ -268,7 +273,7 @@ impl Source {
         Ok(())
     }
 
-    /// Gives whether it was there.
+    /// Drops the slot, and returns whether it existed.
     pub(super) async fn drop_slot(&self) -> Result<bool, Halt> {
         self.free_slot().await?;
         let drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots \
@@ -277,7 +282,7 @@ impl Source {
         Ok(self.client.execute_typed(drop, &named).await? > 0)
     }
 
-    /// Removes our own publication; gives whether it was there.
+    /// Drops our own publication, and returns whether it existed.
     pub(super) async fn drop_publication(&self) -> Result<bool, Halt> {
         let ask = "SELECT FROM pg_publication WHERE pubname = $1";
         let named = [(&self.slot as _, Type::TEXT)];

@@ -1,7 +1,7 @@
-//! Measures what the slot keeps of the database's log, and gives the slot up beyond its bound.
+//! Measures how much WAL the slot retains, and drops the slot if that exceeds the limit.
 //!
-//! Source: `pg_replication_slots`. In: a session of its own. Out: lag. Holds: it goes on while
-//! sharing waits for the ledger, which is when the log grows. Elsewhere: confirming (`follow`).
+//! The watcher has its own session and runs concurrently with sharing, because the WAL grows
+//! precisely when sharing is blocked on the ledger.
 
 use std::cell::Cell;
 
@@ -14,15 +14,15 @@ use super::Plan;
 use super::outbox::Backlog;
 use super::source::{COMPARE_AGAIN, Source};
 
-/// Bytes of the log that are not confirmed, and that are kept.
+/// Selects the number of WAL bytes that are unconfirmed, and the number that the slot retains.
 const BEHIND: &str = "SELECT coalesce(pg_current_wal_lsn() - confirmed_flush_lsn, 0)::int8, \
         coalesce(pg_current_wal_lsn() - restart_lsn, 0)::int8 \
     FROM pg_replication_slots WHERE slot_name = $1";
 
-/// Tells the lag again and again; ends with the bytes that are kept, once they are too many.
+/// Reports the lag periodically. Returns the number of retained bytes once it exceeds the limit.
 pub(super) async fn watch(plan: &Plan<'_>, backlog: &Cell<Backlog>) -> u64 {
     loop {
-        // Why a database does not answer is said by who shares.
+        // Ignore errors, because the sharing task already reports an unavailable database.
         if let Ok(kept) = measure(plan, backlog).await {
             return kept;
         }
@@ -51,7 +51,7 @@ async fn measure(plan: &Plan<'_>, backlog: &Cell<Backlog>) -> Result<u64, Halt> 
     }
 }
 
-/// Removes the slot, which keeps so many bytes.
+/// Drops the slot, which retains `kept` bytes, and returns the error to report.
 pub(super) async fn give_up(plan: &Plan<'_>, kept: u64) -> Halt {
     let dropped = async { open(plan).await?.drop_slot().await };
     let what = format!("the slot kept {} MiB of the database's log", kept >> 20);
