@@ -316,7 +316,7 @@ fn what_cannot_work_is_refused_with_what_can() {
     refused(
         &place,
         &format!("keyring remove {id} {forced}"),
-        "the one that encrypts",
+        "is in use for encryption",
     );
     refused(
         &place,

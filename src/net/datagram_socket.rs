@@ -136,7 +136,7 @@ pub(super) fn open(
         Ok((socket, reader))
     });
     let warn = |error: &io::Error| {
-        tracing::warn!(%address, %error, "no UDP socket: the overlay takes the links alone");
+        tracing::warn!(%address, %error, "cannot open a UDP socket; the overlay will use TCP");
     };
     let (socket, reader) = bound.inspect_err(warn).ok()?;
     let datagrams = Datagrams {

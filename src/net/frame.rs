@@ -94,7 +94,7 @@ impl Kind {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum FrameError {
     /// The frame is longer than its kind and lane allow.
-    #[error("a frame of {length} bytes on a lane of {max}")]
+    #[error("a frame of {length} bytes exceeds the limit of {max} bytes")]
     TooLong {
         /// The length in the header.
         length: usize,
@@ -102,7 +102,7 @@ pub(super) enum FrameError {
         max: usize,
     },
     /// The kind is unknown, or is not allowed on this lane or in this direction.
-    #[error("a frame of kind {kind}")]
+    #[error("unexpected frame kind {kind}")]
     Kind {
         /// The kind in the header.
         kind: u8,

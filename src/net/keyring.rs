@@ -154,18 +154,18 @@ impl Keyring {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum KeyringError {
     /// The text is not a key. The message does not quote it, because it may be a mistyped secret.
-    #[error("that is no key: one is 32 bytes in base64, {KEY_TEXT_BYTES} characters")]
+    #[error("invalid key: expected 32 bytes in base64 ({KEY_TEXT_BYTES} characters)")]
     NoKey,
     /// The keyring has no key to encrypt with.
-    #[error("it has no key")]
+    #[error("the keyring contains no key")]
     Empty,
     /// The keyring would have too many keys.
-    #[error("a keyring has at most {KEYS_MAX} keys")]
+    #[error("a keyring can have at most {KEYS_MAX} keys")]
     Full,
     /// The key was never installed on this member, or has been removed.
     #[error("key {id} is not installed")]
     Absent { id: KeyId },
     /// The key cannot be removed because it is the first.
-    #[error("key {id} is the one that encrypts")]
+    #[error("key {id} is in use for encryption")]
     InUse { id: KeyId },
 }

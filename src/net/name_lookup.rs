@@ -51,6 +51,6 @@ impl Names {
         };
         let found = task.await;
         self.under_way = None;
-        found.unwrap_or_else(|_| Err(io::Error::other("the look-up was cut off")))
+        found.unwrap_or_else(|_| Err(io::Error::other("the name lookup was interrupted")))
     }
 }

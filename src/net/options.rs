@@ -92,14 +92,14 @@ pub enum NetError {
         source: std::io::Error,
     },
     /// The identity key is not an Ed25519 key. The simulator's keys cannot be used for TLS.
-    #[error("the identity key does not make TLS signatures: {reason}")]
+    #[error("the identity key cannot be used for TLS: {reason}")]
     Identity {
         /// The TLS library's error.
         reason: String,
     },
     /// A limit is too low. For example, a queue could not hold one frame, a count or a time is
     /// zero, or `silence_max` is shorter than two ping intervals.
-    #[error("limit {name} is below {least}")]
+    #[error("the limit {name} must be at least {least}")]
     Limit {
         /// The name of the field in [`Limits`].
         name: &'static str,

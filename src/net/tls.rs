@@ -84,7 +84,7 @@ impl Identity {
         let ours = spki(&public);
         if signer.public_key().is_none_or(|key| key.as_ref() != ours) {
             return Err(NetError::Identity {
-                reason: "its public half is not an ed25519 key".into(),
+                reason: "it is not an Ed25519 key".into(),
             });
         }
         let certified = CertifiedKey::new(vec![ours.into()], signer);
@@ -183,7 +183,7 @@ impl Identity {
 /// Returns a placeholder for the server name that rustls requires. It is neither sent nor checked,
 /// because keys are pinned.
 pub(super) fn any_name() -> ServerName<'static> {
-    ServerName::try_from("member").expect("a plain word is a name")
+    ServerName::try_from("member").expect("the placeholder is a valid DNS name")
 }
 
 /// Returns the key that the other end presented, if it is a single Ed25519 key.
@@ -265,7 +265,7 @@ impl Expected {
 
 /// Rejects TLS 1.2, in case support for it is ever compiled in.
 fn refuse_old() -> Result<HandshakeSignatureValid, Error> {
-    Err(Error::General("TLS 1.2 is not spoken".into()))
+    Err(Error::General("TLS 1.2 is not supported".into()))
 }
 
 impl ServerCertVerifier for Expected {
