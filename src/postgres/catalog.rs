@@ -81,7 +81,10 @@ pub(super) async fn tables(
     for row in &rows {
         let mut table = Table::of(row, &mut names);
         if tables.iter().any(|other| other.name == table.name) {
-            table.flaw("another one has its name", "RENAME TO another_name");
+            table.flaw(
+                "another shared table has the same name",
+                "RENAME TO another_name",
+            );
         }
         tables.push(table);
     }
@@ -128,7 +131,10 @@ pub(super) fn demand_fit(tables: &[Table]) -> Result<(), Halt> {
     let flaws = || tables.iter().flat_map(|table| &table.flaws);
     let what: Vec<String> = flaws().map(|flaw| plain(&flaw.what)).collect();
     let mend: Vec<String> = flaws().map(|flaw| plain(&flaw.mend)).collect();
-    let next = format!("run this, then share again:\n    {}", mend.join("\n    "));
+    let next = format!(
+        "run the following SQL, then run share again:\n    {}",
+        mend.join("\n    ")
+    );
     match what.is_empty() {
         true => Ok(()),
         false => Err(Halt::stop(what.join("; "), next)),
@@ -163,16 +169,21 @@ impl Table {
         };
         table.judge_identity(row.get("without_identity"));
         for partition in row.get::<_, Vec<String>>("unlogged") {
-            let what = format!("changes of its partition {partition} are in no log");
+            let what = format!("changes to its partition {partition} are not written to the WAL");
             table.flaw(&what, &format!("DETACH PARTITION {partition}"));
         }
         if !is_table_name(&table.name) {
-            let what = format!("a name has no / or . and at most {NAME_BYTES_MAX} bytes");
+            let what = format!(
+                "a table name must not contain / or . and can have at most {NAME_BYTES_MAX} bytes"
+            );
             table.flaw(&what, "RENAME TO another_name");
         }
         for (name, kind) in columns() {
             if let (Some(instead), name) = (instead_of(kind), quoted(name)) {
-                let what = format!("{name} is of type {kind}, which reads otherwise elsewhere");
+                let what = format!(
+                    "column {name} has type {kind}, whose values can mean something else in \
+                     another database"
+                );
                 table.flaw(&what, &format!("ALTER {name} TYPE {instead}"));
             }
         }
@@ -183,18 +194,19 @@ impl Table {
     /// partitions for which the WAL does not identify old rows.
     fn judge_identity(&mut self, without: Vec<String>) {
         if self.schema.key.is_empty() {
-            let what = "it has no primary key, or one that is deferrable";
-            self.flaw(what, "ADD PRIMARY KEY (the columns that name a row)");
+            let what = "it has no primary key, or its primary key is deferrable";
+            self.flaw(what, "ADD PRIMARY KEY (the columns that identify a row)");
             self.flaws[0].breaks_writes = !without.is_empty();
             return;
         }
         if self.schema.key_places().len() < self.schema.key.len() {
-            let what = "a column of its key is generated, or is not published";
+            let what = "one of its key columns is generated or is not published";
             self.flaw(what, "ALTER that_column DROP EXPRESSION");
         }
         self.flaws.extend(without.iter().map(|table| Flaw {
             what: format!(
-                "{table}: its replica identity lacks the key, or has a column that is not published"
+                "{table}: its replica identity does not include the key, or includes a column that \
+                 is not published"
             ),
             mend: format!("ALTER TABLE {table} REPLICA IDENTITY DEFAULT;"),
             breaks_writes: true,

@@ -73,7 +73,9 @@ impl Ledger {
             }
             sleep(AGAIN).await;
         }
-        Err(Halt::passing(format!("no member proves block {height}")))
+        Err(Halt::passing(format!(
+            "no member can prove block {height} yet"
+        )))
     }
 
     pub(super) async fn get(&self, key: String, state: State) -> Result<Option<Bytes>, Halt> {
@@ -106,7 +108,7 @@ impl Listing {
             for entry in answer.entries {
                 let key = String::from_utf8_lossy(&entry.key[self.prefix_bytes..]).into();
                 let value = entry.version.and_then(|version| version.value);
-                let gone = || Halt::passing("the ledger keeps that state no longer");
+                let gone = || Halt::passing("the ledger no longer retains that state");
                 self.entries.push_back((key, value.ok_or_else(gone)?));
             }
         }
@@ -134,8 +136,11 @@ pub(super) async fn compare(
         let row = Row::new(schema, (0..values.len()).map(|place| values.get(place)));
         let key = row.key(&places).filter(|key| Some(key) > last.as_ref());
         let key = key.ok_or_else(|| {
-            let next = "give the table a primary key whose values differ as text too";
-            Halt::stop(format!("two rows of {from} have one key, or none"), next)
+            let next = "give the table a primary key whose values are also distinct as text";
+            Halt::stop(
+                format!("{from} has a row with a null key, or two rows with the same key"),
+                next,
+            )
         })?;
         while let Some((other, value)) = held.next_if(|other| other < &key[..]).await? {
             each((&other, None, Some(value))).await?;

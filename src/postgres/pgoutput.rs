@@ -12,7 +12,7 @@ const EPOCH: Duration = Duration::from_secs(946_684_800);
 
 /// A malformed message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the change stream cannot be read: {0}")]
+#[error("cannot parse the replication stream: {0}")]
 pub(super) struct Unreadable(&'static str);
 
 /// A message from the server.
@@ -83,7 +83,7 @@ impl<'a> Message<'a> {
             }
             // Skip the XLogData header: the start position, the end of the WAL and the clock.
             b'w' => reader.take(24).and_then(|_| reader.message()),
-            _ => Err(Unreadable("it is neither data nor a keepalive")),
+            _ => Err(Unreadable("a message is neither data nor a keepalive")),
         }
     }
 }
@@ -136,7 +136,7 @@ impl<'a> Reader<'a> {
                 let tables = (0..first).map(|_| self.number());
                 Change::Truncate(tables.collect::<Result<_, _>>()?)
             }
-            _ => return Err(Unreadable("a message is of no known kind")),
+            _ => return Err(Unreadable("a message has an unknown type")),
         })
     }
 
@@ -156,7 +156,7 @@ impl<'a> Reader<'a> {
                 let length = self.number()? as usize;
                 self.take(length).and_then(text).map(Cell::Text)
             }
-            _ => Err(Unreadable("a value is of no known kind")),
+            _ => Err(Unreadable("a value has an unknown type")),
         });
         cells.collect()
     }
@@ -169,11 +169,11 @@ impl<'a> Reader<'a> {
 
     fn take(&mut self, length: usize) -> Result<&'a [u8], Unreadable> {
         let taken = self.0.split_off(..length);
-        taken.ok_or(Unreadable("a message ends early"))
+        taken.ok_or(Unreadable("a message is truncated"))
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Unreadable> {
-        Ok(self.take(N)?.try_into().expect("as many were taken"))
+        Ok(self.take(N)?.try_into().expect("the slice has N bytes"))
     }
 
     fn byte(&mut self) -> Result<u8, Unreadable> {

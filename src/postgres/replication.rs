@@ -86,7 +86,9 @@ impl Replication {
         let row = self.command(&make, b'Z').await?;
         let field = |place| row.as_ref().and_then(|row| field(row, place));
         let lsn = field(1).and_then(|lsn| lsn.parse::<PgLsn>().ok());
-        let (lsn, name) = lsn.zip(field(2)).ok_or_else(|| odd("a slot"))?;
+        let (lsn, name) = lsn
+            .zip(field(2))
+            .ok_or_else(|| odd("a new replication slot"))?;
         let (lsn, name) = (lsn.into(), name.into());
         Ok(Snapshot { lsn, name })
     }
@@ -113,7 +115,9 @@ impl Replication {
         loop {
             match self.message().await? {
                 (b'd', body) => return Ok(body),
-                (b'c' | b'C', _) => return Err(Halt::passing("the database ended its stream")),
+                (b'c' | b'C', _) => {
+                    return Err(Halt::passing("the database ended the replication stream"));
+                }
                 _ => {}
             }
         }
@@ -153,7 +157,7 @@ impl Replication {
                 let binding = could.map_or_else(unbound, |_| ChannelBinding::unrequested());
                 self.scram(SCRAM_SHA_256, &password, binding).await?;
             }
-            _ => return Err(odd("a password, a certificate or trust")),
+            _ => return Err(odd("password, certificate or trust authentication")),
         }
         self.expect(LET_IN).await.map(drop)
     }
@@ -180,13 +184,15 @@ impl Replication {
 
     async fn expect(&mut self, due: u32) -> Result<Bytes, Halt> {
         let (kind, body) = self.request().await?;
-        (kind == due).then_some(body).ok_or_else(|| odd("a login"))
+        (kind == due)
+            .then_some(body)
+            .ok_or_else(|| odd("an authentication message"))
     }
 
     async fn request(&mut self) -> Result<(u32, Bytes), Halt> {
         match self.message().await? {
             (b'R', mut body) if body.len() >= 4 => Ok((body.get_u32(), body)),
-            _ => Err(odd("a login")),
+            _ => Err(odd("an authentication message")),
         }
     }
 
@@ -220,7 +226,7 @@ impl Replication {
             if let Some([kind, length @ ..]) = self.read.first_chunk::<5>().copied() {
                 let length = u32::from_be_bytes(length) as usize;
                 if !(4..=MESSAGE_BYTES_MAX).contains(&length) {
-                    return Err(odd("a message"));
+                    return Err(odd("a valid message length"));
                 }
                 if self.read.len() > length {
                     let body = self.read.split_to(length + 1).freeze().slice(5..);
@@ -232,7 +238,9 @@ impl Replication {
             }
             self.read.reserve(READ_BYTES);
             if self.link.read_buf(&mut self.read).await? == 0 {
-                return Err(Halt::passing("the database closed its stream"));
+                return Err(Halt::passing(
+                    "the database closed the replication connection",
+                ));
             }
         }
     }
@@ -260,7 +268,7 @@ fn refusal(body: &[u8]) -> Halt {
 
 fn odd(wanted: &str) -> Halt {
     Halt::stop(
-        format!("the database answers otherwise than with {wanted}"),
-        "name the server itself, not a pooler before it; it is PostgreSQL 13 or later",
+        format!("unexpected response from the database: expected {wanted}"),
+        "connect directly to a server with PostgreSQL 13 or later, not through a connection pooler",
     )
 }

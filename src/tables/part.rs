@@ -101,7 +101,9 @@ impl Part {
         };
         let mut effects = event.result.value.split(' ').map(str::parse);
         for (key, value) in &transaction.changes {
-            let effect = effects.next().unwrap_or(Err("its effect is not told"));
+            let effect = effects
+                .next()
+                .unwrap_or(Err("the operation's result does not list its effect"));
             let Some((owner, place)) = Place::of(key).filter(|(owner, _)| is_wanted(owner)) else {
                 continue;
             };
@@ -129,7 +131,7 @@ impl Part {
         };
         let wrong = |why: String| PartError::new(owner, place, why);
         let version = entry.version.as_ref();
-        let version = version.ok_or_else(|| wrong("that version is kept no longer".into()))?;
+        let version = version.ok_or_else(|| wrong("that version is no longer retained".into()))?;
         let stamp = Stamp {
             height: version.height,
             time_us: version.time_us,
@@ -148,7 +150,7 @@ impl Part {
     ) -> Result<(), String> {
         match (place, value) {
             (Place::Schema(table) | Place::Row(table, _), _) if !is_table_name(table) => {
-                return Err("no table can be called so".into());
+                return Err("the table name is invalid".into());
             }
             (Place::Position | Place::Schema(_), None) => return Err("it was deleted".into()),
             (Place::Position, Some(json)) => {

@@ -65,7 +65,7 @@ impl Schema {
         for Column { name, kind } in &schema.columns {
             let is_name = (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains('\0');
             if !is_name || !names.insert(name) {
-                return Err(format!("a column cannot be called {name:?}"));
+                return Err(format!("the column name {name:?} is invalid or duplicated"));
             }
             if !is_portable(kind) {
                 return Err(format!("the type {kind:?} is not one that can be shared"));
@@ -73,7 +73,9 @@ impl Schema {
         }
         match !schema.key.is_empty() && schema.key.iter().all(|name| names.remove(name)) {
             true => Ok(schema),
-            false => Err("its key is not some of its columns".into()),
+            false => {
+                Err("the key must consist of one or more distinct columns of the table".into())
+            }
         }
     }
 

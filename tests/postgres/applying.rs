@@ -72,7 +72,7 @@ fn a_copy_is_read_only_and_one_that_was_changed_is_found_named_and_filled_again(
         "INSERT INTO alice.t VALUES (0)",
     ] {
         let refused = rig.bob.try_sql("bob", change).expect_err("it is a copy");
-        assert_says(&refused, "alice.t is kept by consortium apply");
+        assert_says(&refused, "alice.t is read-only");
     }
     let past_the_guard = "SET consortium.applies = on;";
     rig.bob.sql(
@@ -231,7 +231,7 @@ fn two_share_both_ways_and_nothing_comes_back_nor_what_is_not_published() {
         "loop",
         &["share", &bob, "--tables", "alice.t", "--dir", "carol"],
     );
-    assert_says(&rig.stopped("loop"), "no table alice.t of its own");
+    assert_says(&rig.stopped("loop"), "no table alice.t that can be shared");
 }
 
 #[test]
@@ -293,7 +293,7 @@ fn what_a_member_makes_up_changes_nothing_and_the_others_go_on_without_it() {
 
     // The owner's own key can put a wrong value, and a copy does not take it.
     assert!(writes(&rig, "alice", "alice/table/t/4", json!({"id": "3"})));
-    assert_says(&rig.stopped("apply"), "as the row 4 of t is not that");
+    assert_says(&rig.stopped("apply"), "as the row 4 of t is invalid");
     let rows = [
         "tail",
         "--from",

@@ -290,7 +290,7 @@ fn share_says_what_to_run_harms_no_write_and_leaves_nothing() {
     );
     for (tables, what) in [
         ("keyless", "ADD PRIMARY KEY"),
-        ("parted", "public.fleeting are in no log"),
+        ("parted", "public.fleeting are not written to the WAL"),
         ("nothing", "no table nothing"),
     ] {
         rig.share(&["--tables", tables]);
@@ -341,7 +341,7 @@ fn share_says_what_to_run_harms_no_write_and_leaves_nothing() {
     rig.alice
         .sql("alice", &format!("INSERT INTO t VALUES (2, 1); {busy}"));
     rig.share(&["--tables", "t", "--keep-mib", "1"]);
-    assert_says(&rig.stopped("share"), "more than --keep-mib");
+    assert_says(&rig.stopped("share"), "exceeds --keep-mib");
     assert_eq!(rig.alice.sql("alice", made), "1|0");
     rig.start("alice", &Vec::from_iter(member.iter().map(String::as_str)));
     rig.share(&["--tables", "t"]);
@@ -376,7 +376,7 @@ fn a_copy_that_was_cut_off_goes_on_and_so_does_a_table_that_was_replaced_or_rest
     assert_says(&rig.stopped("share"), "the row 7 of t");
     rig.arrives("EXISTS (SELECT FROM consortium.parts)");
     rig.share(&["--tables", "small"]);
-    assert_says(&rig.stopped("share"), "t may be on the ledger by half");
+    assert_says(&rig.stopped("share"), "cannot stop sharing t now");
     rig.alice.sql(
         "alice",
         "DELETE FROM t WHERE id IN (1, 7); UPDATE t SET body = '' WHERE id = 2",

@@ -114,7 +114,10 @@ impl Copy<'_> {
                 .is_some_and(|row| key_of(row).as_ref() != Some(key))
             {
                 let (owner, table) = (self.owner, self.table);
-                let what = format!("what {owner} shared as the row {key} of {table} is not that");
+                let what = format!(
+                    "the value that {owner} shared as the row {key} of {table} is invalid or has a \
+                     different key"
+                );
                 return Err(stop_at(owner, what, FILL_AGAIN));
             }
             match change {

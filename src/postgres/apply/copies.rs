@@ -39,8 +39,15 @@ pub(super) async fn adopt(
     let place = client.query_typed_one(PLACE, &names).await?;
     let is_foreign = known.is_empty() && place.get(0);
     if is_foreign || owner == "public" || owner.len() > NAME_BYTES_MAX {
-        let what = format!("the tables of {owner} cannot have a schema of that name to themselves");
-        return Err(stop_at(owner, what, "rename the one that is here"));
+        let what = format!(
+            "cannot use the schema {owner} for that member's tables: the name is already in use, \
+             reserved or too long"
+        );
+        return Err(stop_at(
+            owner,
+            what,
+            "if this database has its own schema with that name, rename it",
+        ));
     }
     let name = qualified(owner, table);
     let statements = match (place.get(1), known.get(table)) {
@@ -50,11 +57,13 @@ pub(super) async fn adopt(
             let there = rows.iter().map(|row| (row.get(0), row.get(1))).collect();
             let altered = alter(&name, (before, &there), schema);
             let altered = altered.map_err(|mend| {
-                let what = format!("{owner} has altered {table} in a way that needs a person");
+                let what = format!(
+                    "{owner} has altered {table} in a way that cannot be applied automatically"
+                );
                 let mend: Vec<String> = mend.iter().map(|line| plain(line)).collect();
                 let mend = format!(
-                    "run this, and apply again; if it fails, drop the table and add --again:\
-                     \n    {}",
+                    "run the following SQL, then run apply again. If the SQL fails, drop the table \
+                     and run apply with --again:\n    {}",
                     mend.join("\n    ")
                 );
                 stop_at(owner, what, &mend)
@@ -62,9 +71,15 @@ pub(super) async fn adopt(
             let emptied = is_fill.then(|| format!("DELETE FROM {name};"));
             emptied.unwrap_or_default() + &altered?
         }
-        (None, _) => return Err(stop_at(owner, format!("{name} is gone"), FILL_AGAIN)),
+        (None, _) => {
+            return Err(stop_at(
+                owner,
+                format!("the copy {name} no longer exists"),
+                FILL_AGAIN,
+            ));
+        }
         (Some(_), _) => {
-            let what = format!("{name} is there, and is not the copy that apply made");
+            let what = format!("{name} already exists and was not created by apply");
             return Err(stop_at(owner, what, "rename or drop it"));
         }
     };
@@ -94,7 +109,7 @@ fn alter(
 ) -> Result<String, Vec<String>> {
     if before.key != schema.key {
         return Err(vec![format!(
-            "DROP TABLE {name}; -- its key is another: add --again"
+            "DROP TABLE {name}; -- the key has changed, so also run apply with --again"
         )]);
     }
     let is_kept = |old: &&Column| schema.columns.iter().any(|new| new.name == old.name);

@@ -44,7 +44,7 @@ BEGIN
     IF pg_catalog.current_setting('consortium.applies', true) = 'on' THEN
         RETURN NULL;
     END IF;
-    RAISE '%.% is kept by consortium apply, and nobody else changes it',
+    RAISE '%.% is read-only, because it is maintained by consortium apply',
         TG_TABLE_SCHEMA, TG_TABLE_NAME USING ERRCODE = 'insufficient_privilege';
 END $$;
 CREATE TRIGGER consortium_copy BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON consortium.history
@@ -56,7 +56,7 @@ DECLARE
     its record;
 BEGIN
     IF NOT (SELECT has_history FROM consortium.position) THEN
-        RAISE 'no history is kept here' USING HINT = 'Run consortium apply with --history.';
+        RAISE 'this database does not record history' USING HINT = 'Run consortium apply with --history.';
     END IF;
     SELECT nspname::text AS owner, relname::text AS name, string_agg(
             format('(value ->> %L)::%s', attname, format_type(atttypid, atttypmod)),
@@ -68,7 +68,7 @@ BEGIN
         WHERE reltype = pg_typeof(copy) GROUP BY nspname, relname;
     IF EXISTS (SELECT FROM consortium.gaps
             WHERE owner = its.owner AND (heights @> last_height OR times @> last_time)) THEN
-        RAISE 'the history here has a gap at that moment' USING HINT = 'See consortium.gaps.';
+        RAISE 'the history has a gap at that height or time' USING HINT = 'See consortium.gaps.';
     END IF;
     RETURN QUERY EXECUTE 'SELECT ' || its.columns || ' FROM (
             SELECT DISTINCT ON (key) value FROM consortium.history

@@ -65,7 +65,7 @@ impl Source {
             return Err(stop_at(
                 owner,
                 what,
-                "share does not do that: ask the member",
+                "consortium share never exceeds this limit, so contact that member's operator",
             ));
         }
         Ok(waiting)
@@ -92,7 +92,7 @@ pub(super) async fn load(client: &Client) -> Result<Option<Kept>, Halt> {
     let ask = "SELECT owner, state FROM consortium.sources";
     for row in client.query_typed(ask, &[]).await? {
         let read = serde_json::from_str(row.get(1)).map_err(|why| {
-            let next = "drop the schema consortium and the copies, and apply again";
+            let next = "drop the schema consortium and all copies, then run apply again";
             Halt::stop(format!("consortium.sources cannot be read: {why}"), next)
         });
         sources.insert(row.get(0), read?);

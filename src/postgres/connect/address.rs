@@ -86,7 +86,7 @@ impl Address {
         let mut given = match text.split_once("://") {
             Some(("postgres" | "postgresql", rest)) => of_url(rest)?,
             _ if text.contains('=') => of_pairs(text)?,
-            Some(_) => return Err("a URL begins with postgres://".into()),
+            Some(_) => return Err("a URL must start with postgres://".into()),
             None => [("dbname".into(), text.into())].into(),
         };
         given.retain(|key, value| {
@@ -95,10 +95,12 @@ impl Address {
         let is_known = |key: &String| KEYS.iter().any(|(known, _)| known == key);
         if !given.keys().all(is_known) {
             let known = KEYS.map(|(key, _)| key).join(", ");
-            return Err(format!("only these keys are understood: {known}"));
+            return Err(format!(
+                "unsupported parameter; the supported ones are: {known}"
+            ));
         }
         if let Some(name) = REFUSED.iter().find(|name| variable(name).is_some()) {
-            return Err(format!("{name} is set, and is not understood"));
+            return Err(format!("{name} is set, but is not supported"));
         }
         for (key, name) in KEYS {
             if let Some(value) = variable(name).filter(|value| !value.is_empty()) {
@@ -111,7 +113,7 @@ impl Address {
     fn of(given: BTreeMap<String, String>, home: PathBuf) -> Result<Self, String> {
         let get = |key: &str| given.get(key).map(String::as_str);
         if get("host").is_some_and(|host| host.contains(',')) {
-            return Err("name one host".into());
+            return Err("multiple hosts are not supported".into());
         }
         let tls = match get("sslmode") {
             None if get("sslrootcert") == Some("system") => Tls::VerifyFull,
@@ -121,24 +123,26 @@ impl Address {
             Some("verify-ca") => Tls::VerifyCa,
             Some("verify-full") => Tls::VerifyFull,
             Some(_) => {
-                return Err("sslmode is disable, prefer, require, verify-ca or verify-full".into());
+                return Err(
+                    "sslmode must be disable, prefer, require, verify-ca or verify-full".into(),
+                );
             }
         };
         if get("sslrootcert") == Some("system") && tls != Tls::VerifyFull {
-            return Err("sslrootcert=system goes with sslmode=verify-full".into());
+            return Err("sslrootcert=system requires sslmode=verify-full".into());
         }
         if get("channel_binding").is_some_and(|it| !["disable", "prefer", "require"].contains(&it))
         {
-            return Err("channel_binding is disable, prefer or require".into());
+            return Err("channel_binding must be disable, prefer or require".into());
         }
         let seconds = get("connect_timeout").map(str::parse).transpose();
-        let seconds = seconds.or(Err("connect_timeout is a number of seconds"))?;
+        let seconds = seconds.or(Err("connect_timeout must be a number of seconds"))?;
         let port = get("port").map_or(Ok(PORT), str::parse);
         let user = get("user").map(str::to_owned);
         let user = user.or_else(|| whoami::username().ok());
         Ok(Self {
-            user: user.ok_or("this process has no user's name: give one")?,
-            port: port.or(Err("the port is a number up to 65535"))?,
+            user: user.ok_or("cannot determine the current user name; specify a user")?,
+            port: port.or(Err("the port must be a number up to 65535"))?,
             limit: (seconds.filter(|it| *it > 0)).map_or(CONNECT_WITHIN, Duration::from_secs),
             tls,
             given,
@@ -211,16 +215,16 @@ fn of_url(rest: &str) -> Result<BTreeMap<String, String>, String> {
         None => server.split_once(':').unwrap_or((server, "")),
     };
     if server.contains('@') || database.contains('@') {
-        return Err("in a URL's password @ is written %40, and / is %2F".into());
+        return Err("in a URL's password, write @ as %40 and / as %2F".into());
     }
     let mut pairs = vec![("user", user), ("password", password), ("host", host)];
     pairs.extend([("port", port), ("dbname", database)]);
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        pairs.push(pair.split_once('=').ok_or("a parameter lacks its =")?);
+        pairs.push(pair.split_once('=').ok_or("a parameter has no =")?);
     }
     let decoded = |(key, value): (&str, &str)| {
         let value = percent_decode_str(value).decode_utf8();
-        Ok((key.into(), value.or(Err("it is not UTF-8"))?.into()))
+        Ok((key.into(), value.or(Err("the URL is not UTF-8"))?.into()))
     };
     pairs.into_iter().map(decoded).collect()
 }
@@ -230,7 +234,7 @@ fn of_url(rest: &str) -> Result<BTreeMap<String, String>, String> {
 fn of_pairs(mut text: &str) -> Result<BTreeMap<String, String>, String> {
     let mut pairs = BTreeMap::new();
     while !text.trim().is_empty() {
-        let (key, rest) = text.split_once('=').ok_or("a key lacks its =")?;
+        let (key, rest) = text.split_once('=').ok_or("a parameter is missing its =")?;
         let rest = rest.trim_start();
         let quoted = rest.strip_prefix('\'');
         let (value, rest) = match quoted {

@@ -52,15 +52,15 @@ impl Link {
                 Err(why) => why,
             },
             b'N' if address.tls == Tls::Prefer => return Ok(Self::plain(socket)),
-            b'N' => "it speaks no TLS".into(),
-            _ => return Err(Halt::passing("the database takes no connection")),
+            b'N' => "the server does not support TLS".into(),
+            _ => return Err(Halt::passing("the database is not accepting connections")),
         };
         match address.tls {
             Tls::Disable | Tls::Prefer => Ok(Self::plain(dial(address).await?)),
             Tls::Require | Tls::VerifyCa | Tls::VerifyFull => Err(Halt::stop(
                 format!("{}: {refused}", address.host()),
-                "check sslmode and sslrootcert; the certificate is of version 3, and for \
-                 verify-full it has the host among its alternative names",
+                "check sslmode and sslrootcert. The server's certificate must be X.509 version 3, \
+                 and for verify-full it must list the host as a subject alternative name",
             )),
         }
     }
@@ -75,7 +75,7 @@ impl Link {
     /// Performs the TLS handshake. The inner error says why TLS could not be negotiated.
     async fn secure(socket: TcpStream, address: &Address) -> Result<Result<Self, String>, Halt> {
         let Ok(name) = ServerName::try_from(address.host().to_owned()) else {
-            return Ok(Err("no certificate can have this name".into()));
+            return Ok(Err("the host is not a valid name for a certificate".into()));
         };
         let connector = TlsConnector::from(Arc::new(tls::config(address)?));
         let stream = match connector.connect(name, socket).await {
@@ -115,7 +115,11 @@ async fn dial(address: &Address) -> Result<TcpStream, Halt> {
 }
 
 fn no_server(place: impl std::fmt::Display) -> impl FnOnce(io::Error) -> Halt {
-    move |error| Halt::passing(format!("no database answers at {place}: {error}"))
+    move |error| {
+        Halt::passing(format!(
+            "cannot connect to the database at {place}: {error}"
+        ))
+    }
 }
 
 /// A TLS connector for `tokio-postgres` that returns the link unchanged, because we have already

@@ -42,7 +42,7 @@ pub(super) async fn in_time<T>(
     opening: impl Future<Output = Result<T, Halt>>,
 ) -> Result<T, Halt> {
     let opened = timeout(address.limit, opening).await;
-    opened.unwrap_or_else(|_| Err(Halt::passing("the database does not answer in time")))
+    opened.unwrap_or_else(|_| Err(Halt::passing("timed out while connecting to the database")))
 }
 
 /// Opens an SQL session, which ends when the client is dropped.
@@ -80,7 +80,11 @@ pub(super) async fn alone(client: &Client, what: &str) -> Result<(), Halt> {
     let take = "SELECT pg_try_advisory_lock(hashtextextended('consortium ' || $1, 0))";
     let taken = client.query_typed_one(take, &[(&what, Type::TEXT)]).await?;
     let verb = what.split(' ').next().unwrap_or(what);
-    let other = || Halt::passing(format!("another {verb} is at work in this database"));
+    let other = || {
+        Halt::passing(format!(
+            "another {verb} is already running in this database"
+        ))
+    };
     taken.get::<_, bool>(0).then_some(()).ok_or_else(other)
 }
 

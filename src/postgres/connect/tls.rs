@@ -42,7 +42,12 @@ pub(super) fn config(address: &Address) -> Result<ClientConfig, Halt> {
         return Ok(builder.with_no_client_auth());
     };
     let path = address.file("sslkey", ".postgresql/postgresql.key");
-    let path = path.ok_or_else(|| unusable(&chain, "its key is not named by sslkey"))?;
+    let path = path.ok_or_else(|| {
+        unusable(
+            &chain,
+            "the certificate's private key is missing; set sslkey",
+        )
+    })?;
     let key = PrivateKeyDer::from_pem_file(&path).map_err(|why| unusable(&path, why))?;
     let config = builder.with_client_auth_cert(certificates(&chain)?, key);
     config.map_err(|why| unusable(&path, why))
@@ -57,8 +62,8 @@ fn vouching(address: &Address) -> Result<Option<Vec<CertificateDer<'static>>>, H
         Some(path) => certificates(&path).map(Some),
         None if address.tls < Tls::VerifyCa => Ok(None),
         None => Err(Halt::stop(
-            "nothing is named that vouches for the database's certificate",
-            "add sslrootcert=FILE to the address, or sslrootcert=system",
+            "no root certificate is configured to verify the database's certificate",
+            "add sslrootcert=FILE or sslrootcert=system to the connection string",
         )),
     }
 }
@@ -67,13 +72,14 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Halt> {
     let found = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<_, _>>);
     let found: Vec<_> = found.map_err(|why| unusable(path, why))?;
     match found.is_empty() {
-        true => Err(unusable(path, "it holds no certificate")),
+        true => Err(unusable(path, "the file contains no certificate")),
         false => Ok(found),
     }
 }
 
 fn unusable(path: &Path, why: impl Display) -> Halt {
-    let next = "sslrootcert, sslcert and sslkey name files in PEM, the key without a passphrase";
+    let next =
+        "sslrootcert, sslcert and sslkey must be PEM files, and the key must not have a passphrase";
     Halt::stop(format!("{}: {why}", path.display()), next)
 }
 

@@ -42,7 +42,9 @@ pub(super) async fn catch_up(
     // A table that was rewritten after the snapshot was taken appears empty in it. We now hold
     // locks that prevent rewrites, so one check is enough.
     if source.tables().await? != tables {
-        return Err(Halt::passing("a table was altered while its copy began"));
+        return Err(Halt::passing(
+            "a table was altered while the copy was starting",
+        ));
     }
     if !is_first {
         follow(plan, source, tables, outbox, Some(lsn)).await?;
@@ -88,7 +90,7 @@ async fn snapshot(
     }
     let mut maker = Replication::open(&plan.address).await?;
     plan.report
-        .note("a copy begins once the database's open transactions have ended");
+        .note("the copy will start when the database's open transactions have finished");
     let made = maker.make_slot(&slot, !is_first).await?;
     let mut begin = format!(
         "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SET TRANSACTION SNAPSHOT {};",

@@ -154,7 +154,10 @@ impl Follower<'_, '_> {
                 // nothing to share, so skip them entirely.
                 let (count, shared) = (0, if lsn < due { u64::MAX } else { changes });
                 if lsn > due {
-                    return Err(Halt::stop("a transaction is left out", COMPARE_AGAIN));
+                    return Err(Halt::stop(
+                        "the replication stream skipped a transaction that is only partly shared",
+                        COMPARE_AGAIN,
+                    ));
                 }
                 self.current = Some(Current { lsn, count, shared });
                 self.outbox.committed = time;
@@ -177,7 +180,11 @@ impl Follower<'_, '_> {
                 self.describe(number, &attributes).await?;
             }
             (Message::Other, _) => {}
-            _ => return Err(Halt::passing("the change stream is out of order")),
+            _ => {
+                return Err(Halt::passing(
+                    "the replication stream sent messages out of order",
+                ));
+            }
         }
         Ok(false)
     }
@@ -277,8 +284,8 @@ impl Follower<'_, '_> {
             .any(|it| it.name == table.name && it.may_be_full)
         {
             self.plan.report.note(&format!(
-                "updates of {0} leave long values alone, and each waits for them from the ledger; \
-                 that is faster after: ALTER TABLE {0} REPLICA IDENTITY FULL;",
+                "updates of {0} omit unchanged long values, so share has to read them from the \
+                 ledger. To make this faster, run: ALTER TABLE {0} REPLICA IDENTITY FULL;",
                 table.name
             ));
         }
@@ -323,7 +330,12 @@ impl Followed {
     }
 
     fn key_of(&self, row: &Row<'_>) -> Result<String, Halt> {
-        let lacking = || format!("the stream has a row of {} without its key", self.name);
+        let lacking = || {
+            format!(
+                "the replication stream sent a row of {} without its key",
+                self.name
+            )
+        };
         let key = row.key(&self.key_places);
         key.ok_or_else(|| Halt::stop(lacking(), COMPARE_AGAIN))
     }

@@ -136,9 +136,11 @@ impl<'a> Outbox<'a> {
         let new = tables
             .iter()
             .filter(|it| !self.schemas.contains_key(&it.name));
-        let what = format!("a member shares at most {TABLES_MAX} tables, earlier ones counted");
+        let what = format!(
+            "a member can share at most {TABLES_MAX} tables, including those that it shared earlier"
+        );
         match self.schemas.len() + new.count() > TABLES_MAX {
-            true => Err(Halt::stop(what, "name fewer")),
+            true => Err(Halt::stop(what, "share fewer new tables")),
             false => Ok(()),
         }
     }
@@ -177,10 +179,10 @@ impl<'a> Outbox<'a> {
         let key_bytes = Place::Row(table, "").key(&self.plan.owner).len() + key.len();
         let named = || format!("the row {} of {table}", plain(key));
         if key_bytes > KEY_BYTES_MAX {
-            let what = format!("{} has a key above {KEY_BYTES_MAX} bytes", named());
+            let what = format!("{} has a key longer than {KEY_BYTES_MAX} bytes", named());
             return Err(Halt::stop(
                 what,
-                "give it a shorter one, then share --again",
+                "shorten the row's key, then run share with --again",
             ));
         }
         let most = self.room().saturating_sub(key_bytes + CHANGE_BYTES);
@@ -192,12 +194,12 @@ impl<'a> Outbox<'a> {
             if !self.plan.leaves_out || !row.leave_out_longest() {
                 return Err(Halt::stop(
                     format!(
-                        "{} has {} bytes; the ledger takes {most}",
+                        "{} has {} bytes, but the ledger accepts at most {most}",
                         named(),
                         json.len()
                     ),
-                    "add --leave-out: such a row is shared without its longest values, and says \
-                     so. Or shorten it, then share --again",
+                    "add --leave-out to share such rows without their longest values, or shorten \
+                     the row and run share with --again",
                 ));
             }
         }
@@ -227,7 +229,10 @@ impl<'a> Outbox<'a> {
         let json = serde_json::to_vec(&schema).expect("names have a JSON form");
         if json.len() + KEY_BYTES_MAX > self.room().min(VALUE_BYTES_MAX) {
             let what = format!("the columns of {table} do not fit into one operation");
-            return Err(Halt::stop(what, "share fewer of them, by --publication"));
+            return Err(Halt::stop(
+                what,
+                "create a publication with fewer columns, and pass it with --publication",
+            ));
         }
         self.schemas.insert(table.into(), schema);
         self.set(Place::Schema(table), Some(json.into())).await
@@ -352,12 +357,13 @@ fn judge(told: &Submitted) -> Result<(), Halt> {
         Some(result) if result.code == 0 => Ok(()),
         Some(result) if result.code != Code::Unmet as u16 => Err(Halt::stop(
             format!(
-                "the ledger refuses: {} {}",
+                "the ledger rejected the operation: {} {}",
                 code_name(result.code).unwrap_or_default(),
                 plain(&result.value)
             ),
-            "consortium space show _tables/ says who may write; docs/use/records.md has the limits",
+            "run `consortium space show _tables/` to see who may write, and see \
+             docs/use/records.md for the limits",
         )),
-        Some(_) | None => Err(Halt::passing("the position on the ledger has moved")),
+        Some(_) | None => Err(Halt::passing("the position on the ledger has changed")),
     }
 }

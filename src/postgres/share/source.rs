@@ -23,8 +23,8 @@ const VERSION_LEAST: i32 = 130_000;
 /// The interval for checking whether the slot's previous reader has exited.
 const AGAIN: Duration = Duration::from_millis(20);
 const BOUND: &str = "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB';";
-pub(super) const COMPARE_AGAIN: &str = "add --again: it compares the tables with the ledger, \
-    shares the difference as one transaction, and goes on from there";
+pub(super) const COMPARE_AGAIN: &str = "add --again to compare the tables with the ledger, \
+    share the differences as one transaction, and continue from there";
 
 /// An SQL session with the source database.
 pub(super) struct Source {
@@ -81,19 +81,19 @@ impl Source {
         if !row.get::<_, bool>(1) {
             let bound = if is_unbounded { BOUND } else { "" };
             return Err(Halt::stop(
-                "the server's log does not say which rows change",
+                "logical replication is disabled, because the server's wal_level is not 'logical'",
                 format!(
-                    "run this as a superuser, start the server again (on Debian: sudo service \
-                     postgresql restart), and share again:\n    \
-                     ALTER SYSTEM SET wal_level = logical;\n    {bound}"
+                    "run the following SQL as a superuser, restart the server (on Debian: sudo \
+                     service postgresql restart), and run share again:\n    ALTER SYSTEM SET \
+                     wal_level = logical;\n    {bound}"
                 )
                 .trim_end(),
             ));
         }
         let unbounded = is_unbounded.then(|| {
             format!(
-                "while share does not run, its slot keeps the server's log without a bound and \
-                 can fill the disk; run this as a superuser: {BOUND} SELECT pg_reload_conf();"
+                "while share is not running, its slot retains WAL without a limit and can fill the \
+                 disk. To set a limit, run this as a superuser: {BOUND} SELECT pg_reload_conf();"
             )
         });
         Ok(unbounded
@@ -112,8 +112,9 @@ impl Source {
             .await?;
         let advice = |slot: &str| {
             format!(
-                "a slot of another ledger or member keeps the log too; if that is over: \
-             SELECT pg_drop_replication_slot('{slot}'); DROP PUBLICATION IF EXISTS {slot};"
+                "an inactive slot of another ledger or member is also retaining WAL. If you no \
+                 longer need it, run: SELECT pg_drop_replication_slot('{slot}'); DROP PUBLICATION \
+                 IF EXISTS {slot};"
             )
         };
         Ok(rows.iter().map(|row| advice(row.get(0))).collect())
@@ -126,8 +127,11 @@ impl Source {
         choice: &Choice,
     ) -> Result<(), Halt> {
         if position.source != self.identity {
-            let what = "this member's tables came from another database, or from before a restore";
-            let next = format!("a member shares one database; if it is now this, {COMPARE_AGAIN}");
+            let what = "this member's tables were shared from another database, or from this one \
+                before a restore";
+            let next = format!(
+                "a member can share only one database. To switch to this one, {COMPARE_AGAIN}"
+            );
             return Err(Halt::stop(what, next));
         }
         let ask = "SELECT EXISTS (SELECT FROM pg_replication_slots \
@@ -144,8 +148,9 @@ impl Source {
         match position.lsn == 0 || row.get(0) && row.get(1) {
             true => Ok(()),
             false => Err(Halt::stop(
-                "the changes since the last shared one are to be had no more: the slot or the \
-                 publication was removed, the slot passed its bound, or the database was restored",
+                "the changes since the last shared transaction are no longer available: the slot \
+                 or the publication was dropped, the slot exceeded its WAL limit, or the database \
+                 was restored",
                 COMPARE_AGAIN,
             )),
         }
@@ -177,9 +182,10 @@ impl Source {
             (Choice::Publication(_), Some(true)) => self.drop_publication().await.map(drop),
             (Choice::Publication(name), Some(false) | None) => Err(Halt::stop(
                 format!(
-                    "no publication {name:?} has every kind of change, and no generated column"
+                    "the publication {name:?} does not exist, omits some kinds of change, or \
+                     publishes generated columns"
                 ),
-                "make it: CREATE PUBLICATION name FOR TABLE …; or give --tables instead",
+                "create one with CREATE PUBLICATION name FOR TABLE …, or use --tables instead",
             )),
         }
     }
@@ -200,9 +206,13 @@ impl Source {
         let leaves = |old: &&Table| wanted.iter().all(|new| new.number != old.number);
         if let Some(table) = published.iter().find(leaves).filter(|_| is_open) {
             return Err(Halt::stop(
-                format!("{} may be on the ledger by half", plain(&table.name)),
-                "name it once more, with --leave-out if a row is too large; or add --again, and \
-                 it stays as far as it came",
+                format!(
+                    "cannot stop sharing {} now, because a transaction or copy is only partly on \
+                     the ledger",
+                    plain(&table.name)
+                ),
+                "add the table to --tables again, with --leave-out if a row is too large. Or add \
+                 --again to leave the table incomplete on the ledger",
             ));
         }
         let targets: Vec<&str> = wanted.iter().map(|table| &table.target[..]).collect();
@@ -231,9 +241,12 @@ impl Source {
                 .query_typed_opt(ask, &[(name, Type::TEXT)])
                 .await?;
             let lacking = || {
-                let what = format!("this database has no table {} of its own", plain(name));
-                let next = "name it as psql does; views, unlogged tables and the copies of \
-                            others' tables cannot be shared";
+                let what = format!(
+                    "this database has no table {} that can be shared",
+                    plain(name)
+                );
+                let next = "write the name as you would in psql. Views, unlogged tables and copies \
+                    of other members' tables cannot be shared";
                 Halt::stop(what, next)
             };
             numbers.push(found.ok_or_else(lacking)?.get(0));

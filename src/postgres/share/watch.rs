@@ -54,13 +54,13 @@ async fn measure(plan: &Plan<'_>, backlog: &Cell<Backlog>) -> Result<u64, Halt> 
 /// Drops the slot, which retains `kept` bytes, and returns the error to report.
 pub(super) async fn give_up(plan: &Plan<'_>, kept: u64) -> Halt {
     let dropped = async { open(plan).await?.drop_slot().await };
-    let what = format!("the slot kept {} MiB of the database's log", kept >> 20);
+    let what = format!("the replication slot retained {} MiB of WAL", kept >> 20);
     match dropped.await {
         Ok(_) => Halt::stop(
-            format!("{what}, more than --keep-mib, and was removed"),
+            format!("{what}, which exceeds --keep-mib, so it was dropped"),
             COMPARE_AGAIN,
         ),
-        Err(_) => Halt::stop(what, "remove it: consortium share URL --end"),
+        Err(_) => Halt::stop(what, "drop the slot: consortium share URL --end"),
     }
 }
 
