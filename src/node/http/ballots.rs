@@ -1,15 +1,11 @@
-//! Ballots on operations of the application, and the ledger's own operations, in words.
+//! Lists the open ballots on operations of the application for `GET /v1/membership`.
 //!
-//! Source: `src/api/openapi.json`. In: the register, an operation of the ledger. Out: entries of
-//! `GET /v1/membership`, JSON. Holds: who votes sees the whole operation, as the application
-//! writes it. Elsewhere: all other ballots (`responses`).
-
-use serde_json::{Value, json};
+//! Each entry shows the whole operation, so that members see what they are voting on.
 
 use crate::api::BallotEntry;
 use crate::application::Application;
 use crate::committee::Height;
-use crate::membership::register::{Act, Operation, Register};
+use crate::membership::register::Register;
 
 /// The ballots on operations of `application` that are open at `height`.
 pub(super) fn of_application(
@@ -34,28 +30,4 @@ pub(super) fn of_application(
         }
     });
     entries.collect()
-}
-
-/// An operation of the ledger itself, for people.
-pub(super) fn own_json(application: &dyn Application, operation: &[u8]) -> Value {
-    let bytes = hex::encode(operation);
-    let Ok(act) = Act::from_bytes(operation) else {
-        let name = Operation::from_bytes(operation).map(|own| own.name());
-        return json!({ "ledger": name.unwrap_or("malformed"), "bytes": bytes });
-    };
-    let mut shown = json!({ "ledger": act.name(), "bytes": bytes });
-    match act {
-        Act::ListClient(name, consent) => {
-            shown["name"] = name.into();
-            shown["client"] = consent.key.to_string().into();
-        }
-        Act::StrikeClient(name) => shown["name"] = name.into(),
-        Act::MoveApplication(moved) => shown["moved"] = application.operation_to_json(&moved),
-        Act::MoveAbsence(absence) => {
-            let accusers = absence.accusations().map(|one| one.accuser.to_string());
-            shown["member"] = absence.member().to_string().into();
-            shown["accusers"] = accusers.collect();
-        }
-    }
-    shown
 }

@@ -7,7 +7,6 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures_util::stream;
 use tokio::sync::watch;
 
@@ -18,12 +17,13 @@ use crate::api::{
     Event, EventFilter, HistoryEntry, MemberEntry, Membership, Refusal, Value,
 };
 use crate::application::Reader;
+use crate::application::describe::{operation_json, operation_keys};
 use crate::application::kv::Operation;
 use crate::blocks::{Body, Step};
 use crate::committee::{Height, MemberId, ViewId};
 use crate::consortium::{Block, Outcome};
 use crate::crypto::Digest;
-use crate::membership::register::{self, Act, Ballot, Entry, Member, Register};
+use crate::membership::register::{Ballot, Entry, Member, Register};
 use crate::node::handle::Parts;
 use crate::node::store::index::Kept;
 use crate::node::store::proofs::{self, LookError};
@@ -192,7 +192,7 @@ fn page_of(
                     client: group.client,
                     sequence: transaction.sequence,
                     digest: transaction.digest(),
-                    operation: operation_json(parts, &transaction.operation),
+                    operation: operation_json(&*parts.application, &transaction.operation),
                     result: result.map(|kept| outcome(&kept.executed.outcome)),
                 });
             }
@@ -274,14 +274,6 @@ fn history_entry((place, entry): (u64, &Entry)) -> HistoryEntry {
         member: entry.member,
         what: entry.deed.to_string(),
     }
-}
-
-/// An operation for people: the application's, or the ledger's own.
-fn operation_json(parts: &Parts, operation: &[u8]) -> serde_json::Value {
-    if !register::is_own(operation) {
-        return parts.application.operation_to_json(operation);
-    }
-    super::ballots::own_json(&*parts.application, operation)
 }
 
 /// One page of the faults that are kept; it ends after [`PAGE_EVIDENCE_BYTES`].
@@ -402,7 +394,7 @@ fn read_events(
         let operation = operations.get(&place).filter(|_| sequence == due);
         let operation = operation.ok_or_else(missing)?;
         due += 1;
-        let keys = keys(parts, operation);
+        let keys = operation_keys(&*parts.application, operation);
         let signer = register.signer_at(&kept.client, height, kept.executed.index);
         let signer = signer.name();
         if !filter.takes(&keys, &kept.client, signer.as_deref()) {
@@ -416,7 +408,7 @@ fn read_events(
             index: kept.executed.index,
             client: kept.client,
             client_sequence: kept.client_sequence,
-            operation: operation_json(parts, operation),
+            operation: operation_json(&*parts.application, operation),
             result: outcome(&kept.executed.outcome),
         };
         let event = DetailedEvent::new(event, block.header.timestamp_us, signer, &keys);
@@ -425,16 +417,5 @@ fn read_events(
     match steps.is_empty() {
         true => Err(missing()),
         false => Ok(steps),
-    }
-}
-
-/// The keys that an operation is about; of a motion, those of the operation that it moves.
-fn keys(parts: &Parts, operation: &[u8]) -> Vec<Bytes> {
-    if !register::is_own(operation) {
-        return parts.application.keys(operation);
-    }
-    match Act::from_bytes(operation) {
-        Ok(Act::MoveApplication(moved)) => parts.application.keys(&moved),
-        Ok(Act::ListClient(..) | Act::StrikeClient(_) | Act::MoveAbsence(_)) | Err(_) => Vec::new(),
     }
 }

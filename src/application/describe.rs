@@ -1,0 +1,48 @@
+//! Describes the operation of an event, which belongs to the application or to the ledger itself.
+//!
+//! Members use this to write events and clients use it to check them, so the two always agree.
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use super::Application;
+use crate::membership::register::{Act, Operation, is_own};
+
+/// Returns the JSON form of `operation`.
+pub(crate) fn operation_json(application: &dyn Application, operation: &[u8]) -> Value {
+    if !is_own(operation) {
+        return application.operation_to_json(operation);
+    }
+    let bytes = hex::encode(operation);
+    let Ok(act) = Act::from_bytes(operation) else {
+        let name = Operation::from_bytes(operation).map(|own| own.name());
+        return json!({ "ledger": name.unwrap_or("malformed"), "bytes": bytes });
+    };
+    let mut shown = json!({ "ledger": act.name(), "bytes": bytes });
+    match act {
+        Act::ListClient(name, consent) => {
+            shown["name"] = name.into();
+            shown["client"] = consent.key.to_string().into();
+        }
+        Act::StrikeClient(name) => shown["name"] = name.into(),
+        Act::MoveApplication(moved) => shown["moved"] = application.operation_to_json(&moved),
+        Act::MoveAbsence(absence) => {
+            let accusers = absence.accusations().map(|one| one.accuser.to_string());
+            shown["member"] = absence.member().to_string().into();
+            shown["accusers"] = accusers.collect();
+        }
+    }
+    shown
+}
+
+/// Returns the keys that `operation` names. For a motion, these are the keys of the proposed
+/// operation.
+pub(crate) fn operation_keys(application: &dyn Application, operation: &[u8]) -> Vec<Bytes> {
+    if !is_own(operation) {
+        return application.keys(operation);
+    }
+    match Act::from_bytes(operation) {
+        Ok(Act::MoveApplication(moved)) => application.keys(&moved),
+        Ok(Act::ListClient(..) | Act::StrikeClient(_) | Act::MoveAbsence(_)) | Err(_) => Vec::new(),
+    }
+}
