@@ -15,8 +15,12 @@ use std::time::Duration;
 use serde_json::Value;
 use support::{Dev, Frozen, Place, Running, code, err, signal};
 
+#[path = "reading/liar.rs"]
+mod liar;
 #[expect(dead_code, reason = "each test file uses a part")]
 mod support;
+#[path = "reading/trust.rs"]
+mod trust;
 
 /// Lines that wait to be read; then the program waits.
 const LINES_MAX: usize = 64;

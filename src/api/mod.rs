@@ -59,6 +59,7 @@ pub use problem::{Problem, Refusal};
 pub use proofs::{PROOFS_KEYS_MAX, StateProofs};
 pub use proved::ProvedAnswers;
 pub use receipts::EventProof;
+pub(crate) use receipts::RECEIPTS_MAX;
 pub use records::{Records, RecordsQuery};
 pub use routes::Limits;
 pub use server::{serve, serve_from_start, serve_from_start_with, serve_with};

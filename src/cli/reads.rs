@@ -1,15 +1,17 @@
-//! `get`, `block` and `tail`: what the ledger holds.
+//! The commands `get`, `block` and `tail`.
 //!
-//! Source: `docs/reference/command-line.md`. In: a key, a height, a sequence.
-//! Out: values, blocks, transactions. Holds: `--certified` prints only what the genesis document
-//! leads to; one member's word alone never settles that a key is absent.
-//! Elsewhere: proofs, who is asked, and streams that go on at another member (`client`).
+//! With a genesis document, what they print is verified against it. Without one, or if this program
+//! cannot verify the state of the ledger's application, `get` compares the members' answers.
 
+pub(super) mod proved;
 mod tail;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
+use serde::Serialize;
+
+use self::proved::Progress;
 pub(crate) use self::tail::{TailArgs, follow, tail};
 use super::args::{BlockArgs, Common, GetArgs};
 use super::chance;
@@ -20,63 +22,150 @@ use super::records;
 
 use super::target::Targets;
 use crate::api::{DetailedBlock, DetailedTransaction, Encoding, Value};
-use crate::blocks::WithChance;
-use crate::client::{Api, AskError};
+use crate::application::{QueryError, Registry};
+use crate::blocks::{Genesis, WithChance};
+use crate::client::{Api, Rules};
+use crate::committee::Sizes;
+use crate::crypto::Digest;
+
+/// How a `get` ended that obtained an answer.
+pub(crate) enum Lookup {
+    /// The value was printed.
+    Found,
+    /// The key has no value, which the failure explains.
+    Absent(Failure),
+}
+
+/// A value as `get` prints it in JSON.
+#[derive(Serialize)]
+struct Printed {
+    #[serde(flatten)]
+    value: Value,
+    /// The age of the value's block, if the value may be out of date.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stale_seconds: Option<u64>,
+}
 
 pub(crate) async fn get(common: &Common, args: &GetArgs) -> Result<ExitCode, Failure> {
+    match look_up(common, args).await? {
+        Lookup::Found => Ok(ExitCode::SUCCESS),
+        Lookup::Absent(failure) => Err(failure),
+    }
+}
+
+/// Prints the value of a key, if it has one.
+pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, Failure> {
     if let Some(at) = args.at {
         return records::get_at(common, args, at).await;
     }
     let targets = Targets::find(common)?;
     let key = &records::key_of(&args.key, args.hex)?;
-    let value = match args.certified || args.proof.is_some() {
-        false => present(&targets, key).await?,
-        true => certified(&targets, key, args).await?,
+    let insists = args.certified || args.proof.is_some();
+    let mut printed = if insists {
+        let genesis = targets.need_genesis()?;
+        let progress = Progress::ask(&targets).await?;
+        certified(&targets, &progress, genesis, key, args).await?
+    } else {
+        plain(&targets, key, args).await?
     };
-    let value = super::forgettable::reveal(&targets, key, value).await?;
-    let output = Output::new(common);
+    printed.value = super::forgettable::reveal(&targets, key, printed.value).await?;
+    let (output, value) = (Output::new(common), &printed.value);
     if output.is_json() {
         let chance = chance::present(&targets).await;
-        output.document(&WithChance::new(&value, chance), |_| String::new())?;
+        output.document(&WithChance::new(&printed, chance), |_| String::new())?;
     } else if let Some(text) = &value.value {
         output.value(&value.encoding.read(text).unwrap_or_default())?;
     }
     if value.value.is_some() {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(Lookup::Found);
     }
-    let how = if value.certified {
-        "proved absent"
-    } else {
-        "absent"
-    };
-    let what = format!("'{}' is {how} at height {}", args.key, value.height);
-    Err(Failure::refused(
-        what,
+    let how = if insists { "proved absent" } else { "absent" };
+    Ok(Lookup::Absent(Failure::refused(
+        format!("'{}' is {how} at height {}", args.key, value.height),
         "put it: consortium submit put KEY VALUE",
-    ))
+    )))
 }
 
-/// The value as members have it now. One that lags does not know of every key: where the first has
-/// none, what the others say counts as well.
-async fn present(targets: &Targets, key: &[u8]) -> Result<Value, Failure> {
-    let read = async |api: Api, limit| api.value(key, false, limit).await;
-    let value = targets.first(read).await?;
-    if value.value.is_some() {
-        return Ok(value);
+/// Reads `key` with a proof if that is possible.
+async fn plain(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Printed, Failure> {
+    let ask = async |api: Api, limit| api.value(key, false, limit).await;
+    if let Some(genesis) = targets.genesis.as_ref().filter(|it| is_provable(it)) {
+        if targets.members.len() == 1 {
+            // A member that is catching up rejects this read, but would prove an old state.
+            targets.first(ask).await?;
+        }
+        let progress = Progress::ask(targets).await?;
+        if !progress.is_at_genesis || genesis.successor_of.is_some() {
+            let mut printed = certified(targets, &progress, genesis, key, args).await?;
+            printed.value.key = Encoding::write(key).0;
+            return Ok(printed);
+        }
+        // A new ledger is empty, and a member would have to order a block to prove that.
+        if let Ok(value @ Value { value: None, .. }) = targets.first(ask).await {
+            return Ok(unproved(key, value));
+        }
+        return certified(targets, &progress, genesis, key, args).await;
     }
-    let answers = targets.every(read).await.into_iter().flatten().collect();
-    let newest = targets.newest(answers, |value: &Value| value.height);
-    Ok(newest.unwrap_or(value))
+    let answers = targets.heard(targets.every(ask).await)?;
+    let is_same = |a: &Value, b: &Value| (&a.value, a.encoding) == (&b.value, b.encoding);
+    let value = agreed(targets, answers, |value| value.height, is_same);
+    Ok(unproved(key, value))
 }
 
-async fn certified(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Value, Failure> {
-    let found = targets.certified(key).await?;
+fn unproved(key: &[u8], value: Value) -> Printed {
+    let value = Value {
+        key: Encoding::write(key).0,
+        certified: false,
+        proof: None,
+        ..value
+    };
+    Printed {
+        value,
+        stale_seconds: None,
+    }
+}
+
+/// Returns whether this program contains the ledger's application, and that can prove its state.
+fn is_provable(genesis: &Genesis) -> bool {
+    let plugin = Registry::standard().and_then(|it| it.get(&genesis.parameters.application));
+    plugin.is_ok_and(|it| (it.make)().prove(b"key", &Digest::ZERO) != Err(QueryError::Uncertified))
+}
+
+/// Chooses among answers that carry no proof, of which there is at least one: the newest on which
+/// f + 1 members agree, or if there is none, the newest after passing over f of them.
+pub(super) fn agreed<T, K: Ord>(
+    targets: &Targets,
+    mut answers: Vec<T>,
+    height: impl Fn(&T) -> K,
+    is_same: impl Fn(&T, &T) -> bool,
+) -> T {
+    let faults = Sizes::of(targets.members.len().max(1)).f;
+    answers.sort_by_key(|answer| std::cmp::Reverse(height(answer)));
+    // An answer is chosen only if f newer ones say the same, so a liar cannot inflate its height.
+    let is_backed = |at: &usize| {
+        let newer = answers[..*at].iter();
+        newer.filter(|it| is_same(it, &answers[*at])).count() >= faults
+    };
+    let chosen = (0..answers.len()).find(is_backed);
+    answers.swap_remove(chosen.unwrap_or(faults.min(answers.len() - 1)))
+}
+
+async fn certified(
+    targets: &Targets,
+    progress: &Progress,
+    genesis: &Genesis,
+    key: &[u8],
+    args: &GetArgs,
+) -> Result<Printed, Failure> {
+    let read = async || targets.asks().certified(key, genesis).await;
+    let found = progress.read(targets, read).await?;
+    proved::note_stale(targets, found.height, found.stale_for);
     if let Some(path) = &args.proof {
         chance::write_proof(path, &found.proof, targets)?;
     }
     let written = found.value.map(|bytes| Encoding::write(&bytes));
     let (value, encoding) = written.unzip();
-    Ok(Value {
+    let value = Value {
         key: args.key.clone(),
         value,
         encoding: encoding.unwrap_or_default(),
@@ -84,34 +173,35 @@ async fn certified(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Valu
         state_root: Some(found.state_root),
         certified: true,
         proof: None,
+    };
+    Ok(Printed {
+        value,
+        stale_seconds: found.stale_for.as_ref().map(Duration::as_secs),
     })
 }
 
 pub(crate) async fn block(common: &Common, args: &BlockArgs) -> Result<ExitCode, Failure> {
     let targets = Targets::find(common)?;
-    let block = targets
-        .first(async |api, limit| whole_block(&api, args.height, limit).await)
-        .await?;
+    let block = if let Some(genesis) = &targets.genesis {
+        let rules = Rules::of(genesis)?;
+        let block = targets.asks().verified_block(args.height, &rules).await;
+        match block {
+            Ok(block) => block,
+            Err(error) => {
+                // If the members serve another ledger, that is the better explanation.
+                Progress::ask(&targets).await?;
+                return Err(proved::failure(&targets, &error));
+            }
+        }
+    } else {
+        let ask = async |api: Api, limit| api.whole_block(args.height, limit).await;
+        targets.first(ask).await?
+    };
     let chance = chance::present(&targets).await;
     Output::new(common).document(&WithChance::new(&block, chance), |_| {
         chance::below(block_table(&block), chance)
     })?;
     Ok(ExitCode::SUCCESS)
-}
-
-async fn whole_block(api: &Api, height: u64, limit: Duration) -> Result<DetailedBlock, AskError> {
-    let mut block = api.detailed_block(height, 0, limit).await?;
-    loop {
-        let have = u32::try_from(block.transactions.len()).unwrap_or(u32::MAX);
-        if have >= block.transactions_count {
-            return Ok(block);
-        }
-        let page = api.detailed_block(height, have, limit).await?;
-        if page.transactions.is_empty() {
-            return Err(AskError::Malformed("an empty page of a block".into()));
-        }
-        block.transactions.extend(page.transactions);
-    }
 }
 
 fn block_table(block: &DetailedBlock) -> String {

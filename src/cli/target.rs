@@ -19,9 +19,7 @@ use super::failure::Failure;
 use crate::api::{MemberName, Standing};
 use crate::application::records;
 use crate::blocks::{Genesis, Parameters, saved_text};
-use crate::client::{
-    Api, AskError, CertifiedValue, Client, ClientError, Doors, Members, Options, Roots, Rules, Tail,
-};
+use crate::client::{Api, AskError, Client, ClientError, Doors, Members, Options, Roots, Rules};
 use crate::committee::MemberId;
 use crate::crypto::SecretKey;
 
@@ -361,15 +359,6 @@ impl Targets {
         &self.asks
     }
 
-    /// What the ledger holds under `key`, proved from the genesis document on.
-    pub(crate) async fn certified(&self, key: &[u8]) -> Result<CertifiedValue, Failure> {
-        let genesis = self.need_genesis()?;
-        let ask = &async |api: Api, limit| api.value(key, true, limit).await;
-        let question = |api, limit| self.of_ledger(ask, (api, limit));
-        let found = self.asks.certified_by((key, genesis), question).await;
-        found.map_err(|heard| self.in_vain(&heard))
-    }
-
     /// What those said that answered.
     ///
     /// Errors: nobody did; what one says no to counts for more than that another is not reached.
@@ -391,11 +380,6 @@ impl Targets {
     /// See [`Members::newest`].
     pub(crate) fn newest<T, K: Ord>(&self, answers: Vec<T>, of: impl Fn(&T) -> K) -> Option<T> {
         self.asks.newest(answers, of)
-    }
-
-    /// See [`Members::events`].
-    pub(crate) fn events(&self, from: u64) -> Tail {
-        self.asks.events(from)
     }
 }
 

@@ -1,9 +1,7 @@
-//! What the ledger holds under a key, proved from the genesis document on.
+//! Reads the value of a key with a proof that leads back to the genesis document.
 //!
-//! Source: `docs/use/proofs.md`. In: a key. Out: its value or absence, with the offline proof.
-//! Holds: nothing of an answer is believed but what its proof shows; one member alone does not
-//! settle that a key is absent, or that it holds what it did at a height below the known one.
-//! Elsewhere: what a proof shows (`rules`), who is asked when (`hedge`).
+//! Nothing in a response is believed except what its proof shows. `freshness` decides how many
+//! members are asked and which answer is used.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,10 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::hedge::{Hedge, is_no};
+use super::freshness::{Proved, Read, State, read};
+use super::hedge::is_no;
 use super::rules::{Shown, check_proof, unproved};
-use super::{Api, AskError, Client, ClientError, Members, Shared};
-use crate::api::{Problem, Value};
+use super::{AskError, Client, ClientError, Members, Shared};
+use crate::api::{Condition, Problem};
 use crate::blocks::Genesis;
 use crate::blocks::proof::Proof;
 use crate::committee::{Height, Sizes};
@@ -32,34 +31,35 @@ pub struct CertifiedValue {
     pub state_root: Digest,
     /// Shows the same to anybody who has the genesis document, offline: see [`check_proof`].
     pub proof: Proof,
+    /// The age of the value's block if the value may be out of date. That is the case if fewer than
+    /// f + 1 members answered although more were listed, or if the only member has lost contact
+    /// with a quorum.
+    pub stale_for: Option<Duration>,
 }
 
-/// What a member proved of one certified state.
-pub(super) trait Proved {
-    /// The height of that state.
-    fn height(&self) -> Height;
-
-    /// Whether it lacks something that a later state may have, so that all members are asked.
-    fn has_absence(&self) -> bool;
-}
+/// How long a member may take to say whether it is in contact with a quorum.
+const CONTACT_LIMIT: Duration = Duration::from_secs(2);
 
 impl Proved for CertifiedValue {
-    fn height(&self) -> Height {
-        self.height
+    fn proof(&self) -> &Proof {
+        &self.proof
     }
 
-    fn has_absence(&self) -> bool {
-        self.value.is_none()
+    fn set_stale_for(&mut self, age: Duration) {
+        self.stale_for = Some(age);
     }
 }
 
-impl Proved for Vec<CertifiedValue> {
-    fn height(&self) -> Height {
-        self.first().map_or(Height(0), Proved::height)
+/// Values of one state. There is at least one.
+struct Several(Vec<CertifiedValue>);
+
+impl Proved for Several {
+    fn proof(&self) -> &Proof {
+        &self.0[0].proof
     }
 
-    fn has_absence(&self) -> bool {
-        self.iter().any(Proved::has_absence)
+    fn set_stale_for(&mut self, age: Duration) {
+        self.0.iter_mut().for_each(|value| value.set_stale_for(age));
     }
 }
 
@@ -84,6 +84,7 @@ impl CertifiedValue {
                 height,
                 state_root: root,
                 proof,
+                stale_for: None,
             }),
             Shown::State { .. } | Shown::Transaction(_) => {
                 Err(bad("its proof is of something else"))
@@ -92,107 +93,78 @@ impl CertifiedValue {
     }
 }
 
-/// Has members `prove` what the ledger holds until one does, at `known` or above where there is
-/// such a proof. Where all who answer refuse, gives what they say.
-pub(super) async fn read<T: Proved, F>(
-    (hedge, limit, known): (&Hedge, Duration, Height),
-    prove: impl Fn(usize, Duration) -> F,
-) -> Result<T, Vec<AskError>>
-where
-    F: Future<Output = Result<T, AskError>>,
-{
-    let start = Instant::now();
-    let first = hedge.first(limit, &prove).await.map(|(_, found)| found);
-    match &first {
-        Ok(found) if !found.has_absence() && found.height() >= known => {
-            return first.map_err(|heard| vec![heard]);
-        }
-        Err(heard) if !is_no(heard) => return first.map_err(|heard| vec![heard]),
-        // It was so at that height for certain; another member may prove a later one. And one that
-        // refuses alone decides nothing.
-        Ok(_) | Err(_) => {}
-    }
-    // A refusal is an answer too: whoever is silent is waited for no longer.
-    let settle = |member, limit| {
-        let answer = prove(member, limit);
-        async move {
-            match answer.await {
-                Err(error) if !is_no(&error) => Err(error),
-                told => Ok(told),
-            }
-        }
-    };
-    let left = limit.saturating_sub(start.elapsed());
-    // Any n − f have a correct one that stored whatever is durable: absence needs no more of them.
-    let enough = match &first {
-        Ok(found) if found.height() >= known => hedge.count() - Sizes::of(hedge.count()).f,
-        Ok(_) | Err(_) => hedge.count(),
-    };
-    let answers = hedge.until(enough, left, settle).await;
-    let answers = answers.into_iter().flatten();
-    let (mut proved, mut refused) = (Vec::new(), Vec::new());
-    for answer in answers {
-        match answer {
-            Ok(found) => proved.push(found),
-            Err(heard) => refused.push(heard),
-        }
-    }
-    match first {
-        Ok(found) => proved.push(found),
-        Err(heard) if refused.is_empty() => refused.push(heard),
-        Err(_) => {} // Who refused was asked again.
-    }
-    let newest = proved.into_iter().max_by_key(Proved::height);
-    newest.ok_or(refused)
-}
-
 impl Members {
-    /// What the ledger of `genesis` holds under `key`, from the first member that proves it.
+    /// Returns the value of `key` in the ledger of `genesis`: the newest one that f + 1 members
+    /// prove. See [`CertifiedValue::stale_for`] for what happens if fewer answer.
     ///
-    /// Errors: as [`Members::ask`]; [`AskError::Malformed`] where a proof does not hold.
+    /// # Errors
+    ///
+    /// Fails like [`Members::ask`], and with [`AskError::Malformed`] if a proof is invalid and no
+    /// member gives a valid one.
     pub async fn certified(
         &self,
         key: &[u8],
         genesis: &Genesis,
     ) -> Result<CertifiedValue, AskError> {
-        let question = |api: Api, limit| async move { api.value(key, true, limit).await };
-        self.certified_by((key, genesis), question).await
+        let prove = |member: usize, limit| async move {
+            let answer = self.doors[member].value(key, true, limit).await?;
+            CertifiedValue::of(answer.proof, key, |proof| check_proof(proof, genesis))
+        };
+        let faults = Sizes::of(genesis.founders.len().max(1)).f;
+        self.read(faults, State::Newest(Height(0)), prove).await
     }
 
-    /// As [`Members::certified`], and `question` asks a member for the key with its proof.
-    pub(crate) async fn certified_by<F>(
+    /// Applies the freshness rule to what the members `prove`.
+    pub(super) async fn read<T: Proved, F>(
         &self,
-        (key, genesis): (&[u8], &Genesis),
-        question: impl Fn(Api, Duration) -> F,
-    ) -> Result<CertifiedValue, AskError>
+        faults: usize,
+        state: State,
+        prove: impl Fn(usize, Duration) -> F,
+    ) -> Result<T, AskError>
     where
-        F: Future<Output = Result<Value, AskError>>,
+        F: Future<Output = Result<T, AskError>>,
     {
-        let prove = |member: usize, limit| {
-            let answer = question(self.doors[member].clone(), limit);
-            let check = |proof: &Proof| check_proof(proof, genesis);
-            async move { CertifiedValue::of(answer.await?.proof, key, check) }
+        let how = Read {
+            hedge: &self.hedge,
+            limit: self.limit,
+            faults,
+            state,
         };
-        let found = read((&self.hedge, self.limit, Height(0)), prove).await;
-        found.map_err(|heard| heard.into_iter().next().unwrap_or(AskError::Silent))
+        let is_in_contact = |member: usize| self.doors[member].is_ready(CONTACT_LIMIT);
+        let found = read(how, prove, is_in_contact).await;
+        found.map_err(|errors| errors.into_iter().next().unwrap_or(AskError::Silent))
+    }
+}
+
+impl Shared {
+    async fn is_in_contact(&self, member: usize) -> bool {
+        if let Some(api) = self.transport.doors().get(member) {
+            return api.is_ready(CONTACT_LIMIT).await;
+        }
+        self.transport.status(member).await.is_ok_and(|status| {
+            let has_quorum = u64::from(status.views.reachable) >= status.order.quorum;
+            has_quorum && status.views.condition == Condition::Live
+        })
     }
 }
 
 impl Client {
-    /// What the ledger holds under `key`, proved from the genesis document on.
+    /// Returns the value of `key`, proved from the genesis document: the newest one that f + 1
+    /// members prove. See [`CertifiedValue::stale_for`] for what happens if fewer answer.
     ///
-    /// A member proves its newest certified state: what [`Client::submit`] told to be
-    /// [durable](crate::api::Wait::Durable) may be missing for a moment. Where one member shows a
-    /// state below the height that the client knows, all are asked and the newest counts.
+    /// If that state is older than one that this client has seen, all members are asked. A write
+    /// that [`Client::submit`] has just reported may still be missing for a moment.
     ///
-    /// Errors: [`ClientError::Unproved`] where the client's [`Rules`](super::Rules) hold no genesis
-    /// document, or a member's proof does not hold; [`ClientError::Refused`] where f + 1 members
-    /// say so; else [`ClientError::TimedOut`] or [`ClientError::Unreachable`].
+    /// # Errors
+    ///
+    /// Returns [`ClientError::Unproved`] if the client's [`Rules`](super::Rules) have no genesis
+    /// document or no proof is valid, [`ClientError::Refused`] if f + 1 members reject the request,
+    /// and otherwise [`ClientError::TimedOut`] or [`ClientError::Unreachable`].
     pub async fn get(&self, key: &[u8]) -> Result<CertifiedValue, ClientError> {
         let Shared {
             transport, rules, ..
         } = &*self.shared;
-        self.read_from(self.shared.present(), |member, limit| async move {
+        self.read_from(self.newest_state(), |member, limit| async move {
             let answer = transport.value(member, key, true, limit).await?;
             CertifiedValue::of(answer.proof, key, |proof| rules.check_proof(proof))
         })
@@ -210,7 +182,7 @@ impl Client {
         let (mut found, mut is_offered) = (Vec::with_capacity(keys.len()), true);
         while let keys @ [first, ..] = &keys[found.len()..] {
             if is_offered {
-                let several = self.read_from(self.shared.present(), |member, limit| async move {
+                let several = self.read_from(self.newest_state(), |member, limit| async move {
                     let proofs = transport.proofs(member, keys, limit).await?;
                     let value = |(proof, key): (_, &Bytes)| {
                         let check = |proof: &Proof| rules.check_proof(proof);
@@ -219,10 +191,12 @@ impl Client {
                     let values = proofs.each(keys).zip(keys).map(value);
                     let values = values.collect::<Result<Vec<_>, _>>()?;
                     let none = || AskError::Malformed("it holds no proof".into());
-                    (!values.is_empty()).then_some(values).ok_or_else(none)
+                    (!values.is_empty())
+                        .then_some(Several(values))
+                        .ok_or_else(none)
                 });
                 match several.await {
-                    Ok(several) => found.extend(several),
+                    Ok(Several(several)) => found.extend(several),
                     // Members of an earlier release know one key at a time.
                     Err(_) => is_offered = false,
                 }
@@ -233,10 +207,14 @@ impl Client {
         Ok(found)
     }
 
-    /// What a member can `prove`, asked as [`Client::get`] describes for the height `known`.
+    pub(super) fn newest_state(&self) -> State {
+        State::Newest(self.shared.present())
+    }
+
+    /// Applies the freshness rule to what the members `prove`.
     pub(super) async fn read_from<T: Proved, F>(
         &self,
-        known: Height,
+        state: State,
         prove: impl Fn(usize, Duration) -> F,
     ) -> Result<T, ClientError>
     where
@@ -245,11 +223,18 @@ impl Client {
         let (shared, start) = (&self.shared, Instant::now());
         let none = || unproved("a read is checked against the genesis document: take Rules::of");
         shared.rules.genesis().ok_or_else(none)?;
-        let how = (&shared.hedge, shared.options.limit, known);
-        let heard = match read(how, prove).await {
+        let how = Read {
+            hedge: &shared.hedge,
+            limit: shared.options.limit,
+            faults: shared.rules.faults(),
+            state,
+        };
+        let heard = match read(how, prove, |member| shared.is_in_contact(member)).await {
             Ok(found) => {
                 // Later reads do not go back behind this one.
-                shared.height.fetch_max(found.height().0, Ordering::Relaxed);
+                shared
+                    .height
+                    .fetch_max(found.header().height.0, Ordering::Relaxed);
                 return Ok(found);
             }
             Err(heard) => heard,

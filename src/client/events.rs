@@ -21,6 +21,7 @@ pub struct EventStream {
     text: Vec<u8>,
     next: u64,
     heard: Instant,
+    received_bytes: u64,
     /// Whether a filter was asked for, so that events may be passed over.
     is_filtered: bool,
 }
@@ -32,6 +33,7 @@ impl EventStream {
             text: Vec::new(),
             next: from,
             heard: Instant::now(),
+            received_bytes: 0,
             is_filtered: false,
         }
     }
@@ -47,6 +49,11 @@ impl EventStream {
     /// When the last bytes came, signs of life among them.
     pub(super) fn heard(&self) -> Instant {
         self.heard
+    }
+
+    /// Returns the number of bytes that the member has sent.
+    pub(super) fn received_bytes(&self) -> u64 {
+        self.received_bytes
     }
 
     /// The sequence of the event that comes next.
@@ -86,6 +93,7 @@ impl EventStream {
             match self.pieces.next().await {
                 Some(Ok(piece)) => {
                     self.heard = Instant::now();
+                    self.received_bytes += piece.len() as u64;
                     self.text.extend_from_slice(&piece);
                 }
                 Some(Err(error)) => return Err(error),

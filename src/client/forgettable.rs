@@ -101,7 +101,9 @@ impl Members {
     async fn is_bare(&self, rules: &Rules) -> bool {
         let told = self.ask_all(|api, limit| async move { api.status(limit).await });
         let heights: Vec<_> = told.await.into_iter().flatten().collect();
-        if heights.is_empty() || heights.iter().any(|told| told.tip.height > Height(0)) {
+        // One member's word is not enough, because the caller would then sign a plain value.
+        let needed = self.doors.len().clamp(1, rules.faults() + 1);
+        if heights.len() < needed || heights.iter().any(|told| told.tip.height > Height(0)) {
             return false;
         }
         if let Some(genesis) = rules.genesis() {

@@ -153,23 +153,34 @@ impl Hedge {
         }
     }
 
+    /// Moves `member` to the end of the order in which members are asked.
+    pub(super) fn ask_last(&self, member: usize) {
+        self.learned().preferred = (member + 1) % self.count.max(1);
+    }
+
     fn answered(&self, member: usize, took: Duration) {
+        self.learned().preferred = member;
+        self.measured(took);
+    }
+
+    /// Records how long an answer took.
+    pub(super) fn measured(&self, took: Duration) {
         let mut learned = self.learned();
-        learned.preferred = member;
         learned.mean = Some(match learned.mean {
             None => took,
             Some(mean) => (mean * 7 + took) / 8,
         });
     }
 
-    fn order(&self) -> VecDeque<usize> {
+    /// Returns the members in the order in which they are asked.
+    pub(super) fn order(&self) -> VecDeque<usize> {
         let first = self.learned().preferred;
         let order = (0..self.count).map(|step| (first + step) % self.count);
         order.collect()
     }
 
     /// How long silence lasts before another is asked.
-    fn wait(&self) -> Duration {
+    pub(super) fn wait(&self) -> Duration {
         match self.learned().mean {
             None => FIRST_WAIT,
             Some(mean) => (mean * TIMES).clamp(WAIT_LEAST, WAIT_MOST),
@@ -183,7 +194,7 @@ impl Hedge {
 
 /// Until when others may still answer a question that was put at `start`, where one just did that
 /// `took` so long.
-fn others_until(start: Instant, took: Duration) -> Instant {
+pub(super) fn others_until(start: Instant, took: Duration) -> Instant {
     (start + OTHERS_LEAST).max(Instant::now() + took * TIMES)
 }
 

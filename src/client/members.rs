@@ -13,6 +13,7 @@ use super::tail::{Source, Tail};
 use super::transport::{Api, AskError, Asked};
 use crate::api::EventFilter;
 use crate::committee::Sizes;
+use crate::crypto::Digest;
 
 /// The doors of several members of one ledger. Clones share what was learned of them.
 ///
@@ -73,13 +74,28 @@ impl Members {
         self.hedge.every(self.limit, asked).await
     }
 
+    /// Like [`Members::ask_all`], but returns as soon as all but f members have answered.
+    pub(crate) async fn ask_most<T, F>(
+        &self,
+        question: impl Fn(Api, Duration) -> F,
+    ) -> Vec<Result<T, AskError>>
+    where
+        F: Future<Output = Result<T, AskError>>,
+    {
+        let asked = |member: usize, limit| question(self.doors[member].clone(), limit);
+        let enough = self.doors.len() - Sizes::of(self.doors.len().max(1)).f;
+        self.hedge.until(enough, self.limit, asked).await
+    }
+
     /// Every executed transaction from ledger sequence `from` on, past and to come, from whichever
-    /// member has the next one.
+    /// member has the next one. The events are that member's word unless you call
+    /// [`Tail::verified`].
     pub fn events(&self, from: u64) -> Tail {
         Tail::new(
             Arc::new(self.clone()),
             Arc::clone(&self.hedge),
-            (from, self.limit),
+            from,
+            self.limit,
         )
     }
 
@@ -105,5 +121,13 @@ impl Source for Members {
 
     fn executed(&self, member: usize, limit: Duration) -> Asked<'_, u64> {
         Box::pin(async move { Ok(self.doors[member].status(limit).await?.tip.sequence) })
+    }
+
+    fn chain(&self, member: usize, limit: Duration) -> Asked<'_, Digest> {
+        Box::pin(async move { Ok(self.doors[member].status(limit).await?.member.chain) })
+    }
+
+    fn doors(&self) -> &[Api] {
+        &self.doors
     }
 }

@@ -11,8 +11,11 @@ mod certified;
 mod checked;
 mod connect;
 mod error;
+pub(crate) mod event_check;
+mod event_verifier;
 mod events;
 mod forgettable;
+pub(crate) mod freshness;
 mod hedge;
 mod keystore;
 mod ledger_height;
@@ -32,6 +35,7 @@ mod session;
 mod tail;
 mod transport;
 mod views;
+mod witnesses;
 
 #[cfg(test)]
 mod tests;
@@ -50,6 +54,7 @@ pub use self::certified::CertifiedValue;
 pub use self::error::ClientError;
 pub use self::events::EventStream;
 pub use self::forgettable::Forgettable;
+pub(crate) use self::freshness::Proved;
 use self::hedge::Hedge;
 pub use self::keystore::{ID_BYTES_MAX, IDS_MAX, Kept, Keystore, sequence_of};
 pub use self::members::Members;
@@ -60,6 +65,8 @@ use self::route::{Known, Parcel, route};
 pub use self::rules::{Rules, Shown, check_proof};
 pub(crate) use self::salting::needs_salt;
 use self::session::{Job, Session};
+#[cfg(feature = "postgres")]
+pub(crate) use self::tail::OTHER_LEDGER_CODE;
 pub use self::tail::Tail;
 pub(crate) use self::transport::Surroundings;
 pub use self::transport::{Api, AskError, Asked, Doors, Transport};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::certified::{Proved, read};
+use super::freshness::{Proved, State};
 use super::rules::unproved;
 use super::{AskError, Client, ClientError, Members, Rules};
 use crate::api::{Records, Refusal, Submitted, Wait};
@@ -35,6 +35,9 @@ pub struct Page {
     pub sequence: u64,
     /// Shows the same to anybody who has the genesis document, offline.
     pub proof: Proof,
+    /// The age of the state if it may be out of date, see
+    /// [`CertifiedValue::stale_for`](super::CertifiedValue::stale_for).
+    pub stale_for: Option<Duration>,
 }
 
 impl Page {
@@ -62,6 +65,7 @@ impl Page {
             time_us: header.timestamp_us,
             sequence: header.receipts.size,
             proof,
+            stale_for: None,
         })
     }
 
@@ -92,12 +96,12 @@ impl Page {
 }
 
 impl Proved for Page {
-    fn height(&self) -> Height {
-        self.height
+    fn proof(&self) -> &Proof {
+        &self.proof
     }
 
-    fn has_absence(&self) -> bool {
-        self.answer == Answer::default() || self.query.looks_beyond(self.time_us)
+    fn set_stale_for(&mut self, age: Duration) {
+        self.stale_for = Some(age);
     }
 }
 
@@ -112,6 +116,11 @@ impl Ask {
         Self { query, state: None }
     }
 
+    /// Returns the state to read, for a client that has seen the height `known`.
+    fn state(&self, known: Height) -> State {
+        self.state.map_or(State::Newest(known), |_| State::Pinned)
+    }
+
     /// Its address at a member.
     fn path(&self) -> String {
         let (name, mut parameters) = self.query.to_parameters();
@@ -123,14 +132,14 @@ impl Ask {
 }
 
 impl Members {
-    /// What the newest certified state answers to `query`, from the first member that proves it.
+    /// Answers `query` from the newest state that f + 1 members prove.
     ///
     /// Errors: as [`Members::ask`]; [`AskError::Malformed`] where a proof does not hold.
     pub async fn query(&self, query: Query, rules: &Rules) -> Result<Page, AskError> {
         self.query_since(Height(0), query, rules).await
     }
 
-    /// As [`Members::query`]; where the first answer is of a state below `known`, all are asked.
+    /// As [`Members::query`]; if that state is below `known`, all members are asked.
     pub(crate) async fn query_since(
         &self,
         known: Height,
@@ -158,8 +167,7 @@ impl Members {
         let prove = |member: usize, limit: Duration| async move {
             Page::answering(self.doors[member].records(path, limit).await?, ask, rules)
         };
-        let found = read((&self.hedge, self.limit, known), prove).await;
-        found.map_err(|heard| heard.into_iter().next().unwrap_or(AskError::Silent))
+        self.read(rules.faults(), ask.state(known), prove).await
     }
 }
 
@@ -217,8 +225,7 @@ impl Client {
 
     async fn page(&self, ask: &Ask) -> Result<Page, ClientError> {
         let (shared, path) = (&self.shared, &ask.path());
-        let known = ask.state.unwrap_or_else(|| shared.present());
-        self.read_from(known, |member, limit| async move {
+        self.read_from(ask.state(shared.present()), |member, limit| async move {
             let records = shared.transport.records(member, path, limit).await?;
             Page::answering(records, ask, &shared.rules)
         })

@@ -78,6 +78,14 @@ impl Rules {
         }
     }
 
+    /// Returns the size of the committee in the newest proved view.
+    pub(super) fn seats_count(&self) -> Option<usize> {
+        match &self.trust {
+            Trust::Proved(views) => Some(locked(views).newest().view.sizes().n),
+            Trust::Unchecked(_) => None,
+        }
+    }
+
     /// Whether there is a genesis document behind this.
     pub fn is_checked(&self) -> bool {
         matches!(self.trust, Trust::Proved(_))
@@ -98,7 +106,7 @@ impl Rules {
 
     /// Takes over a chain that was walked further than ours; walks start from ours, so it goes on
     /// from there.
-    pub(super) fn learn(&self, walked: ViewChain) {
+    pub(crate) fn learn(&self, walked: ViewChain) {
         if let Trust::Proved(views) = &self.trust {
             let mut views = locked(views);
             if walked.newest().view.id() > views.newest().view.id() {

@@ -1,72 +1,129 @@
-//! Follows the executed transactions of the ledger while members come and go.
+//! Follows the events of a ledger while members come and go.
 //!
-//! Source: `docs/use/write-a-client.md`. In: streams of several members.
-//! Out: [`Event`]s. Holds: sequences come without gap or repeat, whichever member gives them; a
-//! stream that fails or ends is followed by another one, from the next sequence on; one that is
-//! silent while another member has more is given up for that one.
-//! Elsewhere: one stream (`events`), which member is asked (`hedge`).
+//! A [`Tail`] reads the stream of one member. If that stream fails, or stays silent while another
+//! member has more events, it resumes at another member. With [`Tail::verified`], what a member
+//! streams is only a claim until `event_verifier` has checked it, which happens in batches.
+//!
+//! Invariants:
+//! - Sequences are delivered without a gap or a repeat, whichever members provide them.
+//! - Every stream comes from a member that reports the same chain.
+//! - Progress is stored in the `Tail` and not in a future, so a caller may cancel any call.
 
+use std::collections::VecDeque;
+use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use futures_util::future::BoxFuture;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::Rules;
+use super::event_verifier::{EventVerifier, Rejected};
 use super::events::EventStream;
-use super::hedge::Hedge;
-use super::transport::{AskError, Asked};
-use crate::api::{BOOTSTRAPPING, Chosen, Event, EventFilter};
+use super::hedge::{Hedge, is_no};
+use super::transport::{Api, AskError, Asked, Doors};
+use crate::api::{BOOTSTRAPPING, Chosen, Event, EventFilter, Problem, RECEIPTS_MAX};
+use crate::committee::Sizes;
+use crate::crypto::Digest;
 
-/// Without an event for so long another member is asked whether there is one; then ever longer.
+/// After this long without an event, another member is asked whether it has one.
 const SILENCE_FIRST: Duration = Duration::from_millis(250);
-/// An idle ledger is asked no more often.
+/// That interval doubles up to this value on an idle ledger.
 const SILENCE_MOST: Duration = Duration::from_secs(2);
-/// How long the member that is asked may take.
+/// How long that member may take to respond.
 const LOOK: Duration = Duration::from_millis(400);
-/// Members send a sign of life every 10 s on an idle stream: without two of them it is dead.
+/// Members send a keep-alive every 10 s, so a stream that misses two of them is dead.
 const LIFE: Duration = Duration::from_secs(25);
-/// Between two rounds over members none of which goes on.
+/// The pause after every member has failed once.
 const ROUND: Duration = Duration::from_millis(250);
+/// A batch ends when no further claim arrives within this time.
+const LINGER: Duration = Duration::from_millis(1);
+/// A batch also ends after this time, which bounds the delay that batching adds.
+const BATCH_TIME_MAX: Duration = Duration::from_millis(50);
+/// A batch also ends after this many bytes of the stream.
+const BATCH_BYTES_MAX: u64 = 4 << 20;
 
-/// Members that stream events; played in tests.
+/// The [`Problem::code`] with which a client reports that a member serves another ledger.
+pub(crate) const OTHER_LEDGER_CODE: &str = "other_ledger";
+
+/// The members that stream events. Tests replace them.
 pub(super) trait Source: Send + Sync {
-    /// The events of `member` from `from` on that `filter` takes.
+    /// Opens the stream of `member` at sequence `from`.
     fn open(&self, member: usize, from: u64, filter: EventFilter) -> Asked<'_, EventStream>;
 
-    /// How many transactions `member` has executed.
+    /// Returns how many transactions `member` has executed.
     fn executed(&self, member: usize, limit: Duration) -> Asked<'_, u64>;
+
+    /// Returns the chain that `member` serves.
+    fn chain(&self, member: usize, limit: Duration) -> Asked<'_, Digest>;
+
+    /// Returns the members' APIs, from which proofs are fetched.
+    fn doors(&self) -> &[Api];
 }
 
-/// Executed transactions in the order of the ledger, see [`Members::events`](super::Members).
+/// Executed transactions in ledger order, see [`Members::events`](super::Members::events).
 pub struct Tail {
     source: Arc<dyn Source>,
     hedge: Arc<Hedge>,
     limit: Duration,
     filter: EventFilter,
+    /// The chain of the rules, or else of the first stream.
+    chain: Option<Digest>,
+    verifier: Option<Arc<EventVerifier>>,
     next: u64,
+    /// Steps that are ready to be delivered.
+    ready: VecDeque<Chosen>,
     current: Option<Current>,
-    /// Who was asked last whether there is more.
+    /// The members that made a false claim, each with the error. They are not used again.
+    liars: Vec<Option<AskError>>,
+    /// The member that was last asked whether it has more events.
     looked: usize,
-    /// Since when no stream has gone on; none while one does.
+    /// Since when no stream has made progress.
     stuck: Option<Instant>,
-    /// Streams that failed since then.
+    /// The number of streams that failed since then.
     failures: usize,
-    /// What the last of them met.
+    /// The error of the last of them.
     trouble: Option<AskError>,
     has_begun: bool,
 }
 
-/// The stream that is read.
+/// The stream that is being read.
 struct Current {
     member: usize,
     stream: EventStream,
     opened: Instant,
+    /// Whether it replaced a working stream because its member claimed to be ahead.
+    is_replacement: bool,
+    batch: Batch,
+    /// The error that ended the stream. It is handled after the claims before it.
+    ended: Option<AskError>,
 }
 
-/// What comes first while a stream is read.
+/// The claims of the current stream that are not verified yet.
+enum Batch {
+    Empty,
+    Gathering {
+        claims: VecDeque<Chosen>,
+        first_at: Instant,
+        last_at: Instant,
+        /// The value of [`EventStream::received_bytes`] at which the batch is full.
+        full_at_bytes: u64,
+    },
+    Verifying(BoxFuture<'static, Result<Verified, Rejected>>),
+}
+
+struct Verified {
+    steps: VecDeque<Chosen>,
+    /// The claims that the evidence did not cover.
+    rest: VecDeque<Chosen>,
+}
+
+/// What happens first while a stream is read.
 enum Met {
     Step(Chosen),
     Failed(AskError),
-    /// The stream is silent, and this member has more.
+    /// The stream is silent, and this member says that it has more.
     Ahead(usize),
 }
 
@@ -74,14 +131,19 @@ impl Tail {
     pub(super) fn new(
         source: Arc<dyn Source>,
         hedge: Arc<Hedge>,
-        (from, limit): (u64, Duration),
+        from: u64,
+        limit: Duration,
     ) -> Self {
         Self {
+            liars: vec![None; hedge.count()],
             source,
             hedge,
             limit,
             filter: EventFilter::default(),
+            chain: None,
+            verifier: None,
             next: from,
+            ready: VecDeque::new(),
             current: None,
             looked: 0,
             stuck: None,
@@ -91,30 +153,57 @@ impl Tail {
         }
     }
 
-    /// From here on only the events that `filter` takes; the member passes over the others, and
-    /// [`Tail::position`] goes on with them. A member of an earlier release refuses that.
+    /// Delivers only the events that `filter` takes. The member passes over the others, and
+    /// [`Tail::position`] advances with them.
+    ///
+    /// A dishonest member can withhold an event from a filtered stream, even a verified one. To
+    /// rule that out, follow all events and filter them yourself.
     pub fn only(self, filter: EventFilter) -> Self {
         Self {
             filter,
+            ready: VecDeque::new(),
             current: None,
             ..self
         }
     }
 
-    /// The sequence of the event that comes next.
+    /// Delivers only events that are verified against the genesis document of `rules`, so that no
+    /// member can invent or change an event, or leave one out of an unfiltered stream.
+    ///
+    /// No proof covers [`signer`](crate::api::DetailedEvent::signer), nor the JSON form of an
+    /// operation if this program does not contain the application. Those are compared with the
+    /// other members. With [`Rules::unchecked`], only the chain id is checked.
+    pub fn verified(self, rules: &Rules) -> Self {
+        let doors = Doors(self.source.doors().to_vec());
+        let verifier = || Arc::new(EventVerifier::new(doors, rules.clone()));
+        Self {
+            chain: Some(*rules.chain()),
+            verifier: rules.is_checked().then(verifier),
+            ready: VecDeque::new(),
+            current: None,
+            ..self
+        }
+    }
+
+    /// Returns the sequence of the next event.
     pub fn position(&self) -> u64 {
         self.next
     }
 
-    /// What the last stream met that failed since the last event, for who gives up waiting.
+    /// Returns the error of the last stream that failed since the last event, which tells a caller
+    /// that stops waiting why nothing came.
     pub fn trouble(&self) -> Option<&AskError> {
         self.trouble.as_ref()
     }
 
-    /// The next event; waits for it, on an idle ledger for ever. May be dropped and called again.
+    /// Waits for the next event, indefinitely if the ledger is idle. It is safe to cancel.
     ///
-    /// Errors: no member could be reached at first, none goes on or starts for as long as the
-    /// limit, or all say that the event was pruned. Called again it tries again.
+    /// # Errors
+    ///
+    /// Fails if no member can be reached at first, if none makes progress within the limit, if the
+    /// event was pruned, or if the members serve another ledger (the problem's code is then
+    /// `other_ledger`). [`AskError::Malformed`] means that an event could not be verified. Calling
+    /// it again after an error tries all members again.
     pub async fn next(&mut self) -> Result<Event, AskError> {
         loop {
             if let Chosen::Event(detailed) = self.step().await? {
@@ -123,65 +212,105 @@ impl Tail {
         }
     }
 
-    /// As [`Tail::next`], with time and signer, or how far events were passed over: a reader that
-    /// stores its position after each step reads nothing twice.
+    /// Like [`Tail::next`], but includes the time and the signer, and also reports how far events
+    /// were passed over. A reader that stores its position after each step reads nothing twice.
     pub async fn step(&mut self) -> Result<Chosen, AskError> {
         loop {
-            let Some(current) = &mut self.current else {
-                self.open().await?;
-                continue;
-            };
-            let watched = Watched {
-                source: &*self.source,
-                count: self.hedge.count(),
-                next: self.next,
-                looked: &mut self.looked,
-            };
-            match watched.read(current).await {
-                Met::Step(step) => {
-                    self.next = step.last() + 1;
-                    (self.stuck, self.failures, self.trouble) = (None, 0, None);
-                    return Ok(step);
+            if let Some(step) = self.ready.pop_front() {
+                self.next = step.last() + 1;
+                (self.stuck, self.failures, self.trouble) = (None, 0, None);
+                return Ok(step);
+            }
+            if let Err(error) = self.advance().await {
+                let lie = self.liars.iter().flatten().next().cloned();
+                self.liars.fill(None);
+                return Err(lie.filter(|_| !is_no(&error)).unwrap_or(error));
+            }
+        }
+    }
+
+    /// Opens a stream, reads from it, or verifies what was read, whichever is due.
+    async fn advance(&mut self) -> Result<(), AskError> {
+        let Some(current) = &mut self.current else {
+            return self.open().await;
+        };
+        if let Some(verifier) = &self.verifier
+            && let Some(verdict) = current.verify(verifier, &self.filter).await
+        {
+            match verdict {
+                Ok(steps) => self.ready = steps,
+                Err(rejected) => {
+                    if matches!(rejected, Rejected::False(_)) {
+                        self.liars[current.member] = Some(rejected.clone().into());
+                    }
+                    self.fail(rejected.into()).await?;
                 }
-                Met::Failed(error) => self.fail(error).await?,
-                Met::Ahead(member) => self.change_to(member).await,
             }
+            return Ok(());
         }
+        let watched = Watched {
+            source: &*self.source,
+            liars: &self.liars,
+            next: self.next,
+            looked: &mut self.looked,
+        };
+        match watched.read(current).await {
+            Met::Step(claim) if self.verifier.is_some() => current.gather([claim].into()),
+            Met::Step(step) => self.ready.push_back(step),
+            Met::Failed(error) => self.fail(error).await?,
+            Met::Ahead(member) => self.change_to(member).await,
+        }
+        Ok(())
     }
 
-    /// Opens a stream at the first member that gives one.
+    /// Opens a stream at the first member that provides one.
     async fn open(&mut self) -> Result<(), AskError> {
-        let (source, next, filter) = (&self.source, self.next, &self.filter);
-        let open = |member: usize, _| source.open(member, next, filter.clone());
-        match self.hedge.first(self.limit, open).await {
-            Ok((member, stream)) => {
-                self.has_begun = true;
-                self.current = Some(Current::new(member, stream));
-                Ok(())
+        let (opener, liars, refusals) = (self.opener(), &self.liars, &AtomicUsize::new(0));
+        let open = |member: usize, _| async move {
+            if let Some(lie) = &liars[member] {
+                return Err(lie.clone());
             }
-            Err(error) if !self.has_begun || super::hedge::is_no(&error) => Err(error),
-            Err(error) => {
-                self.failures = self.hedge.count();
-                self.fail(error).await
+            let opened = opener.open(member).await;
+            let is_refused = opened.as_ref().is_err_and(is_no);
+            refusals.fetch_add(is_refused.into(), Ordering::Relaxed);
+            opened
+        };
+        let error = match self.hedge.first(self.limit, open).await {
+            Ok((member, (chain, stream))) => {
+                (self.has_begun, self.chain) = (true, Some(chain));
+                self.current = Some(Current::new(member, stream, false));
+                return Ok(());
             }
+            Err(error) => error,
+        };
+        // One member must not end the stream by refusing faster than the others respond.
+        let is_final = if is_no(&error) {
+            refusals.load(Ordering::Relaxed) > Sizes::of(self.hedge.count()).f
+        } else {
+            !self.has_begun
+        };
+        if is_final {
+            return Err(error);
         }
+        self.failures = self.hedge.count();
+        self.fail(error).await
     }
 
-    /// The stream is over, or none could be had: another member is next.
+    /// Drops the current stream, and returns `error` if it is time to give up.
     async fn fail(&mut self, error: AskError) -> Result<(), AskError> {
         let mut since = None;
         if let Some(current) = self.current.take() {
             self.hedge.pass_over(current.member);
             self.failures += 1;
-            // It went on for a while, so nothing was stuck before.
-            since = (current.opened.elapsed() > ROUND * 4).then(Instant::now);
+            // Nothing was stuck before if this stream worked for a while, or the one before it did.
+            let has_worked = current.is_replacement || current.opened.elapsed() > ROUND * 4;
+            since = has_worked.then(Instant::now);
         }
-        // One that starts again is there, and its start may take longer than a limit.
-        let is_starting = is_starting(&error);
-        let stuck = since.or(self.stuck.filter(|_| !is_starting));
+        // A member that is starting will be back, even if that takes longer than the limit.
+        let stuck = since.or(self.stuck.filter(|_| !is_starting(&error)));
         let stuck = stuck.unwrap_or_else(Instant::now);
         self.stuck = Some(stuck);
-        if stuck.elapsed() > self.limit {
+        if stuck.elapsed() > self.limit || self.liars.iter().all(Option::is_some) {
             self.stuck = None;
             return Err(error);
         }
@@ -193,13 +322,55 @@ impl Tail {
         Ok(())
     }
 
-    /// Goes on at `member`, if it gives a stream soon; else the present one stays.
+    /// Changes to the stream of `member` if that opens soon, and otherwise keeps the current one.
     async fn change_to(&mut self, member: usize) {
-        let opened = self.source.open(member, self.next, self.filter.clone());
-        if let Ok(Ok(stream)) = timeout(LOOK, opened).await {
-            self.current = Some(Current::new(member, stream));
+        if let Ok(Ok((_, stream))) = timeout(LOOK, self.opener().open(member)).await {
+            self.current = Some(Current::new(member, stream, true));
         }
     }
+
+    fn opener(&self) -> Opener<'_> {
+        Opener {
+            source: &*self.source,
+            filter: &self.filter,
+            chain: self.chain,
+            from: self.next,
+            limit: self.limit,
+        }
+    }
+}
+
+/// Opens streams at the position of a [`Tail`].
+#[derive(Clone, Copy)]
+struct Opener<'a> {
+    source: &'a dyn Source,
+    filter: &'a EventFilter,
+    chain: Option<Digest>,
+    from: u64,
+    limit: Duration,
+}
+
+impl Opener<'_> {
+    /// Returns the chain and the stream of `member`, unless it serves another chain.
+    async fn open(self, member: usize) -> Result<(Digest, EventStream), AskError> {
+        let chain = self.source.chain(member, self.limit).await?;
+        if self.chain.is_some_and(|expected| expected != chain) {
+            return Err(other_ledger());
+        }
+        let stream = self.source.open(member, self.from, self.filter.clone());
+        Ok((chain, stream.await?))
+    }
+}
+
+/// Returns the error for a member that serves another ledger, with the status Misdirected Request.
+pub(super) fn other_ledger() -> AskError {
+    AskError::Problem(Problem::new(
+        421,
+        OTHER_LEDGER_CODE,
+        "the member at that address serves another ledger",
+        "check that --genesis, --api and --dir belong to the same ledger; a restored ledger has a \
+         new genesis file and numbers its events from 0",
+    ))
 }
 
 fn is_starting(error: &AskError) -> bool {
@@ -207,19 +378,87 @@ fn is_starting(error: &AskError) -> bool {
 }
 
 impl Current {
-    fn new(member: usize, stream: EventStream) -> Self {
+    fn new(member: usize, stream: EventStream, is_replacement: bool) -> Self {
         Self {
             member,
             stream,
             opened: Instant::now(),
+            is_replacement,
+            batch: Batch::Empty,
+            ended: None,
         }
+    }
+
+    /// Starts a batch with `claims`.
+    fn gather(&mut self, claims: VecDeque<Chosen>) {
+        self.batch = Batch::Gathering {
+            claims,
+            first_at: Instant::now(),
+            last_at: Instant::now(),
+            full_at_bytes: self.stream.received_bytes() + BATCH_BYTES_MAX,
+        };
+    }
+
+    /// Completes the batch and returns its verified prefix, or `None` if there are no claims.
+    async fn verify(
+        &mut self,
+        verifier: &Arc<EventVerifier>,
+        filter: &EventFilter,
+    ) -> Option<Result<VecDeque<Chosen>, Rejected>> {
+        if let Batch::Gathering {
+            claims,
+            first_at,
+            last_at,
+            full_at_bytes,
+        } = &mut self.batch
+        {
+            while self.ended.is_none()
+                && claims.len() < RECEIPTS_MAX
+                && self.stream.received_bytes() < *full_at_bytes
+                && first_at.elapsed() < BATCH_TIME_MAX
+                && let Ok(step) = timeout_at(*last_at + LINGER, self.stream.step()).await
+            {
+                *last_at = Instant::now();
+                match step {
+                    Ok(claim) => claims.push_back(claim),
+                    Err(error) => self.ended = Some(error),
+                }
+            }
+            self.batch = Batch::verifying(verifier, self.member, filter, mem::take(claims));
+        }
+        let Batch::Verifying(verdict) = &mut self.batch else {
+            return None;
+        };
+        let verdict = verdict.await;
+        self.batch = Batch::Empty;
+        Some(verdict.map(|Verified { steps, rest }| {
+            if !rest.is_empty() {
+                self.batch = Batch::verifying(verifier, self.member, filter, rest);
+            }
+            steps
+        }))
     }
 }
 
-/// A stream that is read while others are looked at.
+impl Batch {
+    fn verifying(
+        verifier: &Arc<EventVerifier>,
+        member: usize,
+        filter: &EventFilter,
+        mut rest: VecDeque<Chosen>,
+    ) -> Self {
+        let (verifier, filter) = (Arc::clone(verifier), filter.clone());
+        Self::Verifying(Box::pin(async move {
+            let steps = verifier.verify(member, &filter, &mut rest).await?;
+            Ok(Verified { steps, rest })
+        }))
+    }
+}
+
+/// Reads a stream while asking the members whether they have more.
 struct Watched<'a> {
     source: &'a dyn Source,
-    count: usize,
+    liars: &'a [Option<AskError>],
     next: u64,
     looked: &'a mut usize,
 }
@@ -228,16 +467,22 @@ impl Watched<'_> {
     async fn read(self, current: &mut Current) -> Met {
         let Self {
             source,
-            count,
+            liars,
             next,
             looked,
         } = self;
+        if let Some(error) = current.ended.take() {
+            return Met::Failed(error);
+        }
         let mut silence = SILENCE_FIRST;
         loop {
-            // One after the other, the streaming one among them: its stream may be cut off alone.
+            // The streaming member takes its turn too, because its stream alone may be cut off.
             let look = async {
                 sleep(silence).await;
-                *looked = (*looked + 1) % count.max(1);
+                *looked = (*looked + 1) % liars.len();
+                if liars[*looked].is_some() {
+                    return None;
+                }
                 let asked = timeout(LOOK, source.executed(*looked, LOOK)).await;
                 matches!(asked, Ok(Ok(executed)) if executed > next).then_some(*looked)
             };

@@ -25,6 +25,7 @@ use crate::api::{
     Settled, Snapshot, Standing, StateProofs, Status, Transaction,
 };
 use crate::api::{DetailedBlock, EventFilter, PROOFS_KEYS_MAX, Records, Value, Views, Wait};
+use crate::api::{EventProof, RECEIPTS_MAX};
 use crate::blocks::{Chance, time};
 use crate::committee::{Height, MemberId, ViewId};
 use crate::crypto::PublicKey;
@@ -336,6 +337,25 @@ impl Api {
             path.push_str(&const_hex::encode(key));
         }
         self.get(&path, limit).await
+    }
+
+    /// Requests `GET /v1/receipts` for as many of the ascending `sequences` as fit in one request.
+    /// The proof is not verified.
+    pub(super) async fn event_proof(
+        &self,
+        sequences: &[u64],
+        limit: Duration,
+    ) -> Result<EventProof, AskError> {
+        let mut path = String::from("/v1/receipts?sequences=");
+        let sequences = &sequences[..sequences.len().min(RECEIPTS_MAX)];
+        for run in sequences.chunk_by(|a, b| a.checked_add(1) == Some(*b)) {
+            let range = format!("{}-{},", run[0], run[run.len() - 1]);
+            if path.len() + range.len() > PATH_BYTES_MAX {
+                break;
+            }
+            path += &range;
+        }
+        self.get(path.trim_end_matches(','), limit).await
     }
 
     /// `GET path`, a read of `records`.

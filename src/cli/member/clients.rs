@@ -266,12 +266,17 @@ async fn consent(
     Ok(())
 }
 
-/// The names as the member has them that stands highest.
+/// Returns the newest names on which f + 1 members agree.
 async fn signers(targets: &Targets) -> Result<Signers, Failure> {
     let ask = async |api: Api, limit| api.signers(limit).await;
-    let found = targets.heard(targets.every(ask).await)?.into_iter();
-    let newest = found.max_by_key(|found| found.height);
-    Ok(newest.expect("who was heard said something"))
+    let answers = targets.heard(targets.every(ask).await)?;
+    let is_same = |a: &Signers, b: &Signers| a.signers == b.signers;
+    Ok(crate::cli::reads::agreed(
+        targets,
+        answers,
+        |it| it.height,
+        is_same,
+    ))
 }
 
 fn shown(found: &Signers) -> String {

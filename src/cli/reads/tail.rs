@@ -18,11 +18,11 @@ use super::super::failure::Failure;
 use super::super::outcome::{Kind, describe};
 use super::super::output::{Output, say, short};
 use super::super::records::key_of;
-
-use super::super::target::{OTHER_LEDGER, QUICK, Targets};
+use super::super::target::{QUICK, Targets};
+use super::proved;
 use crate::api::{Chosen, CloudEvent, DetailedEvent, Event, EventFilter, Whose};
 use crate::application::records::TABLES;
-use crate::client::AskError;
+use crate::client::{AskError, Rules, Tail};
 use crate::crypto::Digest;
 use crate::tables::{Part, row_events};
 
@@ -82,12 +82,10 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
     let output = Output::new(common);
     let Reach { chain, kept } = match (reach(&targets).await, args.from, args.format) {
         // Who follows from a place needs nobody to answer yet, unless the chain is to be named.
-        (Err(failure), Some(from), None) if args.follow && !failure.what.contains(OTHER_LEDGER) => {
-            Reach {
-                chain: Digest::ZERO,
-                kept: 0..from.saturating_add(1),
-            }
-        }
+        (Err(_), Some(from), None) if args.follow => Reach {
+            chain: Digest::ZERO,
+            kept: 0..from.saturating_add(1),
+        },
         (reached, ..) => reached?,
     };
     let chance = match args.format {
@@ -109,7 +107,7 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
                 Default::default()
             });
             let rows = row_events((&event, &parts), &filter.prefix, (targets.asks(), rules)).await;
-            let rows = rows.map_err(|heard| targets.in_vain(&heard))?;
+            let rows = rows.map_err(|heard| proved::failure(&targets, &heard))?;
             rows.iter()
                 .try_for_each(|row| output.lines(&row.to_string()))
         }
@@ -131,7 +129,8 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
             return Ok(ExitCode::SUCCESS);
         }
     };
-    read(&targets, &filter, sequences, print).await?;
+    let events = open(&targets, &filter, sequences.start)?;
+    read(&targets, events, sequences.end, print).await?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -169,7 +168,7 @@ async fn last(
     while found.len() < LAST && end > kept.start {
         let from = end.saturating_sub(count).max(kept.start);
         let mut earlier = VecDeque::new();
-        read(targets, filter, from..end, async |event| {
+        read(targets, open(targets, filter, from)?, end, async |event| {
             earlier.push_back(event);
             if earlier.len() + found.len() > LAST {
                 earlier.pop_front();
@@ -183,38 +182,46 @@ async fn last(
     Ok(found)
 }
 
-/// Gives every event from `from` to below `end` to `take`; see [`read`].
+/// Passes the events from `from` to below `end` to `take` without verifying them. `bench` counts
+/// its own transactions with this.
 pub(crate) async fn follow(
     targets: &Targets,
     from: u64,
     end: u64,
     mut take: impl FnMut(Event) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let all = EventFilter::default();
     let take = async |detailed: DetailedEvent| take(detailed.event);
-    read(targets, &all, from..end, take).await
+    read(targets, targets.asks().events(from), end, take).await
 }
 
-/// Gives the events of `sequences` that `filter` takes to `take`, from whichever member has them.
+/// Returns the events that `filter` takes, which are verified if there is a genesis document.
+fn open(targets: &Targets, filter: &EventFilter, from: u64) -> Result<Tail, Failure> {
+    let events = targets.asks().events(from).only(filter.clone());
+    Ok(match &targets.genesis {
+        Some(genesis) => events.verified(&Rules::of(genesis)?),
+        None => events,
+    })
+}
+
+/// Passes the `events` below sequence `end` to `take`.
 ///
 /// Without an end it goes on for ever, through restarts of members. Errors: for as long as the
 /// timeout there is no event that should be there, or no member to be reached.
 async fn read(
     targets: &Targets,
-    filter: &EventFilter,
-    sequences: Range<u64>,
+    mut events: Tail,
+    end: u64,
     mut take: impl AsyncFnMut(DetailedEvent) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let mut events = targets.events(sequences.start).only(filter.clone());
-    while events.position() < sequences.end {
-        let step = match sequences.end {
+    while events.position() < end {
+        let step = match end {
             u64::MAX => events.step().await,
             _ => match timeout(targets.limit, events.step()).await {
                 Ok(step) => step,
                 Err(_) => Err(events.trouble().cloned().unwrap_or(AskError::Silent)),
             },
         };
-        if let Chosen::Event(event) = step.map_err(|error| targets.in_vain(&error))? {
+        if let Chosen::Event(event) = step.map_err(|error| proved::failure(targets, &error))? {
             take(*event).await?;
         }
     }

@@ -14,12 +14,12 @@ use super::super::args::{Common, GetArgs, Progress};
 use super::super::chance;
 use super::super::failure::Failure;
 use super::super::output::{Output, say};
+use super::super::reads::{Lookup, proved};
 use super::super::target::Targets;
 use super::{Reading, key_of, show};
-use crate::application::records::{Answer, Entry, Moment, Next, Query};
+use crate::application::records::{Answer, Moment, Next, Query};
 use crate::blocks::{WithChance, time};
 use crate::client::{Page, Rules};
-use crate::committee::Height;
 
 /// The members, and what their pages are checked against.
 pub(super) struct Reader {
@@ -37,16 +37,15 @@ impl Reader {
         Ok(Self { targets, rules })
     }
 
-    /// The first page, of the newest state that a member proves: one alone may lag, or lie so.
+    /// Returns the first page, from the newest state that f + 1 members prove.
     pub(super) async fn first(&self, query: Query) -> Result<Page, Failure> {
         let wrong = |why| Failure::usage(why, "a key has 1 to 1024 bytes, a prefix at most 1024");
         query.to_bytes().map_err(wrong)?;
-        let page = self
-            .targets
-            .asks()
-            .query_since(Height(u64::MAX), query, &self.rules)
-            .await;
-        let page = page.map_err(|heard| self.targets.in_vain(&heard))?;
+        let targets = &self.targets;
+        let progress = proved::Progress::ask(targets).await?;
+        let read = async || targets.asks().query(query.clone(), &self.rules).await;
+        let page = progress.read(targets, read).await?;
+        proved::note_stale(targets, page.height, page.stale_for);
         if page.query.looks_beyond(page.time_us) {
             let (height, time) = (page.height, time::write(page.time_us));
             say(format!(
@@ -65,7 +64,7 @@ impl Reader {
                 .clone()
                 .limited(how.page_limit(count(&all.answer)));
             let next = self.targets.asks().next_page(&page, &self.rules).await;
-            let Some(next) = next.map_err(|heard| self.targets.in_vain(&heard))? else {
+            let Some(next) = next.map_err(|heard| proved::failure(&self.targets, &heard))? else {
                 break;
             };
             page = next;
@@ -87,6 +86,9 @@ impl Reader {
         document.insert("time".into(), time::write(page.time_us).into());
         document.insert("sequence".into(), page.sequence.into());
         document.insert("certified".into(), self.rules.is_checked().into());
+        if let Some(age) = page.stale_for {
+            document.insert("stale_seconds".into(), age.as_secs().into());
+        }
         let chance = chance::present(&self.targets).await;
         let document = WithChance::new(Value::from(document), chance);
         Output::new(common).document(&document, |_| chance::below(text, chance))
@@ -177,11 +179,7 @@ pub(super) async fn history(
 }
 
 /// `get --at`.
-pub(crate) async fn get_at(
-    common: &Common,
-    args: &GetArgs,
-    at: Moment,
-) -> Result<ExitCode, Failure> {
+pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Result<Lookup, Failure> {
     let reader = Reader::find(common, args.certified || args.proof.is_some()).await?;
     let key = key_of(&args.key, args.hex)?;
     let page = reader.first(Query::Get(key.clone(), Some(at))).await?;
@@ -197,14 +195,17 @@ pub(crate) async fn get_at(
         output
             .value(&crate::cli::forgettable::bytes_of(targets, (&key, page.height), held).await?)?;
     }
-    let what = match entry.map(Entry::state) {
-        Some("not_kept") => "is kept no longer as it was",
-        _ if value.is_none() => "was absent",
-        _ => return Ok(ExitCode::SUCCESS),
-    };
-    let what = format!("{} {what} at {at}", show::text(&key));
-    Err(Failure::refused(
-        what,
+    let (key, next) = (
+        show::text(&key),
         "consortium history KEY shows what is kept",
-    ))
+    );
+    if entry.is_some_and(|entry| entry.version.is_none()) {
+        let what = format!("{key} is kept no longer as it was at {at}");
+        return Err(Failure::refused(what, next));
+    }
+    if value.is_none() {
+        let what = format!("{key} was absent at {at}");
+        return Ok(Lookup::Absent(Failure::refused(what, next)));
+    }
+    Ok(Lookup::Found)
 }

@@ -16,7 +16,8 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 
 use super::args::{Common, GetArgs};
-use super::failure::{Exit, Failure};
+use super::failure::Failure;
+use super::reads::Lookup;
 use super::{on_runtime, reads};
 use crate::application::records::Moment;
 use crate::tables::{Place, join_key};
@@ -75,15 +76,11 @@ async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Failure> {
         certified: true,
         proof: args.proof.clone(),
     };
-    reads::get(common, &get).await.map_err(|failure| {
-        if failure.exit != Exit::Refused || !failure.what.contains("absent at") {
-            return failure;
-        }
-        let rows = Place::Row(table, "").key(owner);
-        let rows = shlex::try_quote(&rows).unwrap_or_default();
-        Failure::refused(
-            failure.what,
-            format!("consortium list {rows} shows the rows"),
-        )
-    })
+    let Lookup::Absent(absent) = reads::look_up(common, &get).await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
+    let rows = Place::Row(table, "").key(owner);
+    let rows = shlex::try_quote(&rows).unwrap_or_default();
+    let next = format!("consortium list {rows} shows the rows");
+    Err(Failure::refused(absent.what, next))
 }

@@ -33,8 +33,10 @@ enum Then {
     Pruned,
     /// It says that it starts.
     Starts,
+    /// It serves another ledger.
+    Succeeds,
 }
-use Then::{Ends, Fails, Freezes, Pruned, Starts, Waits};
+use Then::{Ends, Fails, Freezes, Pruned, Starts, Succeeds, Waits};
 
 struct World {
     acts: Mutex<Vec<Acts>>,
@@ -84,7 +86,7 @@ impl World {
     fn tail(self: &Arc<Self>, from: u64) -> Tail {
         let hedge = Arc::new(Hedge::new(self.acts.lock().expect("no panic").len()));
         let source = Arc::clone(self) as Arc<dyn Source>;
-        Tail::new(source, hedge, (from, Duration::from_secs(30)))
+        Tail::new(source, hedge, from, Duration::from_secs(30))
     }
 
     fn change(&self, member: usize, has: u64, then: Then) {
@@ -109,7 +111,7 @@ impl Source for World {
                 Ends if has <= from => return Err(AskError::Broken("refused".into())),
                 Pruned => return Err(AskError::Problem(problem(410))),
                 Starts => return Err(starting()),
-                Freezes | Ends | Waits | Fails => {}
+                Freezes | Ends | Waits | Fails | Succeeds => {}
             }
             self.opened.lock().expect("no panic").push((member, from));
             // A filter takes every hundredth.
@@ -125,7 +127,7 @@ impl Source for World {
                 idle.map_or(Some((Bytes::from_static(b":\n\n"), ())), |()| None)
             });
             let rest = match then {
-                Waits => signs.boxed(),
+                Waits | Succeeds => signs.boxed(),
                 Freezes => stream::pending().boxed(),
                 Fails => stream::iter([failure(500)]).boxed(),
                 Ends | Pruned | Starts => stream::iter([failure(503)]).boxed(),
@@ -142,9 +144,18 @@ impl Source for World {
                 Freezes => std::future::pending().await,
                 Ends => Err(AskError::Broken("refused".into())),
                 Starts => Err(starting()),
-                Waits | Fails | Pruned => Ok(has),
+                Waits | Fails | Pruned | Succeeds => Ok(has),
             }
         })
+    }
+
+    fn chain(&self, member: usize, _: Duration) -> Asked<'_, Digest> {
+        let chain = Digest([u8::from(self.acts(member).then == Succeeds); 32]);
+        Box::pin(std::future::ready(Ok(chain)))
+    }
+
+    fn doors(&self) -> &[Api] {
+        &[]
     }
 }
 
@@ -270,4 +281,29 @@ async fn a_member_passes_over_nothing_unasked_and_never_goes_back() {
         assert!(matches!(wrong.step().await, Err(AskError::Malformed(_))));
         assert_eq!(wrong.position(), 5);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tail_never_continues_on_another_ledger() {
+    let world = World::new(&[(3, Waits), (9, Succeeds)]);
+    let mut tail = world.tail(0);
+    read(&mut tail, 3).await;
+    let idle = timeout(Duration::from_secs(60), tail.next()).await;
+    assert!(idle.is_err(), "the other ledger is ahead in vain: {idle:?}");
+
+    let world = World::new(&[(3, Ends)]);
+    let mut tail = world.tail(0);
+    read(&mut tail, 3).await;
+    world.change(0, 9, Succeeds);
+    assert_eq!(tail.next().await, Err(other_ledger()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_member_that_refuses_does_not_end_a_tail() {
+    let world = World::new(&[(0, Pruned), (0, Freezes), (0, Freezes), (0, Freezes)]);
+    let mut tail = world.tail(0);
+    let waiting = timeout(Duration::from_secs(10), tail.next()).await;
+    assert!(waiting.is_err(), "it waits for the others: {waiting:?}");
+    world.change(2, 3, Waits);
+    read(&mut tail, 3).await;
 }

@@ -1,0 +1,94 @@
+//! What every command that reads state does around the client's proved read.
+//!
+//! A member certifies a block shortly after executing it. So that `get` sees what `submit` has just
+//! reported, a read first asks how far the members have executed and waits briefly for a proof of
+//! that state.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::super::failure::Failure;
+use super::super::output::say;
+use super::super::target::{OTHER_LEDGER, Targets};
+use crate::blocks::Genesis;
+use crate::client::{AskError, Proved};
+use crate::committee::Height;
+
+/// How long to wait for the certificate of a block that the members have executed.
+const CERTIFIED_WITHIN: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_millis(10);
+
+/// How far the members say that they are.
+pub(crate) struct Progress {
+    /// The number of events that a correct member has executed.
+    executed: u64,
+    /// Whether most members responded, and all of those are still at the genesis block.
+    pub(super) is_at_genesis: bool,
+}
+
+impl Progress {
+    /// Asks the members. Fails if none of them is a running member of this ledger.
+    pub(crate) async fn ask(targets: &Targets) -> Result<Self, Failure> {
+        let chain = targets.genesis.as_ref().map(Genesis::chain);
+        let answers = targets.asks().ask_most(|api, limit| async move {
+            let status = api.status(limit).await?;
+            if chain.is_some_and(|chain| chain != status.member.chain) {
+                return Err(AskError::Broken(OTHER_LEDGER.into()));
+            }
+            Ok(status)
+        });
+        let statuses = targets.heard(answers.await)?;
+        let executed = statuses.iter().map(|it| it.tip.sequence).collect();
+        let is_heard = 2 * statuses.len() > targets.members.len();
+        Ok(Self {
+            executed: targets.newest(executed, |it| *it).unwrap_or_default(),
+            is_at_genesis: is_heard && statuses.iter().all(|it| it.tip.height == Height(0)),
+        })
+    }
+
+    /// Repeats `read` until it proves a state that contains what the members had executed.
+    pub(crate) async fn read<T: Proved>(
+        &self,
+        targets: &Targets,
+        read: impl AsyncFn() -> Result<T, AskError>,
+    ) -> Result<T, Failure> {
+        let deadline = Instant::now() + CERTIFIED_WITHIN;
+        loop {
+            let found = read().await.map_err(|error| failure(targets, &error))?;
+            if found.header().receipts.size >= self.executed || Instant::now() >= deadline {
+                return Ok(found);
+            }
+            sleep(RETRY).await;
+        }
+    }
+}
+
+/// Turns the error of a verified read into a failure. An answer that does not verify exits with 4.
+pub(crate) fn failure(targets: &Targets, error: &AskError) -> Failure {
+    match error {
+        AskError::Malformed(reason) if targets.genesis.is_some() => Failure::violation(
+            format!("verification failed: {reason}"),
+            "list more members with --api, and check that --genesis belongs to this ledger",
+        ),
+        AskError::Malformed(_) | AskError::Broken(_) | AskError::Silent | AskError::Problem(_) => {
+            targets.in_vain(error)
+        }
+    }
+}
+
+/// Prints the age of an answer from block `height` that may be out of date.
+pub(crate) fn note_stale(targets: &Targets, height: Height, stale_for: Option<Duration>) {
+    let Some(age) = stale_for else {
+        return;
+    };
+    let age = humantime::format_duration(Duration::from_secs(age.as_secs()));
+    let why = if targets.members.len() == 1 {
+        "the member has lost contact with a quorum or is catching up"
+    } else {
+        "too few members responded to confirm it"
+    };
+    say(format!(
+        "note: this answer may be out of date: it is from block {height}, made {age} ago, and {why}"
+    ));
+}

@@ -1,0 +1,212 @@
+//! Checks what a member claims about events against the receipt log, without any I/O.
+//!
+//! A receipt binds an event's sequence, height, client key and result, and names the signed group
+//! that contains its operation. The headers that lead to the certificate bind the time and the
+//! index in the block. Checking has two steps, because a different member may be at fault in each:
+//! [`EventChecker::facts`] verifies a proof, and [`EventChecker::compare`] checks a claim.
+//!
+//! No header commits to the name of a signer, so the caller has to confirm that in another way.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde_json::Value;
+
+use super::rules::unproved;
+use super::{ClientError, Rules};
+use crate::api::{DetailedEvent, Event, EventProof, Outcome};
+use crate::application::describe::{operation_json, operation_keys};
+use crate::application::{Application, Registry};
+use crate::blocks::receipts::{Receipt, outcome_digest, verify_several};
+use crate::blocks::{Header, Transaction, codec, time};
+use crate::crypto::{Digest, Domain};
+use crate::membership::register::is_own;
+
+/// What a certified header proves about one event.
+#[derive(Clone, Debug)]
+pub(crate) struct Fact {
+    pub(super) receipt: Receipt,
+    pub(super) operation: Bytes,
+    /// The header of the event's block.
+    pub(super) header: Header,
+    /// The first sequence in that block, or `None` if the header before it is not available.
+    pub(super) first_sequence: Option<u64>,
+}
+
+/// A claim that matches the ledger.
+#[derive(Clone, Debug)]
+pub(crate) struct CheckedEvent {
+    /// The event in its canonical form. Its `signer` is still as claimed.
+    pub(crate) event: DetailedEvent,
+    /// The header of its block.
+    pub(super) header: Header,
+    /// The keys that it names, or `None` if this program does not contain the application.
+    pub(super) keys: Option<Vec<Bytes>>,
+    /// Whether the index and the JSON form of the operation are proved too.
+    pub(super) is_complete: bool,
+}
+
+/// Verifies events of the ledger that its rules describe.
+pub(crate) struct EventChecker {
+    rules: Rules,
+    /// The ledger's application, if this program contains it.
+    application: Option<Box<dyn Application>>,
+}
+
+impl EventChecker {
+    /// Creates a checker. `rules` must come from a genesis document.
+    pub(crate) fn new(rules: Rules) -> Self {
+        assert!(rules.is_checked(), "proofs need a genesis document");
+        let application = rules.genesis().and_then(|genesis| {
+            let registry = Registry::standard().ok()?;
+            Some((registry.get(&genesis.parameters.application).ok()?.make)())
+        });
+        Self { rules, application }
+    }
+
+    /// Returns what `proof` shows about a non-empty prefix of `sequences`. The rules must already
+    /// have learned the view of its certificate.
+    pub(crate) fn facts(
+        &self,
+        proof: &EventProof,
+        sequences: &[u64],
+    ) -> Result<Vec<Fact>, ClientError> {
+        let headers = &proof.headers;
+        let certified = headers.last().ok_or_else(|| unproved("it has no header"))?;
+        let mut links = headers.iter().zip(&headers[1..]);
+        let is_linked = links.all(|(parent, header)| header.previous == parent.digest());
+        if !is_linked || proof.certificate.ballot.digest != certified.digest() {
+            return Err(unproved("its headers do not lead to the certified one"));
+        }
+        self.rules.certifies(&proof.certificate, certified.height)?;
+
+        let receipts = proof.receipts.iter().map(|it| Receipt::from_bytes(&it.0));
+        let receipts: Vec<Receipt> = receipts.collect::<Result<_, _>>().map_err(unproved)?;
+        let proved: Vec<u64> = receipts.iter().map(|it| it.sequence).collect();
+        if !sequences.starts_with(&proved) {
+            return Err(unproved("it proves other events than those requested"));
+        }
+        let leaves: Vec<_> = receipts.iter().map(|it| (it.sequence, it.leaf())).collect();
+        let log = &certified.receipts;
+        if !verify_several(&log.root, log.size, &leaves, &proof.path) {
+            return Err(unproved("its receipts are not in the certified log"));
+        }
+
+        let mut groups: BTreeMap<Digest, Vec<Transaction>> =
+            receipts.iter().map(|it| (it.group, Vec::new())).collect();
+        for group in &proof.groups {
+            // Only groups that a certified receipt names are decoded.
+            if let Some(named) = groups.get_mut(&Digest::of(Domain::Group, &group.0)) {
+                *named = codec::decode(&group.0, codec::ENCODED_BYTES_MAX).map_err(unproved)?;
+            }
+        }
+        let header_at = |height: u64| {
+            let offset = height.checked_sub(headers[0].height.0)?;
+            headers.get(usize::try_from(offset).ok()?)
+        };
+        let fact = |receipt: Receipt| {
+            let transaction = groups.get(&receipt.group)?.get(receipt.index as usize)?;
+            let parent = receipt.height.checked_sub(1).and_then(header_at);
+            Some(Fact {
+                operation: transaction.operation.clone(),
+                header: header_at(receipt.height)?.clone(),
+                first_sequence: parent.map(|parent| parent.receipts.size),
+                receipt,
+            })
+        };
+        let facts: Option<Vec<Fact>> = receipts.into_iter().map(fact).collect();
+        facts.ok_or_else(|| unproved("it lacks the group or the header of an event"))
+    }
+
+    /// Compares `claim` with `fact`. The error names the first field that differs.
+    pub(crate) fn compare(
+        &self,
+        claim: &DetailedEvent,
+        fact: Fact,
+    ) -> Result<CheckedEvent, ClientError> {
+        let (event, receipt) = (&claim.event, &fact.receipt);
+        let differs = |field: &str| {
+            let sequence = receipt.sequence;
+            unproved(format!(
+                "the {field} of event {sequence} differs from the ledger"
+            ))
+        };
+        let result = event.result.encoding.read(&event.result.value);
+        let result = result.ok_or_else(|| differs("result"))?;
+        let outcome = outcome_digest(event.result.code, &result);
+        let is_placed = |first: u64| first.checked_add(event.index.into()) == Some(event.sequence);
+        let is_timed = |text: &String| *text == time::write(fact.header.timestamp_us);
+        let fields = [
+            ("sequence", event.sequence == receipt.sequence),
+            ("height", event.height.0 == receipt.height),
+            ("index", fact.first_sequence.is_none_or(is_placed)),
+            ("time", claim.time.as_ref().is_none_or(is_timed)),
+            ("client", event.client == receipt.client),
+            ("id", event.client_sequence == receipt.client_sequence),
+            ("result", outcome == receipt.outcome),
+        ];
+        if let Some((field, _)) = fields.iter().find(|(_, is_same)| !is_same) {
+            return Err(differs(field));
+        }
+
+        let application = self.application.as_deref();
+        let rendered = application.map(|it| operation_json(it, &fact.operation));
+        let mut is_operation_proved = rendered.is_some();
+        if rendered.as_ref() != Some(&event.operation) {
+            // Another release may write the same operation differently, so compare the bytes.
+            match self.operation_bytes(&event.operation) {
+                Some(bytes) if bytes == fact.operation => {
+                    is_operation_proved |= event.operation.is_string();
+                }
+                // An unknown application may write its operations in any form, even as strings.
+                Some(_) | None if rendered.is_none() && !is_own(&fact.operation) => {}
+                Some(_) | None => return Err(differs("operation")),
+            }
+        }
+        let event = Event {
+            operation: rendered.unwrap_or_else(|| event.operation.clone()),
+            result: Outcome::new(event.result.code, &result),
+            ..*event
+        };
+        Ok(CheckedEvent {
+            is_complete: is_operation_proved && fact.first_sequence.is_some(),
+            ..self.describe(event, claim, Some(&fact.operation), fact.header)
+        })
+    }
+
+    /// Completes a claim on whose other fields f + 1 members agree with its time and subject.
+    pub(super) fn agreed(&self, claim: &DetailedEvent, header: Header) -> CheckedEvent {
+        let operation = self.operation_bytes(&claim.event.operation);
+        self.describe(claim.event.clone(), claim, operation.as_deref(), header)
+    }
+
+    fn describe(
+        &self,
+        event: Event,
+        claim: &DetailedEvent,
+        operation: Option<&[u8]>,
+        header: Header,
+    ) -> CheckedEvent {
+        let application = self.application.as_deref();
+        let keys = application.map(|it| operation_keys(it, operation.unwrap_or_default()));
+        let (signer, named) = (claim.signer.clone(), keys.as_deref().unwrap_or_default());
+        let mut event = DetailedEvent::new(event, header.timestamp_us, signer, named);
+        if keys.is_none() {
+            event.subject.clone_from(&claim.subject);
+        }
+        CheckedEvent {
+            event,
+            header,
+            keys,
+            is_complete: true,
+        }
+    }
+
+    /// Returns the bytes of the operation that `json` describes, if this program can tell.
+    fn operation_bytes(&self, json: &Value) -> Option<Vec<u8>> {
+        let application = self.application.as_ref();
+        let parsed = application.and_then(|it| it.operation_from_json(json).ok());
+        let own = json.get("ledger").and(json.get("bytes"));
+        parsed.or_else(|| hex::decode(own.unwrap_or(json).as_str()?).ok())
+    }
+}

@@ -1,0 +1,456 @@
+//! Fetches the evidence that turns the claims of a stream into verified events.
+//!
+//! The evidence is, in order of preference:
+//!
+//! 1. one proof for the whole batch from `GET /v1/receipts`, from any member;
+//! 2. the same block from f + 1 members;
+//! 3. the offline proof of each transaction, which members give until it expires.
+//!
+//! The last two work with members of earlier releases. There is no unverified mode, so a member
+//! gains nothing by pretending to be one of those. What a proof does not cover (see `event_check`)
+//! is compared with other members, and is accepted if none of them contradicts it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::event_check::{CheckedEvent, EventChecker, Fact};
+use super::hedge::Hedge;
+use super::witnesses::{Tally, Vote, contains, events_of, poll};
+use super::{AskError, ClientError, Doors, Members, Rules, Shown, views};
+use crate::api::{Block, Chosen, DetailedBlock, DetailedEvent, EventFilter};
+use crate::blocks::Header;
+use crate::blocks::proof::Proof;
+use crate::blocks::receipts::Receipt;
+use crate::committee::Sizes;
+use crate::crypto::PublicKey;
+
+/// The timeout of one request for evidence. A member waits up to 5 s for a certificate.
+const EVIDENCE_LIMIT: Duration = Duration::from_secs(10);
+/// How long other members have to confirm or contradict something that is accepted without them.
+const CONFIRM_LIMIT: Duration = Duration::from_secs(2);
+/// How long a confirmed name is reused, in block time. A filtered stream does not show the
+/// operations that change names, so this bounds how long a member can keep showing an old one.
+const NAME_LIFETIME_US: u64 = 60_000_000;
+/// The most confirmed names that are remembered. When it is reached, all are forgotten.
+const NAMES_MAX: usize = 4096;
+
+/// Why claims were not verified.
+#[derive(Clone, Debug)]
+pub(super) enum Rejected {
+    /// They contradict the ledger, so their member is faulty.
+    False(String),
+    /// There is no evidence for them at the moment.
+    Unsupported(String),
+}
+
+impl From<ClientError> for Rejected {
+    fn from(error: ClientError) -> Self {
+        Self::False(error.to_string())
+    }
+}
+
+impl From<Rejected> for AskError {
+    fn from((Rejected::False(reason) | Rejected::Unsupported(reason)): Rejected) -> Self {
+        Self::Malformed(reason)
+    }
+}
+
+/// Verifies events with the help of all listed members.
+pub(super) struct EventVerifier {
+    doors: Doors,
+    /// Chooses the member that is asked for a proof.
+    hedge: Hedge,
+    rules: Rules,
+    checker: EventChecker,
+    memory: Mutex<Memory>,
+}
+
+#[derive(Default)]
+struct Memory {
+    names: BTreeMap<PublicKey, Name>,
+    /// The ledger is known to have at least this many events.
+    events_count: u64,
+    /// Verified headers from the block of the next event upwards, for offline proofs. They span at
+    /// most the lifetime of a transaction.
+    headers: BTreeMap<u64, Header>,
+}
+
+struct Name {
+    signer: Option<String>,
+    until_us: u64,
+}
+
+impl EventVerifier {
+    pub(super) fn new(doors: Doors, rules: Rules) -> Self {
+        Self {
+            hedge: Hedge::new(doors.0.len()),
+            checker: EventChecker::new(rules.clone()),
+            memory: Mutex::default(),
+            doors,
+            rules,
+        }
+    }
+
+    /// Verifies a non-empty prefix of the steps that `member` streamed, and removes it from
+    /// `claims`.
+    pub(super) async fn verify(
+        &self,
+        member: usize,
+        filter: &EventFilter,
+        claims: &mut VecDeque<Chosen>,
+    ) -> Result<VecDeque<Chosen>, Rejected> {
+        let mut events: Vec<&DetailedEvent> = Vec::new();
+        for claim in claims.iter() {
+            if let Chosen::Event(event) = claim {
+                events.push(event);
+            }
+        }
+        if events.is_empty() {
+            let last = claims.back().map_or(0, Chosen::last);
+            self.confirm_passed(member, last).await?;
+            return Ok(std::mem::take(claims));
+        }
+        let mut verified = VecDeque::new();
+        for checked in self.events(member, &events).await? {
+            // A verified event shows that the sequences passed over before it exist.
+            while let Some(passed @ Chosen::Passed { .. }) = claims.pop_front() {
+                verified.push_back(passed);
+            }
+            verified.push_back(filtered(checked, filter));
+        }
+        Ok(verified)
+    }
+
+    /// Verifies a non-empty prefix of `claims`, which ascend.
+    async fn events(
+        &self,
+        member: usize,
+        claims: &[&DetailedEvent],
+    ) -> Result<Vec<CheckedEvent>, Rejected> {
+        let facts = match self.batch_proof(claims).await {
+            Ok(facts) => facts,
+            Err(refusal) => {
+                if let Some(agreed) = self.agreement(claims).await? {
+                    return Ok(agreed);
+                }
+                let fact = self.offline_proof(member, claims[0]).await;
+                let rejected = |error| match refusal {
+                    // With one member, it is clear whose proof was invalid.
+                    AskError::Malformed(reason) if self.doors.0.len() == 1 => {
+                        Rejected::False(reason)
+                    }
+                    AskError::Malformed(_)
+                    | AskError::Broken(_)
+                    | AskError::Silent
+                    | AskError::Problem(_) => unsupported(claims[0], refusal, error),
+                };
+                vec![fact.map_err(rejected)?]
+            }
+        };
+        let mut checked = Vec::new();
+        for (claim, fact) in claims.iter().zip(facts) {
+            match self.checker.compare(claim, fact) {
+                Ok(event) => checked.push(event),
+                Err(error) if checked.is_empty() => return Err(error.into()),
+                // The events before a false claim are delivered first.
+                Err(_) => break,
+            }
+        }
+        let mut rest = &checked[..];
+        while let Some(first) = rest.first() {
+            let count = rest.partition_point(|it| it.header.height == first.header.height);
+            self.confirm_unproved(member, &rest[..count]).await?;
+            rest = &rest[count..];
+        }
+        Ok(checked)
+    }
+
+    async fn batch_proof(&self, claims: &[&DetailedEvent]) -> Result<Vec<Fact>, AskError> {
+        let sequences: Vec<u64> = claims.iter().map(|claim| claim.event.sequence).collect();
+        let sequences = &sequences[..];
+        let prove = |member: usize, limit| async move {
+            let proof = self.doors.0[member].event_proof(sequences, limit).await?;
+            if self.rules.is_behind(proof.certificate.ballot.view) {
+                views::follow(&self.rules, &self.doors, member).await?;
+            }
+            let facts = self.checker.facts(&proof, sequences).map_err(malformed)?;
+            self.note_events_count(proof.headers.last().map_or(0, |it| it.receipts.size));
+            Ok(facts)
+        };
+        Ok(self.hedge.first(EVIDENCE_LIMIT, prove).await?.1)
+    }
+
+    /// Returns the claims of the first block if enough members have that block, and `None` if too
+    /// few are listed or answer.
+    async fn agreement(
+        &self,
+        claims: &[&DetailedEvent],
+    ) -> Result<Option<Vec<CheckedEvent>>, Rejected> {
+        let listed = self.doors.0.len();
+        // The only member of a ledger could certify anything, so its word is as good as a proof.
+        let is_sole = listed == 1 && self.rules.seats_count() == Some(1);
+        let needed = if is_sole { 1 } else { self.faults() + 1 };
+        if listed < needed {
+            return Ok(None);
+        }
+        let height = claims[0].event.height;
+        let count = claims.iter().take_while(|it| it.event.height == height);
+        let claims = &claims[..count.count()];
+        // Members also have to agree on the header, so each one votes for its own.
+        let headers = &Mutex::new(Vec::new());
+        let vote = |member: usize| async move {
+            let block = self.doors.0[member].whole_block(height.0, EVIDENCE_LIMIT);
+            Vote::on(block.await, |block| {
+                let agrees = block.header.chain == *self.rules.chain() && contains(&block, claims);
+                lock(headers).extend(agrees.then_some(block.header));
+                agrees
+            })
+        };
+        let tally = poll((0..listed).collect(), needed, CONFIRM_LIMIT, vote).await;
+        if tally.contradict >= needed {
+            return Err(contradicted(height.0));
+        }
+        let headers = lock(headers);
+        let is_common = |one: &&Header| headers.iter().filter(|it| it == one).count() >= needed;
+        let agreed = |header: &Header| {
+            let complete = |claim: &&DetailedEvent| self.checker.agreed(claim, header.clone());
+            claims.iter().map(complete).collect()
+        };
+        Ok(headers.iter().find(is_common).map(agreed))
+    }
+
+    async fn offline_proof(&self, member: usize, claim: &DetailedEvent) -> Result<Fact, AskError> {
+        let (api, event) = (&self.doors.0[member], &claim.event);
+        let found = api.transaction((&event.client, event.client_sequence), true, EVIDENCE_LIMIT);
+        let proof = found.await?.proof;
+        let proof = proof.ok_or_else(|| malformed("the response contains no proof"))?;
+        let shown = self.rules.check_proof(&proof).map_err(malformed)?;
+        let (Proof::Transaction(proof), Shown::Transaction(proved)) = (proof, shown) else {
+            return Err(malformed("the proof is not of a transaction"));
+        };
+        let receipt = Receipt::from_bytes(&proof.receipt).map_err(malformed)?;
+        let parent_height = receipt.height.saturating_sub(1);
+        {
+            let mut memory = lock(&self.memory);
+            memory.headers = memory.headers.split_off(&parent_height);
+            memory.headers.insert(proof.header.height.0, proof.header);
+        }
+        let header = self.header(member, receipt.height).await?;
+        let parent = self.header(member, parent_height).await.ok();
+        Ok(Fact {
+            operation: proved.transaction.operation,
+            first_sequence: parent.map(|parent| parent.receipts.size),
+            receipt,
+            header,
+        })
+    }
+
+    /// Returns the header at `height` by following the links down from the nearest verified one.
+    async fn header(&self, member: usize, height: u64) -> Result<Header, AskError> {
+        let above = lock(&self.memory).nearest_header(height);
+        let mut header = above.ok_or_else(|| malformed("no certified header covers the event"))?;
+        while header.height.0 > height {
+            let path = format!("/v1/blocks/{}?limit=0", header.height.0 - 1);
+            let parent: Block = self.doors.0[member].get(&path, EVIDENCE_LIMIT).await?;
+            if parent.header.digest() != header.previous {
+                return Err(malformed("a header does not lead to the certified one"));
+            }
+            header = parent.header;
+            let mut memory = lock(&self.memory);
+            memory.headers.insert(header.height.0, header.clone());
+        }
+        Ok(header)
+    }
+
+    /// Compares the unproved fields of `events`, which are all in one block, with other members.
+    async fn confirm_unproved(
+        &self,
+        member: usize,
+        events: &[CheckedEvent],
+    ) -> Result<(), Rejected> {
+        let changes_names = |it: &CheckedEvent| it.event.event.operation.get("ledger").is_some();
+        let may_change_names = events.iter().any(changes_names);
+        if may_change_names {
+            lock(&self.memory).names.clear();
+        }
+        if events.iter().all(|it| it.is_complete && self.is_named(it)) {
+            return Ok(());
+        }
+        let height = events[0].header.height.0;
+        let claims: &Vec<&DetailedEvent> = &events.iter().map(|it| &it.event).collect();
+        let vote = |other: usize| async move {
+            let block = self.doors.0[other].whole_block(height, CONFIRM_LIMIT);
+            Vote::on(block.await, |block| contains(&block, claims))
+        };
+        let tally = self.poll_others(member, vote).await;
+        if tally.agree < self.faults() && tally.contradict > 0 {
+            return Err(self.disputed(height, tally));
+        }
+        let names = &mut lock(&self.memory).names;
+        for CheckedEvent { event, header, .. } in events.iter().filter(|_| !may_change_names) {
+            if names.len() >= NAMES_MAX {
+                names.clear();
+            }
+            let name = Name {
+                signer: event.signer.clone(),
+                until_us: header.timestamp_us.saturating_add(NAME_LIFETIME_US),
+            };
+            names.insert(event.event.client, name);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the claimed name is in the genesis document or was confirmed recently.
+    fn is_named(&self, CheckedEvent { event, header, .. }: &CheckedEvent) -> bool {
+        let (client, signer) = (&event.event.client, &event.signer);
+        let mut founders = self.rules.genesis().into_iter().flat_map(|it| &it.founders);
+        let is_current = |it: &Name| it.signer == *signer && header.timestamp_us <= it.until_us;
+        let is_confirmed = lock(&self.memory).names.get(client).is_some_and(is_current);
+        is_confirmed
+            || founders.any(|it| it.identity == *client && Some(&it.name) == signer.as_ref())
+    }
+
+    /// Checks that a filtered stream does not move the position beyond the end of the ledger.
+    async fn confirm_passed(&self, member: usize, last: u64) -> Result<(), Rejected> {
+        if last < lock(&self.memory).events_count {
+            return Ok(());
+        }
+        let vote = |other: usize| async move {
+            match self.doors.0[other].status(CONFIRM_LIMIT).await {
+                Ok(status) if status.tip.sequence > last => Vote::Agrees,
+                Ok(_) => Vote::Lags,
+                Err(_) => Vote::Abstains,
+            }
+        };
+        let tally = self.poll_others(member, vote).await;
+        if tally.agree < self.faults() && tally.lag > self.faults() {
+            let reason = format!("a member passed over event {last}, which the others do not have");
+            return Err(Rejected::Unsupported(reason));
+        }
+        Ok(())
+    }
+
+    /// Verifies the events of a block from `member`, and compares the rest with other members.
+    async fn block(&self, member: usize, block: &DetailedBlock) -> Result<(), Rejected> {
+        let (height, events) = (block.header.height.0, events_of(block));
+        let claims: Vec<&DetailedEvent> = events.iter().collect();
+        let mut rest = &claims[..];
+        while !rest.is_empty() {
+            let checked = self.events(member, rest).await?;
+            if checked.iter().any(|it| it.header != block.header) {
+                let reason = format!("the header of block {height} differs from the ledger");
+                return Err(Rejected::False(reason));
+            }
+            rest = &rest[checked.len()..];
+        }
+        let vote = |other: usize| async move {
+            let theirs = self.doors.0[other].whole_block(height, CONFIRM_LIMIT);
+            // Each member lists the signers whose votes it received first, so those may differ.
+            Vote::on(theirs.await, |it| {
+                (it.digest, it.kind) == (block.digest, block.kind)
+                    && it.transactions == block.transactions
+            })
+        };
+        let tally = self.poll_others(member, vote).await;
+        if tally.agree < self.faults() && (tally.contradict > 0 || tally.lag > self.faults()) {
+            return Err(self.disputed(height, tally));
+        }
+        Ok(())
+    }
+
+    async fn poll_others<F>(&self, member: usize, vote: impl Fn(usize) -> F) -> Tally
+    where
+        F: Future<Output = Vote>,
+    {
+        let others = (0..self.doors.0.len()).filter(|other| *other != member);
+        let others: Vec<usize> = others.collect();
+        poll(others, self.faults(), CONFIRM_LIMIT, vote).await
+    }
+
+    /// Blames the member only if a correct one must be among those that contradict it.
+    fn disputed(&self, height: u64, tally: Tally) -> Rejected {
+        if tally.contradict > self.faults() {
+            return contradicted(height);
+        }
+        Rejected::Unsupported(format!("the members disagree about block {height}"))
+    }
+
+    /// Returns f, and at least 1, because a member can hide that the committee has grown.
+    fn faults(&self) -> usize {
+        let listed = Sizes::of(self.doors.0.len().max(1)).f;
+        self.rules.faults().max(listed).max(1)
+    }
+
+    fn note_events_count(&self, count: u64) {
+        let mut memory = lock(&self.memory);
+        memory.events_count = memory.events_count.max(count);
+    }
+}
+
+impl Memory {
+    fn nearest_header(&self, height: u64) -> Option<Header> {
+        let above = self.headers.range(height..).next();
+        above.map(|(_, header)| header.clone())
+    }
+}
+
+impl Members {
+    /// Returns the block at `height`, verified as far as events can be. `rules` must come from a
+    /// genesis document.
+    pub(crate) async fn verified_block(
+        &self,
+        height: u64,
+        rules: &Rules,
+    ) -> Result<DetailedBlock, AskError> {
+        let verifier = &EventVerifier::new(Doors(self.doors.to_vec()), rules.clone());
+        let fetch = |member: usize, limit| async move {
+            let block = self.doors[member].whole_block(height, limit).await?;
+            if block.header.chain != *rules.chain() {
+                return Err(super::tail::other_ledger());
+            }
+            verifier.block(member, &block).await?;
+            Ok(block)
+        };
+        Ok(self.hedge.first(self.limit, fetch).await?.1)
+    }
+}
+
+/// Passes over a genuine event that the follower did not ask for.
+fn filtered(CheckedEvent { event, keys, .. }: CheckedEvent, filter: &EventFilter) -> Chosen {
+    let keys = keys.unwrap_or_else(|| vec![filter.prefix.clone()]);
+    if filter.takes(&keys, &event.event.client, event.signer.as_deref()) {
+        return Chosen::Event(Box::new(event));
+    }
+    let last = event.event.sequence;
+    Chosen::Passed { last }
+}
+
+/// Explains why neither the batch proof nor the offline proof of `claim` was of use.
+fn unsupported(claim: &DetailedEvent, batch: AskError, offline: AskError) -> Rejected {
+    let sequence = claim.event.sequence;
+    match (batch, offline) {
+        (_, AskError::Malformed(reason)) => Rejected::False(format!("event {sequence}: {reason}")),
+        (AskError::Problem(problem), offline) if problem.code == "unknown_path" => {
+            Rejected::Unsupported(format!(
+                "event {sequence} cannot be verified ({offline}): a member of an earlier release \
+                 proves only recent events, so list more members or upgrade it"
+            ))
+        }
+        (batch, _) => Rejected::Unsupported(format!("no member proves event {sequence}: {batch}")),
+    }
+}
+
+fn contradicted(height: u64) -> Rejected {
+    Rejected::False(format!(
+        "other members contradict what one member says about block {height}"
+    ))
+}
+
+fn malformed(reason: impl ToString) -> AskError {
+    AskError::Malformed(reason.to_string())
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

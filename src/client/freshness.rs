@@ -1,0 +1,266 @@
+//! The rule by which a read chooses among proved answers.
+//!
+//! A proof shows that a value was once in the ledger, but not that it is current: a member that is
+//! cut off or dishonest can prove an old state. A read therefore takes the newest of f + 1 answers,
+//! at least one of which comes from a correct member. If fewer members answer, the read still
+//! succeeds, and the result says how old it is unless its member is in contact with a quorum.
+//!
+//! [`Freshest`] is the rule without I/O, and [`read`] applies it to members.
+
+use std::time::{Duration, SystemTime};
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep_until};
+
+use super::AskError;
+use super::hedge::{Hedge, is_no, others_until};
+use crate::blocks::proof::Proof;
+use crate::blocks::{Header, Step};
+use crate::committee::{Height, Sizes};
+
+/// How long after the first answer a read waits for answers that are [`Need::Required`]. It is long
+/// enough that a fast liar cannot outrun correct members under load.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// An answer whose proof has been verified.
+pub(crate) trait Proved {
+    /// Returns that proof.
+    fn proof(&self) -> &Proof;
+
+    /// Records that the answer may be out of date, and its age.
+    fn set_stale_for(&mut self, age: Duration);
+
+    /// Returns the certified header of the state that was read.
+    fn header(&self) -> &Header {
+        match self.proof() {
+            Proof::State(proof) => &proof.header,
+            Proof::Transaction(proof) => &proof.header,
+        }
+    }
+}
+
+/// How much a read needs another answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// More correct members than have answered must be among those listed.
+    Required,
+    /// It could be newer, but every member that has not answered may be faulty.
+    Desired,
+    /// The read is complete.
+    Nothing,
+}
+
+/// Collects at most one proved answer from each member and keeps the newest.
+#[derive(Debug)]
+pub(crate) struct Freshest<T> {
+    listed: usize,
+    /// The faults that the committee tolerates, in the view of the newest answer if there is one.
+    view_faults: usize,
+    known: Height,
+    answers: usize,
+    newest: Option<T>,
+}
+
+impl<T: Proved> Freshest<T> {
+    /// Starts a read from `listed` members by a client that has already seen the height `known`.
+    pub(crate) fn new(listed: usize, view_faults: usize, known: Height) -> Self {
+        Self {
+            listed,
+            view_faults,
+            known,
+            answers: 0,
+            newest: None,
+        }
+    }
+
+    /// Adds the answer of a member, and returns whether it is the newest so far.
+    pub(crate) fn add(&mut self, answer: T) -> bool {
+        self.answers += 1;
+        if self.height() >= Some(answer.header().height) {
+            return false;
+        }
+        let opening = match answer.proof() {
+            Proof::State(proof) => proof.views.last(),
+            Proof::Transaction(proof) => proof.views.last(),
+        };
+        let faults = |step: &Step| Sizes::of(step.body.seats.len().max(1)).f;
+        self.view_faults = opening.map_or(self.view_faults, faults);
+        self.newest = Some(answer);
+        true
+    }
+
+    /// Returns how much the read needs another answer.
+    pub(crate) fn need(&self) -> Need {
+        if self.answers < self.required() {
+            Need::Required
+        } else if self.answers < self.wanted() {
+            Need::Desired
+        } else {
+            Need::Nothing
+        }
+    }
+
+    /// Returns the answer with the greatest height.
+    pub(crate) fn into_newest(self) -> Option<T> {
+        self.newest
+    }
+
+    fn height(&self) -> Option<Height> {
+        self.newest.as_ref().map(|answer| answer.header().height)
+    }
+
+    fn faults(&self) -> usize {
+        self.view_faults.max(Sizes::of(self.listed.max(1)).f)
+    }
+
+    fn required(&self) -> usize {
+        let correct = self.listed.saturating_sub(self.faults());
+        correct.clamp(1, self.faults() + 1)
+    }
+
+    /// Returns the number of answers after which the read is complete. It is at least two even if f
+    /// is 0, because an old proof does not show that the committee has grown since.
+    fn wanted(&self) -> usize {
+        if self.height().is_some_and(|height| height < self.known) {
+            return self.listed;
+        }
+        self.listed.min(self.faults().max(1) + 1)
+    }
+}
+
+/// The members of a read, and what the client already knows.
+#[derive(Clone, Copy)]
+pub(super) struct Read<'a> {
+    pub(super) hedge: &'a Hedge,
+    pub(super) limit: Duration,
+    /// The faults that the newest proved view tolerates.
+    pub(super) faults: usize,
+    pub(super) state: State,
+}
+
+/// The state that a read asks for.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum State {
+    /// The newest one. The client has already seen this height.
+    Newest(Height),
+    /// One that the request names, so that any proved answer is the right one.
+    Pinned,
+}
+
+/// Returns the newest answer that members `prove`. If too few members are listed to confirm it,
+/// `is_in_contact` asks its member whether it is level with a quorum.
+///
+/// If no member proves anything, returns what the members said, with failed proofs first and
+/// refusals next.
+pub(super) async fn read<T: Proved, F, C>(
+    how: Read<'_>,
+    prove: impl Fn(usize, Duration) -> F,
+    is_in_contact: impl FnOnce(usize) -> C,
+) -> Result<T, Vec<AskError>>
+where
+    F: Future<Output = Result<T, AskError>>,
+    C: Future<Output = bool>,
+{
+    let State::Newest(known) = how.state else {
+        let first = how.hedge.first(how.limit, prove).await;
+        return first.map(|(_, found)| found).map_err(|error| vec![error]);
+    };
+    let mut freshest = Freshest::new(how.hedge.count(), how.faults, known);
+    let Gathered { member, mut errors } = gather(how, &mut freshest, prove).await;
+    let is_confirmed = freshest.answers > freshest.faults();
+    let could_be_confirmed = freshest.listed > freshest.faults();
+    let Some(mut newest) = freshest.into_newest() else {
+        errors.sort_by_key(|error| match error {
+            AskError::Malformed(_) => 0,
+            AskError::Problem(_) if is_no(error) => 1,
+            AskError::Problem(_) => 2,
+            AskError::Silent => 3,
+            AskError::Broken(_) => 4,
+        });
+        return Err(errors);
+    };
+    if !is_confirmed && (could_be_confirmed || !is_in_contact(member).await) {
+        let made = Duration::from_micros(newest.header().timestamp_us);
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        newest.set_stale_for(now.saturating_sub(made));
+    }
+    Ok(newest)
+}
+
+struct Gathered {
+    /// The member that gave the newest answer.
+    member: usize,
+    errors: Vec<AskError>,
+}
+
+/// Asks as many members as `freshest` wants, and others in place of those that fail or are silent.
+async fn gather<T: Proved, F>(
+    Read { hedge, limit, .. }: Read<'_>,
+    freshest: &mut Freshest<T>,
+    prove: impl Fn(usize, Duration) -> F,
+) -> Gathered
+where
+    F: Future<Output = Result<T, AskError>>,
+{
+    let (mut unasked, mut wait) = (hedge.order(), hedge.wait());
+    let (deadline, mut hedge_at) = (Instant::now() + limit, Instant::now() + wait);
+    let (mut ends_at, mut refusals) = (deadline, 0);
+    let (mut asks, mut pending, mut written_off) = (FuturesUnordered::new(), Vec::new(), 0);
+    let (mut newest_member, mut errors) = (0, Vec::new());
+    while freshest.need() != Need::Nothing {
+        while freshest.answers + asks.len() < freshest.wanted() + written_off
+            && let Some(member) = unasked.pop_front()
+        {
+            let asked = Instant::now();
+            let answer = prove(member, deadline.saturating_duration_since(asked));
+            asks.push(async move { (member, asked, answer.await) });
+            pending.push(member);
+        }
+        let (member, asked, answer) = tokio::select! {
+            biased;
+            next = asks.next() => match next {
+                Some(next) => next,
+                None => break,
+            },
+            () = sleep_until(hedge_at), if !unasked.is_empty() => {
+                written_off = asks.len();
+                wait *= 2;
+                hedge_at = Instant::now() + wait;
+                continue;
+            }
+            () = sleep_until(ends_at) => {
+                errors.push(AskError::Silent);
+                break;
+            }
+        };
+        pending.retain(|other| *other != member);
+        match answer {
+            Ok(answer) => {
+                hedge.measured(asked.elapsed());
+                ends_at = ends_at.min(Instant::now() + PATIENCE);
+                if freshest.add(answer) {
+                    newest_member = member;
+                }
+            }
+            Err(error) => {
+                hedge.ask_last(member);
+                refusals += usize::from(is_no(&error));
+                errors.push(error);
+            }
+        }
+        if freshest.answers.max(refusals) >= freshest.required() {
+            ends_at = ends_at.min(others_until(Instant::now(), asked.elapsed()));
+        }
+    }
+    if let Some(slowest) = pending.first() {
+        hedge.ask_last(*slowest);
+    }
+    Gathered {
+        member: newest_member,
+        errors,
+    }
+}
+
+#[cfg(test)]
+mod tests;

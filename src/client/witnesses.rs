@@ -1,0 +1,153 @@
+//! Asks other members to confirm what no proof covers.
+//!
+//! A block's JSON form contains every field of its events, and members of every release serve it.
+//! Comparing it among f + 1 members confirms the names of signers, and whole events if no member
+//! can prove them.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{Api, AskError};
+use crate::api::{DetailedBlock, DetailedEvent, Event};
+
+/// The pause before a member that lags is asked again.
+const RETRY: Duration = Duration::from_millis(20);
+
+/// What one member says about a claim.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Vote {
+    Agrees,
+    Contradicts,
+    /// It has not come that far, and is asked again.
+    Lags,
+    /// It cannot be reached, or has pruned the block.
+    Abstains,
+}
+
+impl Vote {
+    /// Returns the vote of a member that responded to the request for a block with `answer`.
+    pub(super) fn on<T>(answer: Result<T, AskError>, agrees: impl FnOnce(T) -> bool) -> Self {
+        match answer.map(agrees) {
+            Ok(true) => Self::Agrees,
+            Ok(false) => Self::Contradicts,
+            Err(AskError::Problem(problem)) if problem.status == 404 => Self::Lags,
+            Err(_) => Self::Abstains,
+        }
+    }
+}
+
+/// The votes that a [`poll`] received.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Tally {
+    pub(super) agree: usize,
+    pub(super) contradict: usize,
+    pub(super) lag: usize,
+}
+
+/// Collects the `vote` of `members` until `needed` of them agree, all have voted, or `patience` is
+/// over.
+pub(super) async fn poll<F: Future<Output = Vote>>(
+    members: Vec<usize>,
+    needed: usize,
+    patience: Duration,
+    vote: impl Fn(usize) -> F,
+) -> Tally {
+    let (deadline, vote) = (Instant::now() + patience, &vote);
+    let final_vote = |member| async move {
+        let mut last = Vote::Abstains;
+        while Instant::now() < deadline
+            && let Ok(cast) = timeout_at(deadline, vote(member)).await
+        {
+            last = cast;
+            if last != Vote::Lags {
+                break;
+            }
+            sleep(RETRY).await;
+        }
+        last
+    };
+    // With twice as many requests as needed, f silent members hold up nothing.
+    let votes = stream::iter(members).map(final_vote);
+    let mut votes = pin!(votes.buffer_unordered(2 * needed + 1));
+    let mut tally = Tally::default();
+    while tally.agree < needed
+        && let Some(vote) = votes.next().await
+    {
+        match vote {
+            Vote::Agrees => tally.agree += 1,
+            Vote::Contradicts => tally.contradict += 1,
+            Vote::Lags => tally.lag += 1,
+            Vote::Abstains => {}
+        }
+    }
+    tally
+}
+
+impl Api {
+    /// Fetches all pages of the block at `height`. `limit` applies to each page.
+    pub(crate) async fn whole_block(
+        &self,
+        height: u64,
+        limit: Duration,
+    ) -> Result<DetailedBlock, AskError> {
+        let mut block = self.detailed_block(height, 0, limit).await?;
+        if block.header.height.0 != height || block.digest != block.header.digest() {
+            let reason = format!("the header is not that of block {height}");
+            return Err(AskError::Malformed(reason));
+        }
+        loop {
+            let have = u32::try_from(block.transactions.len()).unwrap_or(u32::MAX);
+            if have >= block.transactions_count {
+                return Ok(block);
+            }
+            let page = self.detailed_block(height, have, limit).await?;
+            if page.transactions.is_empty() {
+                return Err(AskError::Malformed("an empty page of a block".into()));
+            }
+            block.transactions.extend(page.transactions);
+        }
+    }
+}
+
+/// Returns the events of a whole block. A group that occurs twice in a block executes only once.
+pub(super) fn events_of(block: &DetailedBlock) -> Vec<DetailedEvent> {
+    let (header, mut seen, mut events) = (&block.header, BTreeSet::new(), Vec::new());
+    for detailed in &block.transactions {
+        let transaction = &detailed.transaction;
+        if let Some(result) = &transaction.result
+            && seen.insert((transaction.client, transaction.sequence))
+        {
+            let event = Event {
+                sequence: 0,
+                height: header.height,
+                index: u32::try_from(events.len()).unwrap_or(u32::MAX),
+                client: transaction.client,
+                client_sequence: transaction.sequence,
+                operation: transaction.operation.clone(),
+                result: result.clone(),
+            };
+            let signer = detailed.signer.clone();
+            events.push(DetailedEvent::new(event, header.timestamp_us, signer, &[]));
+        }
+    }
+    let first = header.receipts.size.saturating_sub(events.len() as u64);
+    for DetailedEvent { event, .. } in &mut events {
+        event.sequence = first + u64::from(event.index);
+    }
+    events
+}
+
+/// Returns whether `block` contains all `claims`, with the same signer and time.
+pub(super) fn contains(block: &DetailedBlock, claims: &[&DetailedEvent]) -> bool {
+    let events = events_of(block);
+    claims.iter().all(|claim| {
+        events.get(claim.event.index as usize).is_some_and(|held| {
+            let is_timed = claim.time.is_none() || claim.time == held.time;
+            held.event == claim.event && held.signer == claim.signer && is_timed
+        })
+    })
+}

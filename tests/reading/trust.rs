@@ -1,0 +1,199 @@
+//! What the command line prints if a listed member lies, is stale, or is of an earlier release.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+
+use super::liar::Liar;
+use super::*;
+
+/// What a member of an earlier release lacks, and what it lacks for expired transactions.
+const OLD: &[&str] = &["/v1/receipts"];
+const OLD_AND_EXPIRED: &[&str] = &["/v1/receipts", "/v1/transactions"];
+
+fn urls(place: &Place) -> Vec<String> {
+    let text = fs::read_to_string(place.path("ledger/cluster.json")).expect("it exists");
+    let cluster: Value = serde_json::from_str(&text).expect("JSON");
+    let members = cluster["members"].as_array().expect("a list").iter();
+    let url = |member: &Value| member["api"].as_str().expect("a URL").to_owned();
+    members.map(url).collect()
+}
+
+fn ask(place: &Place, urls: &str, words: &[&str]) -> Output {
+    place.run(&[words, &["--genesis", "ledger/genesis.json", "--api", urls]].concat())
+}
+
+fn put(place: &Place, key: &str, value: &str) {
+    place.done(&["submit", "--dir", "ledger", "put", key, value]);
+    place.agree(&["--dir", "ledger"], 4);
+}
+
+/// Replaces the last digit of a hex string with another one.
+fn alter(hex: &mut Value) {
+    let mut text = hex.as_str().expect("hex digits").to_owned();
+    let other = if text.pop() == Some('0') { "1" } else { "0" };
+    *hex = (text + other).into();
+}
+
+#[test]
+fn no_member_can_change_an_event() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &[]);
+    for key in ["a/1", "b/1", "a/2"] {
+        put(&place, key, "due");
+    }
+    let urls = urls(&place);
+    let liar = Liar::new(&urls[0]);
+    let all = format!("{},{}", liar.url, urls[1..].join(","));
+    let tail = ["tail", "--from", "0", "-o", "json"];
+    let filtered = [&tail[..], &["--prefix", "a/"]].concat();
+    // Without the genesis file nothing is verified, so this is what the member really sends.
+    let honest = |words: &[&str]| place.done(&[words, &["--api", &urls[1]]].concat());
+    let (whole, part) = (honest(&tail), honest(&filtered));
+    assert_eq!((whole.lines().count(), part.lines().count()), (3, 2));
+
+    for hidden in [&[][..], OLD] {
+        liar.hide(hidden);
+        for (field, forged) in [
+            ("/operation/put/value", json!("paid")),
+            ("/result/code", json!(1)),
+            ("/client", json!("11".repeat(32))),
+            ("/height", json!(77)),
+            ("/index", json!(1)),
+            ("/time", json!("2001-01-01T00:00:00.000000Z")),
+            ("/signer", json!("mallory")),
+        ] {
+            liar.rewrite(move |path, event| {
+                if path.starts_with("/v1/events") && event["sequence"] == 2 {
+                    *event.pointer_mut(field).expect("a field") = forged.clone();
+                }
+            });
+            for (words, want) in [(&tail[..], &whole), (&filtered[..], &part)] {
+                let output = ask(&place, &all, words);
+                assert_eq!(out(&output), want, "{field}: {}", err(&output));
+            }
+            // Only other members can contradict a name. For a forged client there is no offline
+            // proof at all, which the follower would wait for until its timeout.
+            if field != "/signer" && (field != "/client" || hidden.is_empty()) {
+                let output = ask(&place, &liar.url, &tail);
+                let before: Vec<&str> = whole.lines().take(2).collect();
+                assert_eq!(out(&output).lines().collect::<Vec<_>>(), before, "{field}");
+                assert_eq!(code(&output), 4, "{field}: {}", err(&output));
+            }
+        }
+    }
+
+    liar.hide(&["/v1/transactions"]);
+    for field in [
+        "/receipts/0",
+        "/groups/0",
+        "/headers/0/body",
+        "/certificate/signatures/0",
+    ] {
+        liar.rewrite(move |path, proof| {
+            if path.starts_with("/v1/receipts") {
+                alter(proof.pointer_mut(field).expect("a field"));
+            }
+        });
+        let output = ask(&place, &liar.url, &tail);
+        assert_eq!((code(&output), out(&output)), (4, ""), "{field}");
+    }
+
+    liar.hide(&[]);
+    let first: Value = serde_json::from_str(whole.lines().next().expect("a line")).expect("JSON");
+    let block = ["block", &first["height"].to_string()];
+    liar.rewrite(|_, block| {
+        if let Some(value) = block.pointer_mut("/transactions/0/operation/put/value") {
+            *value = json!("paid");
+        }
+    });
+    assert_eq!(code(&ask(&place, &liar.url, &block)), 4);
+    assert!(out(&ask(&place, &all, &block)).contains("due"));
+}
+
+#[test]
+fn events_of_members_without_batch_proofs_are_verified_too() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &[]);
+    for key in ["a", "b", "c"] {
+        put(&place, key, "due");
+    }
+    let tail = ["tail", "--from", "0", "-o", "json"];
+    let urls = urls(&place);
+    let want = place.done(&[&tail[..], &["--api", &urls[0]]].concat());
+    let old: Vec<Liar> = urls.iter().map(|url| Liar::new(url)).collect();
+    let all: Vec<&str> = old.iter().map(|member| &member.url[..]).collect();
+
+    old[0].hide(OLD);
+    assert_eq!(out(&ask(&place, all[0], &tail)), want, "by offline proofs");
+    old.iter().for_each(|member| member.hide(OLD_AND_EXPIRED));
+    old[0].rewrite(|_, json| {
+        let forged = json.to_string().replace("due", "paid");
+        *json = serde_json::from_str(&forged).expect("JSON");
+    });
+    assert_eq!(
+        out(&ask(&place, &all.join(","), &tail)),
+        want,
+        "by agreement"
+    );
+    let alone = ask(&place, all[0], &[&tail[..], &["--timeout", "1"]].concat());
+    assert_eq!(out(&alone), "", "there is no unverified mode");
+    assert_ne!(code(&alone), 0);
+}
+
+#[test]
+fn reads_are_proved_and_fresh_or_say_how_old_they_are() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--application", "records"]);
+    let urls = urls(&place);
+    let liar = Liar::new(&urls[0]);
+    let all = format!("{},{}", liar.url, urls[1..].join(","));
+    let reads: [&[&str]; 4] = [
+        &["get", "invoice"],
+        &["get", "invoice", "--certified"],
+        &["list", "invoice"],
+        &["history", "invoice"],
+    ];
+
+    put(&place, "invoice", "due");
+    let mut first_answers = BTreeMap::new();
+    liar.rewrite(move |path, answer| {
+        *answer = (first_answers
+            .entry(path.to_owned())
+            .or_insert(answer.take()))
+        .clone();
+    });
+    for words in reads {
+        let output = ask(&place, &liar.url, words);
+        assert!(out(&output).contains("due"), "{words:?}: {}", err(&output));
+        assert!(!err(&output).contains("out of date"), "{words:?}");
+    }
+    put(&place, "invoice", "paid");
+    for words in reads {
+        assert!(out(&ask(&place, &all, words)).contains("paid"), "{words:?}");
+    }
+
+    liar.rewrite(|_, answer| {
+        if let Some(root) = answer.pointer_mut("/proof/header/state") {
+            alter(root);
+        }
+    });
+    for words in reads {
+        let output = ask(&place, &liar.url, words);
+        assert_eq!((code(&output), out(&output)), (4, ""), "{words:?}");
+        assert!(out(&ask(&place, &all, words)).contains("paid"), "{words:?}");
+    }
+
+    for member in &Dev::members(&place)[..2] {
+        signal("KILL", *member);
+    }
+    for words in reads {
+        let output = place.until("a note on the answer's age", || {
+            let output = ask(&place, &urls[3], words);
+            err(&output)
+                .contains("may be out of date")
+                .then_some(output)
+        });
+        assert!(out(&output).contains("paid"), "{words:?}");
+    }
+}
