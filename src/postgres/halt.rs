@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::lag::Report;
-use crate::client::{AskError, ClientError};
+use crate::client::{AskError, ClientError, OTHER_LEDGER_CODE};
 
 /// Beginnings of the codes that pass: connections, rollbacks, resources, an object in use, a lock,
 /// a server that ends or starts.
@@ -135,6 +135,11 @@ impl From<ClientError> for Halt {
 
 impl From<AskError> for Halt {
     fn from(error: AskError) -> Self {
+        if let AskError::Problem(problem) = &error
+            && problem.code == OTHER_LEDGER_CODE
+        {
+            return Self::stop(plain(&problem.message), plain(&problem.help));
+        }
         Self::passing(format!("the ledger: {error}"))
     }
 }

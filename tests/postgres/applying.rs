@@ -337,3 +337,38 @@ fn who_was_away_while_its_events_were_pruned_is_filled_from_the_state() {
     rig.apply(&[]);
     rig.equal("t");
 }
+
+#[test]
+fn copies_that_the_ledger_does_not_have_are_found_and_dropped() {
+    let Some(mut rig) = rig(&[]) else { return };
+    let table = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)";
+    rig.alice.sql("alice", table);
+    rig.share(&["--tables", "t"]);
+    rig.apply(&[]);
+    rig.equal("t");
+    rig.kill("apply");
+    // What invented events left behind: a table of a member that shares, and of one that does not.
+    rig.bob.sql(
+        "bob",
+        "CREATE SCHEMA carol;
+        CREATE TABLE alice.invented (id int); CREATE TABLE carol.t (id int);
+        CREATE TABLE alice.notes (id int);
+        CREATE TRIGGER consortium_copy BEFORE INSERT ON alice.invented
+            EXECUTE FUNCTION consortium.refuse();
+        CREATE TRIGGER consortium_copy BEFORE INSERT ON carol.t
+            EXECUTE FUNCTION consortium.refuse();
+        INSERT INTO consortium.sources SELECT 'carol', state FROM consortium.sources",
+    );
+    let (checked, code) = rig.check();
+    let tables = checked.as_array().expect("a list").iter();
+    let differing = tables.filter(|table| table["differences_count"] != 0);
+    let differing: Vec<_> = differing.map(|table| &table["table"]).collect();
+    assert_eq!(differing, ["alice.invented", "carol.t"]);
+    assert_eq!(code, Some(4));
+
+    rig.apply(&["--again"]);
+    rig.arrives("to_regclass('alice.invented') IS NULL AND to_regclass('carol.t') IS NULL");
+    assert_eq!(rig.check().1, Some(0));
+    let own = rig.bob.sql("bob", "SELECT count(*) FROM alice.notes");
+    assert_eq!(own, "0", "a table that is not a copy stays");
+}

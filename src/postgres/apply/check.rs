@@ -15,6 +15,7 @@ use super::super::Halt;
 use super::super::compare::{Pair, State, compare};
 use super::super::connect::{qualified, session};
 use super::state::{self, Kept, Source};
+use super::strays::{self, Tables};
 use super::watch::positions;
 use super::{FILL_AGAIN, Plan, stop_at};
 use crate::tables::{Place, Position, Row, Schema};
@@ -25,6 +26,10 @@ const NAMED_MAX: usize = 10;
 /// one is tried.
 const AGAIN: Duration = Duration::from_millis(30);
 const ALIGNED_WITHIN: Duration = Duration::from_secs(10);
+
+/// Takes the place of a key if the ledger does not have the table at all.
+const WHOLE_TABLE: &str = "(whole table)";
+const NOT_ON_LEDGER: &str = "not on the ledger";
 
 /// One table beside the ledger.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -49,7 +54,7 @@ pub(crate) async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
     let rows = shared.iter().map(|(_, position)| position.totals.held);
     plan.report
         .begin("check", rows.fold(0, u64::saturating_add));
-    let (mut all, mut done) = (Vec::new(), 0);
+    let (mut all, mut done, mut tables) = (Vec::new(), 0, Tables::new());
     for (owner, now) in &shared {
         let Some(source) = kept.sources.get(owner).filter(|it| it.height > 0) else {
             let what = format!("no table of {owner} is here yet");
@@ -75,7 +80,17 @@ pub(crate) async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
             compared.await?;
             done += checked.rows;
             all.push(checked);
+            tables.entry(owner.clone()).or_default().insert(table);
         }
+    }
+    for (owner, strays) in strays::find(&client, &kept.sources, &plan.excepted, &tables).await? {
+        all.extend(strays.iter().map(|table| Checked {
+            table: format!("{owner}.{table}"),
+            height: kept.sources[&owner].height,
+            differences_count: 1,
+            differences: [(WHOLE_TABLE.into(), NOT_ON_LEDGER)].into(),
+            ..Checked::default()
+        }));
     }
     plan.report.end();
     Ok(all)
@@ -102,7 +117,8 @@ async fn aligned(plan: &Plan<'_>, client: &Client) -> Result<Kept, Halt> {
         sleep(AGAIN).await;
     }
     let what = "this database has no copies that stand at the end of a block";
-    Err(Halt::stop(what, "let consortium apply catch up"))
+    let next = format!("let consortium apply catch up; if that does not help, {FILL_AGAIN}");
+    Err(Halt::stop(what, next))
 }
 
 async fn are_certified(plan: &Plan<'_>, kept: &Kept) -> Result<bool, Halt> {
@@ -115,6 +131,11 @@ async fn are_certified(plan: &Plan<'_>, kept: &Kept) -> Result<bool, Halt> {
         },
     ) in sources
     {
+        // If the owner has shared nothing, all its copies are reported as strays.
+        let now = plan.ledger.get(Place::Position.key(owner), State::Since(0));
+        if now.await?.is_none() {
+            continue;
+        }
         let held = plan
             .ledger
             .get(Place::Position.key(owner), State::At(*height));
@@ -138,7 +159,7 @@ impl Checked {
         let how = match (row, held) {
             (Some(row), Some(held)) if is_same(&row, &held) => return,
             (Some(_), Some(_)) => "changed",
-            (Some(_), None) => "not on the ledger",
+            (Some(_), None) => NOT_ON_LEDGER,
             (None, _) => "missing",
         };
         self.differences_count += 1;

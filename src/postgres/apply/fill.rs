@@ -12,6 +12,7 @@ use tokio_postgres::types::Type;
 use super::super::Halt;
 use super::super::compare::State;
 use super::batch::TIME;
+use super::strays::Tables;
 use super::watch::positions;
 use super::writer::Writer;
 use super::{FILL_AGAIN, Plan, stop_at};
@@ -46,6 +47,7 @@ pub(super) async fn fill(plan: &Plan<'_>, writer: &mut Writer<'_>) -> Result<(),
 
     report.begin("fill", rows);
     let mut filled: Option<Filled> = None;
+    let mut shared = Tables::new();
     loop {
         for entry in mem::take(&mut page.answer.entries) {
             let Some((owner, place)) = Place::of(&entry.key) else {
@@ -57,6 +59,10 @@ pub(super) async fn fill(plan: &Plan<'_>, writer: &mut Writer<'_>) -> Result<(),
             if !plan.excepted.contains(owner) {
                 if filled.is_none() && plan.has_history {
                     note_gap(writer, owner, &at).await?;
+                }
+                let tables = shared.entry(owner.into()).or_default();
+                if let Place::Schema(table) = place {
+                    tables.insert(table.into());
                 }
                 done += u64::from(matches!(place, Place::Row(..)));
                 Filled::add(&mut filled, (owner, &entry), writer).await?;
@@ -76,6 +82,7 @@ pub(super) async fn fill(plan: &Plan<'_>, writer: &mut Writer<'_>) -> Result<(),
     if let Some(last) = filled {
         last.end(writer, &at).await?;
     }
+    writer.drop_strays(&shared).await?;
     writer.next = sequence;
     writer.commit().await
 }

@@ -10,6 +10,7 @@ mod check;
 mod copies;
 mod fill;
 mod state;
+mod strays;
 mod watch;
 mod writer;
 
@@ -26,8 +27,7 @@ use self::writer::Writer;
 use super::compare::Ledger;
 use super::halt::{persist, plain};
 use super::{Address, Halt, Report};
-use crate::api::{Chosen, EventFilter};
-use crate::application::records::TABLES;
+use crate::api::Chosen;
 use crate::client::{AskError, Tail};
 
 /// A commit takes what comes without such a pause, for at most so long.
@@ -68,8 +68,9 @@ async fn round(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Result<Infallible
         let place = plain(plan.address.database());
         plan.report
             .note(&format!("applies the shared tables to {place}"));
+        // The stream is unfiltered, because a member could withhold an event from a filtered one.
         let events = plan.ledger.members.events(writer.next);
-        let mut events = events.only(EventFilter::new(TABLES, None));
+        let mut events = events.verified(&plan.ledger.rules);
         let Err(error) = follow(&mut events, &mut writer).await?;
         is_fill_due = matches!(&error, AskError::Problem(problem) if problem.code == "pruned");
         if !is_fill_due {
@@ -94,12 +95,13 @@ async fn follow(
             (Some(_), _) | (None, false) => timeout(patience, events.step()).await,
         };
         let is_due = match step {
-            Ok(Ok(Chosen::Event(event))) => {
-                writer.take(&event).await?;
-                first.get_or_insert_with(Instant::now).elapsed() > GATHER_MOST
-            }
-            Ok(Ok(Chosen::Passed { last })) => {
-                writer.next = last + 1;
+            Ok(Ok(step)) => {
+                if let Chosen::Event(event) = &step
+                    && writer.take(event).await?
+                {
+                    first.get_or_insert_with(Instant::now);
+                }
+                writer.next = step.last() + 1;
                 let waited = first.map(|first| first.elapsed() > GATHER_MOST);
                 waited.unwrap_or(writer.saved_at.elapsed() > IDLE_EVERY)
             }

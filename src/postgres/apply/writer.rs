@@ -14,9 +14,11 @@ use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
 use super::super::Halt;
-use super::super::connect::{alone, session};
+use super::super::connect::{alone, qualified, session};
+use super::super::halt::plain;
 use super::batch::{self, Batch};
 use super::state::{self, Kept, Source, Waiting};
+use super::strays::{self, Tables};
 use super::watch::Applied;
 use super::{FILL_AGAIN, Plan, copies, stop_at};
 use crate::api::DetailedEvent;
@@ -81,9 +83,13 @@ impl<'a> Writer<'a> {
         self.saved == Some(self.next)
     }
 
-    pub(super) async fn take(&mut self, event: &DetailedEvent) -> Result<(), Halt> {
+    /// Applies `event`, and returns whether it changed a shared table. The caller advances `next`.
+    pub(super) async fn take(&mut self, event: &DetailedEvent) -> Result<bool, Halt> {
         let parts = Part::of_event(event, |owner| !self.plan.excepted.contains(owner));
         let parts = parts.map_err(|why| stop_at(&why.owner, &why, FILL_AGAIN))?;
+        if parts.is_empty() {
+            return Ok(false);
+        }
         let may_stop = |(owner, part): (&String, &Part)| {
             let waiting = self.sources.get(owner).and_then(|it| it.waiting.as_ref());
             let has_schemas = waiting.is_some_and(|waiting| !waiting.schemas.is_empty());
@@ -100,8 +106,7 @@ impl<'a> Writer<'a> {
                 false => self.finish(&owner, part, &stamp).await?,
             }
         }
-        self.next = event.event.sequence + 1;
-        Ok(())
+        Ok(true)
     }
 
     fn stays_open(&self, owner: &str, part: &Part) -> bool {
@@ -120,6 +125,39 @@ impl<'a> Writer<'a> {
             is_fill: true,
             ..Waiting::default()
         });
+        Ok(())
+    }
+
+    /// Drops the copies that are not among the `shared` tables of the state that was loaded, and
+    /// forgets what was stored about them.
+    pub(super) async fn drop_strays(&mut self, shared: &Tables) -> Result<(), Halt> {
+        self.flush().await?;
+        let plan = self.plan;
+        let strays = strays::find(&self.client, &self.sources, &plan.excepted, shared).await?;
+        for (owner, tables) in &strays {
+            for table in tables {
+                // A person may have renamed a copy to keep it, so only `--again` drops such a one.
+                if plan.is_again.get() || self.sources[owner].schemas.contains_key(table) {
+                    let name = qualified(owner, table);
+                    let statement = format!("DROP TABLE {name}");
+                    let dropped = self.client.batch_execute(&statement).await;
+                    dropped.map_err(|error| batch::at_fault(owner, table, error))?;
+                    let note = format!("drops {name}, because the ledger has no such table");
+                    plan.report.note(&plain(&note));
+                }
+            }
+        }
+        let mut owners: Vec<String> = self.sources.keys().cloned().collect();
+        owners.retain(|owner| !plan.excepted.contains(owner));
+        for owner in &owners {
+            if let Some(tables) = shared.get(owner) {
+                let known = &mut self.source(owner).schemas;
+                known.retain(|table, _| tables.contains(table));
+            } else {
+                self.forget_parts(owner).await?;
+                *self.source(owner) = Source::default();
+            }
+        }
         Ok(())
     }
 
