@@ -1,7 +1,9 @@
-//! Batches by digest, by arrival, by expiry, and what each origin has here.
+//! Stores the pool's batches, indexed by digest, arrival order and expiry, and tracks how much each
+//! origin has stored.
 //!
-//! In: checked batches. Out: entries. Holds: every index names the same batches; what an origin has
-//! is the sum of its entries. Elsewhere: what may come in and what leaves (`pool`).
+//! Invariants:
+//! - All indexes contain the same batches.
+//! - An origin's usage is the total weight of its batches.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,31 +14,31 @@ use crate::committee::{Height, MemberId, SeatSet};
 use crate::crypto::{Digest, Verified};
 use crate::machine::Time;
 
-/// Whether this member sees to it that a batch is committed.
+/// Whether this member is responsible for getting a batch committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Care {
-    /// Its origin does.
+    /// Only its origin is responsible.
     Others,
-    /// We made it, or saved it before a restart.
+    /// We created the batch, or restored it from our log.
     Made,
-    /// It came from another, and holds what we were asked for.
+    /// Another member created the batch, but it contains a group that was also submitted to us.
     Adopted,
 }
 
-/// A batch and what is known of it.
+/// A stored batch with its metadata.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) batch: Verified<CheckedBatch>,
-    /// Who sent it here first.
+    /// The member whose quota the batch counts against, normally the first that sent it.
     pub(super) origin: MemberId,
-    /// Its place in the order of arrival.
+    /// The batch's position in arrival order.
     pub(super) arrival: u64,
-    /// When it, or the first group in it, came.
+    /// When the batch entered the pool.
     pub(super) since: Time,
-    /// Seats of the present view that hold it.
+    /// The seats of the current view that have acknowledged the batch.
     pub(super) holders: SeatSet,
     pub(super) care: Care,
-    /// The last height at which something in it may execute.
+    /// The last height at which any of its transactions can execute.
     expiry: Height,
 }
 
@@ -46,7 +48,7 @@ impl Entry {
     }
 }
 
-/// The batches.
+/// The batches in the pool.
 #[derive(Clone, Debug, Default)]
 pub(super) struct BatchStore {
     entries: BTreeMap<Digest, Entry>,
@@ -55,7 +57,7 @@ pub(super) struct BatchStore {
     used: BTreeMap<MemberId, Weight>,
     arrivals: u64,
     total: Weight,
-    /// Batches that are ours, and what those of other origins among them hold.
+    /// The number of batches that we created or adopted.
     ours: usize,
     adopted: Weight,
 }
@@ -77,44 +79,44 @@ impl BatchStore {
         self.entries.get_mut(digest)
     }
 
-    /// Digests in order of arrival.
+    /// Returns the digests in arrival order.
     pub(super) fn in_order(&self) -> impl Iterator<Item = Digest> {
         self.by_arrival.values().copied()
     }
 
-    /// The batch that came as number `arrival`.
+    /// Returns the digest of the batch at position `arrival`.
     pub(super) fn at(&self, arrival: u64) -> Option<Digest> {
         self.by_arrival.get(&arrival).copied()
     }
 
-    /// Whether there is a batch that is ours.
+    /// Returns whether any batch was created or adopted by us.
     pub(super) fn has_ours(&self) -> bool {
         self.ours > 0
     }
 
-    /// What others made and is ours all the same.
+    /// Returns the total weight of the adopted batches.
     pub(super) fn adopted(&self) -> Weight {
         self.adopted
     }
 
-    /// What `origin` has here.
+    /// Returns the total weight of `origin`'s batches.
     pub(super) fn used(&self, origin: &MemberId) -> Weight {
         self.used.get(origin).copied().unwrap_or_default()
     }
 
-    /// Origins that have something here.
+    /// Returns the number of origins that have batches here.
     pub(super) fn origins(&self) -> usize {
         self.used.len()
     }
 
-    /// What a leader that is fair over origins orders before the last of `own` that `me` has here:
-    /// of each other origin no more than of `me`, however much it has.
+    /// Estimates the cost of other origins' batches that are ordered before our backlog, which
+    /// costs `own`, is done. A fair leader takes no more from any other origin than from `me`.
     pub(super) fn before(&self, me: &MemberId, own: u64) -> u64 {
         let others = self.used.iter().filter(|(origin, _)| *origin != me);
         others.map(|(_, used)| cost(*used).min(own)).sum()
     }
 
-    /// Adds a batch that is not here.
+    /// Adds a batch, which must not be in the store yet.
     pub(super) fn insert(
         &mut self,
         (origin, care): (MemberId, Care),
@@ -148,7 +150,7 @@ impl BatchStore {
         assert!(before.is_none(), "a batch stands here once");
     }
 
-    /// A batch of another origin becomes ours as well; it still counts as of its origin.
+    /// Marks another member's batch as adopted. It still counts against its origin's quota.
     pub(super) fn adopt(&mut self, digest: &Digest) {
         let entry = self.entries.get_mut(digest);
         if let Some(entry) = entry.filter(|entry| !entry.is_ours()) {
@@ -158,7 +160,7 @@ impl BatchStore {
         }
     }
 
-    /// A batch counts as of `origin` from now on.
+    /// Moves a batch to the quota of `origin`.
     pub(super) fn hand_over(&mut self, digest: &Digest, origin: MemberId) {
         if let Some(entry) = self.entries.get_mut(digest) {
             let weight = Weight::of_batch(&entry.batch);
@@ -177,7 +179,7 @@ impl BatchStore {
         }
     }
 
-    /// Takes a batch out.
+    /// Removes a batch from all indexes.
     pub(super) fn remove(&mut self, digest: &Digest) -> Option<Entry> {
         let entry = self.entries.remove(digest)?;
         let weight = Weight::of_batch(&entry.batch);
@@ -197,7 +199,7 @@ impl BatchStore {
         Some(entry)
     }
 
-    /// Batches in which nothing can execute above `height`.
+    /// Returns the batches in which no transaction can execute above `height`.
     pub(super) fn expired(&self, height: Height) -> Vec<Digest> {
         let over = self.by_expiry.range(..=height);
         over.flat_map(|(_, digests)| digests).copied().collect()

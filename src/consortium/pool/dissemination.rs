@@ -1,9 +1,12 @@
-//! Spreading batches: own ones again and again, those that others lack, and who holds which.
+//! Distributes batches and their acknowledgements to the committee.
 //!
-//! In: batches that are held, questions. Out: acknowledgements, batches.
-//! Holds: what is not committed is spread again, ever more seldom while nothing moves; a member
-//! that holds a batch for long tells everybody; an answer has a bound, and the rest is asked for
-//! again. Elsewhere: which batches there are (`pool`), asking for those that we lack (`catchup`).
+//! A member normally acknowledges a batch only to the leader, which keeps the number of messages
+//! linear. If the batch is still in the pool a little later, the member acknowledges it to the
+//! whole committee. All members then know that a quorum holds it, and will replace a leader that
+//! does not order it.
+//!
+//! A member retransmits its own batches until they are committed, with exponential backoff while
+//! the ledger makes no progress. It also serves batches to members that request them.
 
 use super::INLINE_BYTES_MAX;
 use crate::blocks::CheckedBatch;
@@ -16,18 +19,19 @@ use crate::consortium::replica::{Consortium, Out};
 use crate::crypto::{Digest, Verified};
 use crate::machine::{Span, Time, To};
 
-/// How long after it was spread an own batch that is not committed is spread again.
+/// The initial delay before our uncommitted batches are retransmitted.
 const SPREAD: Span = Span::from_ms(1_000);
-/// Own batches that are spread again at once.
+/// The maximum number of batches in one round of retransmission.
 const SPREAD_MAX: usize = 8;
-/// The wait doubles so often, at most.
+/// How many times the retransmission delay can double.
 const SPREAD_ROUNDS_MAX: u32 = 5;
-/// How long a batch may take to be ordered before its holders tell everybody.
+/// How long acknowledgements are held back before they are sent to the whole committee. Batches
+/// that commit in this time need no such broadcast.
 const ECHO: Span = Span::from_ms(150);
 
 impl Consortium {
-    /// The leader learns that we hold a batch, and everybody where no link to the leader stands:
-    /// whoever knows that a quorum holds it waits for no leader that is gone.
+    /// Tells the leader that we hold a batch. If the leader is disconnected, tells the whole
+    /// committee at once, so that all members start to expect progress.
     pub(crate) fn acknowledge(&mut self, digest: Digest, out: &mut Out) {
         if self.ordering.has_lost_leader() {
             return self.tell_held(digest, out);
@@ -38,8 +42,7 @@ impl Consortium {
         }
     }
 
-    /// Batches that are still here after a while: everybody learns that we hold them. Once a quorum
-    /// does, they are work for all, so a leader that does nothing with them is replaced by all.
+    /// Tells the committee about recently received batches that are still in the pool.
     pub(crate) fn say_held(&mut self, now: Time, out: &mut Out) {
         let untold = std::mem::take(&mut self.untold);
         let held: Vec<Digest> = untold
@@ -53,10 +56,11 @@ impl Consortium {
             .for_each(|digest| self.spread_lone(now, digest, out));
     }
 
-    /// Spreads a batch of another that is ours too and that nobody else may have.
+    /// Sends an adopted batch to the committee if too few members hold it.
     ///
-    /// Clients ask several members at once, so most such batches are on their way to everybody:
-    /// what came a moment ago is looked at again once its other holders had the time to say so.
+    /// Clients often submit to several members at once, so most adopted batches are already on
+    /// their way to everyone. A batch that arrived recently is therefore checked again later, when
+    /// its holders have had time to acknowledge it.
     pub(crate) fn spread_lone(&mut self, now: Time, digest: &Digest, out: &mut Out) {
         match self.pool.is_lone(digest, now) {
             Some(false) => {}
@@ -87,12 +91,12 @@ impl Consortium {
         }
     }
 
-    /// Own batches are still not committed: what was sent may be lost. Whoever holds one
-    /// acknowledges it again; while nothing commits they are spread less and less often.
+    /// Retransmits and acknowledges some of our uncommitted batches, in case they were lost. The
+    /// receivers acknowledge them again. The delay doubles with each round until a block commits.
     pub(crate) fn spread_more(&mut self, out: &mut Out) {
         let rounds = self.spread_again.take().unwrap_or_default();
-        // Each time the next few: were the oldest of no use to anybody, the rest would wait for
-        // ever.
+        // Rotate through the batches. If we always sent the oldest ones and those could not be
+        // ordered, the others would never be sent.
         let own: Vec<_> = self.to_spread().cloned().collect();
         let turn = own.iter().cycle().skip(self.spread_turn % own.len().max(1));
         for batch in turn.take(own.len().min(SPREAD_MAX)) {
@@ -107,8 +111,7 @@ impl Consortium {
         }
     }
 
-    /// A block that is not empty was applied: the ledger moves, so what is still here is spread
-    /// again as soon as in the beginning.
+    /// Resets the retransmission backoff after a non-empty block was applied.
     pub(crate) fn progressed(&mut self, out: &mut Out) {
         if self.spread_again.is_some_and(|rounds| rounds > 0) {
             self.spread_again = Some(0);
@@ -116,7 +119,7 @@ impl Consortium {
         }
     }
 
-    /// Tells a member of every batch that we hold.
+    /// Acknowledges every batch in the pool to `member`.
     pub(crate) fn tell_all_held(&self, member: MemberId, out: &mut Out) {
         let held: Vec<_> = self.pool.held().collect();
         for digests in held.chunks(DIGESTS_MAX) {
@@ -124,9 +127,9 @@ impl Consortium {
         }
     }
 
-    /// Gives own batches to a seat that is back, for the quorum that they need may be with it, or
-    /// to all under a new leader: as much at once as answers one request, the rest as they are
-    /// spread.
+    /// Sends our batches to a seat that has reconnected and may be needed for their quorum, or to
+    /// the whole committee after a leader change. Sends at most [`FETCH_BYTES`], and leaves the
+    /// rest to retransmission.
     pub(crate) fn give_batches(&self, to: To<MemberId>, out: &mut Out) {
         let mut bytes = 0;
         for batch in self.to_spread() {
@@ -138,21 +141,22 @@ impl Consortium {
         }
     }
 
-    /// Own batches, oldest first; what a leader can inline it need not spread. Who lags first
-    /// learns which of them others have ordered.
+    /// Returns our batches that need to be sent, oldest first. A leader omits those that it can
+    /// inline. A member that lags sends none, because they may already have been ordered.
     pub(crate) fn to_spread(&self) -> impl Iterator<Item = &Verified<CheckedBatch>> {
         let (leads, is_lagging) = (self.ordering.is_leading(), self.is_lagging());
         let own = self.pool.own().filter(move |_| !is_lagging);
         own.filter(move |batch| !leads || batch.bytes.len() > INLINE_BYTES_MAX)
     }
 
-    /// A member lacks batches: those of the pool go at once, older ones are read from the disk.
+    /// Responds to a request for batches. Those in the pool are sent at once, and the driver reads
+    /// the others from disk.
     pub(crate) fn on_fetch(&mut self, from: MemberId, digests: Vec<Digest>, out: &mut Out) {
         let mut elsewhere = Vec::new();
         let mut bytes = 0;
         for digest in digests {
             match self.pool.get(&digest) {
-                // Beyond the budget they are asked for again.
+                // The response is full. The member will request the rest again.
                 Some(_) if bytes > FETCH_BYTES => {}
                 Some(batch) => {
                     bytes += batch.bytes.len();

@@ -1,17 +1,24 @@
-//! Recognises what is under way already: groups in batches of others, and batches that need no
-//! block any more.
+//! Avoids ordering the same group twice when a client submits it to several members.
 //!
-//! In: batches that come, are proposed and are committed.
-//! Out: whether a group needs a batch of its own. Holds: a member that is asked for a group in
-//! another's batch spreads that batch like its own, so no origin can hold it back; a superfluous
-//! batch is not proposed, unless members go on spreading it.
-//! Elsewhere: what the ledger remembers of a group (`ledger`), who spreads (`pool::dissemination`).
+//! The ledger executes a transaction at most once in any case, so duplicates only waste bandwidth
+//! and block space. The pool deals with a duplicate at whichever of these stages it first notices
+//! it:
 //!
-//! A batch is superfluous once nothing in it does anything any more: its groups executed in others,
-//! say since two members were asked at once. Each member drops it and forgets its groups. Members
-//! of earlier releases wait for it until a block names it, and say again that they hold it, or
-//! spread it again: a while after it was dropped that is no late copy of its first arrival. A
-//! leader fetches it then; it is taken like any other and put into one block, and they stop.
+//! 1. **Adoption.** If a submitted group is already in another member's batch, we do not put it in
+//!    a batch of our own. We *adopt* that batch, which means that we retransmit it and expect it to
+//!    commit as if we had created it. A faulty origin therefore cannot suppress the group by
+//!    withholding its batch. This also works for a *rider*, a batch that we have only seen inline
+//!    in a proposal.
+//! 2. **Skipping.** If two members batched the group at the same moment, the leader does not
+//!    propose a batch whose groups are all in open proposals already.
+//! 3. **Dropping.** Once all of a batch's groups have executed through other batches or expired,
+//!    the batch is *superfluous*. Every member drops it and remembers its digest, to ignore late
+//!    copies.
+//!
+//! Members that run an older release do not drop superfluous batches. They keep acknowledging and
+//! retransmitting them, and would eventually blame the leader. If that continues after the batch
+//! was dropped, we accept the batch again and the leader orders it once, which satisfies them. See
+//! [`Pool::miss`] and [`Pool::wants`].
 
 use super::open_batch::OpenBatch;
 use super::weight::{Weight, cost};
@@ -23,23 +30,26 @@ use crate::crypto::{Digest, Verified};
 use crate::machine::{Span, Time};
 use crate::mutants::{self, Mutant};
 
-/// How long after a batch was dropped somebody insists who speaks of it: less than its holders take
-/// to tell everybody of it.
+/// How long after a batch was dropped its copies and acknowledgements are treated as merely late.
+/// After that, they show that the sender still waits for the batch. This is shorter than the delay
+/// before holders acknowledge a batch to the whole committee, so that those acknowledgements count.
 const ECHO_ENDS: Span = Span::from_ms(100);
 
-/// So long after a batch came, everybody who holds it has said so.
+/// How long after a batch's arrival we expect to have all its holders' acknowledgements. This is
+/// twice the delay after which they broadcast them.
 const ECHOED: Span = Span::from_ms(300);
 
-/// A batch of another member that is ours too from now on.
+/// Another member's batch that this member has just adopted, and must now get committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Adopted {
-    /// It.
+    /// The digest of the batch.
     pub digest: Digest,
-    /// Whether it came alone: what came inside a proposal is to be saved like any batch.
+    /// Whether the batch is already in our log. If it arrived only inline in a proposal, the caller
+    /// must still save it.
     pub is_saved: bool,
 }
 
-/// When a batch was dropped as superfluous, and who said later that it holds it all the same.
+/// When a batch was dropped as superfluous, and which seats have acknowledged it since.
 #[derive(Clone, Debug)]
 pub(super) struct Dropped {
     since: Time,
@@ -56,7 +66,7 @@ impl Dropped {
 }
 
 impl Pool {
-    /// A batch came inside the open proposal that was noted last.
+    /// Records a batch that arrived inline in an open proposal. Call [`Pool::mark_proposed`] first.
     pub fn ride(&mut self, batch: Verified<CheckedBatch>) {
         let digest = batch.digest;
         if self.open_proposals.contains(&digest) && self.batch_store.get(&digest).is_none() {
@@ -65,23 +75,24 @@ impl Pool {
         }
     }
 
-    /// A batch that came inside an open proposal and in no other way.
+    /// Returns a batch that is known only because it is inline in an open proposal.
     pub fn rider(&self, digest: &Digest) -> Option<&Verified<CheckedBatch>> {
         self.riders.get(digest)
     }
 
-    /// No open proposal brings this batch any more, or it came alone as well.
+    /// Forgets a rider, because its proposal is no longer open or the batch has entered the store.
     pub(super) fn dismount(&mut self, digest: &Digest) {
         if let Some(batch) = self.riders.remove(digest) {
             self.group_index.remove(&batch.groups, digest);
         }
     }
 
-    /// A batch of another that holds `group` and can be ours too: one that is proposed, or else the
-    /// first that came.
+    /// Finds a batch that contains `group` and that we can adopt. Prefers one that is already
+    /// proposed, and otherwise takes the earliest.
     pub(super) fn elsewhere(&self, group: &Group) -> Option<Digest> {
         let places = self.group_index.of(group).iter();
-        // One that was committed before leaves with the proposal that names it once more.
+        // A batch that was already committed is only here because a proposal names it again, and
+        // will be removed with that proposal.
         let places = places.filter(|digest| !self.committed.contains(digest));
         let mut places = places.filter(|digest| self.may_adopt(digest)).copied();
         let first = places.next()?;
@@ -100,7 +111,7 @@ impl Pool {
         })
     }
 
-    /// Sees to a batch from now on; nothing where that is so already.
+    /// Adopts a batch. Returns `None` if it is unknown or already ours.
     pub(super) fn adopt(&mut self, digest: &Digest, now: Time) -> Option<Adopted> {
         let rider = self.riders.get(digest).cloned();
         let is_saved = rider.is_none();
@@ -119,8 +130,9 @@ impl Pool {
         })
     }
 
-    /// Whether a batch of another that is ours too is held by too few to be ordered, so that it is
-    /// to be spread; nothing while its holders may not have said yet that they have it.
+    /// Returns whether we should send an adopted batch to the committee, because it is not proposed
+    /// and fewer than a quorum hold it. Returns `None` if it is too early to tell, because
+    /// acknowledgements may still arrive.
     pub fn is_lone(&self, digest: &Digest, now: Time) -> Option<bool> {
         let entry = self.batch_store.get(digest);
         let Some(entry) = entry.filter(|entry| entry.care == Care::Adopted) else {
@@ -133,8 +145,9 @@ impl Pool {
         (now - entry.since >= ECHOED).then_some(true)
     }
 
-    /// `by` brings a batch of another as well. It stands in the line of whoever has less here, so
-    /// an origin that puts it behind a flood of its own holds it back no longer.
+    /// Moves a batch to the queue of `by`, which also has an interest in it, if that queue is
+    /// shorter. This prevents an origin from delaying a group by placing it behind a flood of its
+    /// own batches.
     pub(super) fn shorten(&mut self, digest: &Digest, by: MemberId) {
         let Some(entry) = self.batch_store.get(digest) else {
             return;
@@ -151,8 +164,9 @@ impl Pool {
         }
     }
 
-    /// Closes the next own batch without what needs none: groups that executed or are over, and
-    /// those that came in a batch of another, which is `adopted`.
+    /// Builds our next batch from the queued groups. Leaves out groups that have executed or
+    /// expired, and groups that have meanwhile arrived in another member's batch. Those batches are
+    /// appended to `adopted`.
     pub(super) fn close(
         &mut self,
         ledger: &Ledger,
@@ -164,7 +178,7 @@ impl Pool {
         while let Some(queued) = self.own.next(&open, most) {
             let found = self.elsewhere(&queued.group);
             if found.is_some() || ledger.has_ended(&queued.group) {
-                // At once: the next one counts against the same share.
+                // Adopt at once, so that the next group sees the updated adoption quota.
                 adopted.extend(found.and_then(|digest| self.adopt(&digest, now)));
                 self.own.release(std::slice::from_ref(&queued.group));
             } else {
@@ -184,7 +198,7 @@ impl Pool {
         }
     }
 
-    /// Whether each group of a batch stands in an open proposal already.
+    /// Returns whether every group of a batch is already in some other batch of an open proposal.
     pub(super) fn is_spoken_for(&self, digest: &Digest) -> bool {
         let Some(entry) = self.batch_store.get(digest) else {
             return false;
@@ -199,8 +213,8 @@ impl Pool {
         }) && !mutants::is(Mutant::TakenAgain)
     }
 
-    /// A batch was committed: its clients are known, and others that hold the same may be
-    /// superfluous.
+    /// Releases the groups of a committed batch, and marks other batches that share a group with it
+    /// as possibly superfluous.
     pub(super) fn note_executed(&mut self, digest: &Digest) {
         let entry = self.batch_store.get(digest).map(|entry| &entry.batch);
         let Some(batch) = entry.or(self.riders.get(digest)) else {
@@ -214,11 +228,11 @@ impl Pool {
         self.own.committed(&batch.groups);
     }
 
-    /// Drops batches in which nothing does anything any more, behind what `ledger` applied last.
+    /// Drops the batches that have become superfluous. Call this after each applied block.
     ///
-    /// Batches of open proposals stay, and those that came again after they were dropped. What
-    /// became superfluous in another way than by its own groups is found when it is the oldest
-    /// work.
+    /// It checks the batches that shared a group with a committed batch, unless an open proposal
+    /// needs them. A batch can also become superfluous in other ways, for example through a
+    /// conflicting transaction, so it checks the oldest unproposed batches too.
     pub fn tidy(&mut self, ledger: &Ledger, now: Time) {
         for digest in std::mem::take(&mut self.doubtful) {
             if self.open_proposals.contains(&digest) && self.batch_store.get(&digest).is_some() {
@@ -235,7 +249,8 @@ impl Pool {
         }
     }
 
-    /// Whether the batch was dropped.
+    /// Drops a batch if it is superfluous, and returns whether it did. A batch that was dropped
+    /// before and then accepted again is kept, because another member waits for it to be ordered.
     fn drop_superfluous(&mut self, digest: &Digest, ledger: &Ledger, now: Time) -> bool {
         let entry = self.batch_store.get(digest);
         let is_over = entry.is_some_and(|entry| ledger.has_settled(&entry.batch));
@@ -250,11 +265,13 @@ impl Pool {
         true
     }
 
-    /// Whether a batch that comes and is not here is to be taken. `is_settled` says that nothing in
-    /// it does anything any more.
+    /// Returns whether to accept an incoming batch that is not in the pool. `is_settled` says that
+    /// ordering it would have no effect on the ledger.
     ///
-    /// What met a full memory in its block has not executed and still can: whoever went past that
-    /// block by a checkpoint does not know of it, and waits for another one.
+    /// A batch can be committed and yet not settled, if its transactions got
+    /// [`Verdict::Busy`](crate::consortium::Verdict::Busy) and can still execute. A member that
+    /// skipped that block by loading a checkpoint keeps retransmitting the batch, so we then allow
+    /// it to be ordered again.
     pub fn wants(&mut self, digest: &Digest, is_settled: bool, now: Time) -> bool {
         if !is_settled && !self.committed.contains(digest) {
             return true;
@@ -266,8 +283,9 @@ impl Pool {
         is_wanted
     }
 
-    /// Whether a batch that needs no block is to be taken all the same, now that it comes: a
-    /// proposal names it, or somebody insists.
+    /// Returns whether to accept a batch that is settled or committed. We do if an open proposal
+    /// names it, or if it still arrives [`ECHO_ENDS`] after it was dropped. Otherwise it is
+    /// recorded as dropped.
     pub(super) fn insists(&mut self, digest: &Digest, now: Time) -> bool {
         let dropped = self.superfluous.get_mut(digest);
         let is_late = dropped.is_some_and(|dropped| now - dropped.since >= ECHO_ENDS);
@@ -279,8 +297,9 @@ impl Pool {
         is_wanted
     }
 
-    /// `by` says that it holds a batch. Gives how many have said so of one that was dropped here a
-    /// while ago: they wait for a block that names it.
+    /// Records that `by` has acknowledged a batch that we dropped a while ago. Returns how many
+    /// seats have done so, and therefore still wait for the batch to be ordered. Returns 0 for any
+    /// other batch, and for a repeated acknowledgement.
     pub fn miss(&mut self, digest: &Digest, by: Seat, now: Time) -> usize {
         let is_known = self.batch_store.get(digest).is_some() || self.committed.contains(digest);
         let dropped = self.superfluous.get_mut(digest).filter(|_| !is_known);

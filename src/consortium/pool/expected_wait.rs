@@ -1,61 +1,63 @@
-//! How long a group would wait: what this member refuses before a progress timer could see it.
+//! Predicts how long a new group would wait, so that overload is rejected at admission instead of
+//! causing leader changes.
 //!
-//! In: applied blocks, what waits. Out: a prediction.
-//! Holds: the prediction is what waits divided by μ, plus what every transaction takes; integers
-//! only and of one size; whatever was measured, a member with nothing of its own under way admits;
-//! an overload that ends is forgotten with its backlog.
-//! Elsewhere: how much a pool may hold at all (`client_shares`), the timeout (`fsm`).
+//! The prediction is `backlog / rate + base`.
 //!
-//! μ is what leaves per second while something waits all along. A ledger that has no backlog shows
-//! what is asked of it and not what it can do, so such a stretch raises μ and never lowers it: one
-//! that was slow, and has admitted little since, shows by how quickly it does that little that it
-//! is fast again. The rest, batch delay, round trips and syncs, is not added up from guesses: it is
-//! the part of the sojourn of our own batches that what the ledger did meanwhile does not explain.
+//! The *rate* is the cost that the ledger applies per second. Without a backlog, a measurement
+//! shows the demand and not the capacity, so it may raise the estimate but never lowers it. A
+//! ledger that was slow can thus show that it is fast again, even though little is being admitted.
+//!
+//! The *base* covers the batch delay, round trips and disk syncs. It is measured as the part of our
+//! own batches' latency that the work applied in the meantime does not explain.
+//!
+//! All arithmetic uses integers, so the result is the same on every platform.
 
 use crate::crypto::Digest;
 use crate::machine::{Span, Time};
 
-/// The rate before anything was measured, in cost per second: a machine that does less is found out
-/// by its first stretch under load.
+/// The initial rate, in cost per second. It can be optimistic, because measurements under load
+/// correct it on a slower machine.
 const RATE_FIRST: u64 = 4 << 20;
-/// Stretches shorter than this are no measure of a rate: blocks come in bursts.
+/// The minimum length of a measurement interval. Shorter ones are too noisy, because blocks come in
+/// bursts.
 const STRETCH: Span = Span::from_ms(50);
-/// The longest prediction: what is worse is as bad.
+/// The cap on each term of the prediction. Longer waits need not be distinguished.
 const WAIT_MAX: Span = Span::from_ms(60_000);
-/// A stretch of time from one block to a later one.
+/// A measurement interval, from one applied block to a later one.
 #[derive(Clone, Copy, Debug)]
 struct Stretch {
     since: Time,
-    /// What left the pool in it.
+    /// The cost of the blocks applied in the interval.
     cost: u64,
-    /// Whether something waited all along, and after each of its blocks as much again.
+    /// Whether there was a backlog throughout: after each block, at least as much work remained as
+    /// the block contained.
     is_loaded: bool,
 }
 
-/// One own batch whose sojourn is measured.
+/// The one batch of ours whose latency is being measured.
 #[derive(Clone, Copy, Debug)]
 struct Probe {
     batch: Digest,
     since: Time,
-    /// What had been applied by then.
+    /// The value of [`ExpectedWait::done`] when the batch was sent.
     done: u64,
 }
 
-/// What was measured.
+/// The estimator's state.
 #[derive(Clone, Debug)]
 pub(super) struct ExpectedWait {
-    /// μ, in cost per second.
+    /// The estimated capacity, in cost per second.
     rate: u64,
-    /// What a transaction takes though nothing stands before it.
+    /// The estimated latency of a transaction when there is no backlog.
     base: Span,
-    /// What was applied so far.
+    /// The total cost of all applied blocks.
     done: u64,
     stretch: Option<Stretch>,
     probe: Option<Probe>,
 }
 
 impl ExpectedWait {
-    /// Nothing measured.
+    /// Creates an estimator without measurements.
     pub(super) fn new() -> Self {
         Self {
             rate: RATE_FIRST,
@@ -66,11 +68,11 @@ impl ExpectedWait {
         }
     }
 
-    /// A block of `cost` was applied at `now`; `left` still waits.
+    /// Records an applied block of the given `cost`. `left` is the cost of the remaining backlog.
     pub(super) fn applied(&mut self, now: Time, cost: u64, left: u64) {
         self.done = self.done.saturating_add(cost);
         let Some(stretch) = &mut self.stretch else {
-            // What stood before this block is not known to have stood all along.
+            // We do not know when the work for this block began, so start measuring after it.
             self.stretch = Some(Stretch::begin(now, left));
             return;
         };
@@ -86,7 +88,8 @@ impl ExpectedWait {
         }
     }
 
-    /// A higher rate is believed at once, a lower one by a quarter and under load alone.
+    /// Updates the rate. A higher sample replaces it. A lower one counts only under load, and
+    /// closes a quarter of the gap, so that one slow interval has little effect.
     fn measured(&mut self, sample: u64, is_loaded: bool) {
         if sample >= self.rate {
             self.rate = sample;
@@ -95,13 +98,14 @@ impl ExpectedWait {
         }
     }
 
-    /// An own batch leaves for the others; one at a time is measured.
+    /// Starts to measure the latency of one of our batches, unless another is being measured.
     pub(super) fn sent(&mut self, batch: Digest, since: Time) {
         let done = self.done;
         self.probe.get_or_insert(Probe { batch, since, done });
     }
 
-    /// An own batch was applied at `now`.
+    /// Updates the base latency if `batch`, which was just applied, is the one being measured. The
+    /// estimate falls quickly (by half the gap) and rises slowly (by an eighth).
     pub(super) fn arrived(&mut self, now: Time, batch: &Digest) {
         if let Some(probe) = self.probe.take_if(|probe| probe.batch == *batch) {
             let sojourn = now - probe.since;
@@ -116,12 +120,12 @@ impl ExpectedWait {
         }
     }
 
-    /// An own batch left in a way that says nothing of how long it takes.
+    /// Cancels the measurement of a batch that left the pool without being committed.
     pub(super) fn lost(&mut self, batch: &Digest) {
         self.probe.take_if(|probe| probe.batch == *batch);
     }
 
-    /// The leader changed: a pause that is its own measures neither.
+    /// Discards the running measurements, for example because they include a leader change.
     pub(super) fn interrupt(&mut self) {
         (self.stretch, self.probe) = (None, None);
     }
@@ -131,7 +135,7 @@ impl ExpectedWait {
         Span(us.min(WAIT_MAX.0))
     }
 
-    /// How long what comes behind `queue` would wait until it is applied.
+    /// Predicts the time until a backlog of cost `queue` is applied.
     pub(super) fn wait(&self, queue: u64) -> Span {
         Span(self.drain(queue).0 + self.base.0)
     }

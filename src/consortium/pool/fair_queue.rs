@@ -1,15 +1,13 @@
-//! Groups that wait for their batch, served in turn: two classes of clients, and in each every
-//! client.
+//! A fair queue of the groups that wait to be put into a batch.
 //!
-//! Source: start-time fair queueing (Goyal, Vin and Cheng, 1996), by cost.
-//! In: groups by client. Out: whose turn it is, and what would be served before a group.
-//! Holds: while two clients wait, neither is served more than the other but for one group; so a
-//! client that asks for little waits for little, whatever the others have queued.
-//! Elsewhere: who may wait at all (`client_shares`), when a batch is closed (`pool`).
+//! Clients are served by start-time fair queueing (Goyal, Vin and Cheng, 1996), weighted by cost.
+//! While two clients both have groups queued, the service they receive differs by about one group
+//! at most. A client that submits little therefore waits little, however much the others have
+//! queued.
 //!
-//! Keys cost nothing, so a client that floods may have many. Those that never had anything executed
-//! are a class of their own: together they get one half and wait for each other, while known
-//! clients lack nothing.
+//! Keys are free to create, so a flooding client could pose as many clients. Clients without a
+//! recently executed transaction therefore form a separate class, and the two classes share the
+//! service equally. A flood from fresh keys takes at most half from the known clients.
 
 use std::collections::BTreeMap;
 
@@ -17,16 +15,16 @@ use super::weight::{Weight, cost};
 use crate::blocks::{Group, SignedGroup};
 use crate::crypto::PublicKey;
 
-/// What is known of a client.
+/// The class in which a client is queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Class {
-    /// Something of it executed of late.
+    /// The client had a transaction executed recently.
     Known,
-    /// Anybody may have made its key a moment ago.
+    /// Any other client. Its key may have been created a moment ago.
     New,
 }
 
-/// A group that waits.
+/// A queued group, in its signed and its decoded form.
 #[derive(Clone, Debug)]
 pub(super) struct Queued {
     pub(super) signed: SignedGroup,
@@ -39,31 +37,32 @@ impl Queued {
     }
 }
 
-/// Clients whose turn is remembered though nothing of theirs waits, at most as many as groups wait
-/// and so many more; then all of them begin anew.
+/// How many idle clients are remembered, in addition to one per queued group. Beyond that, all idle
+/// clients are forgotten.
 const RESTING_MAX: usize = 1_024;
 
-/// What one client has in its class.
+/// One client's queued groups within a class.
 #[derive(Clone, Copy, Debug, Default)]
 struct Turn {
     groups: usize,
     cost: u64,
-    /// Where its last group ends in virtual time.
+    /// The virtual finish time of the client's last group.
     end: u64,
 }
 
-/// The groups of one class.
+/// The queue of one class.
 #[derive(Clone, Debug, Default)]
 struct Flow {
-    /// By where they begin in virtual time, and then by arrival.
+    /// The groups, ordered by virtual start time and then by arrival.
     waiting: BTreeMap<(u64, u64), Queued>,
-    /// Whose turn is remembered, while anything waits: who comes back at once goes on where it was.
+    /// The clients' positions. Idle clients are remembered until the queue is empty, so that a
+    /// client gains nothing by submitting one group at a time.
     clients: BTreeMap<PublicKey, Turn>,
-    /// Clients that have something here.
+    /// The number of clients that have groups queued.
     busy: usize,
-    /// Where the group began that was served last.
+    /// The virtual time, which is the start time of the group that was served last.
     now: u64,
-    /// What was served, as far as the other class had to wait for it.
+    /// The cost served so far. The class with the lower value is served next.
     served: u64,
     cost: u64,
 }
@@ -101,8 +100,8 @@ impl Flow {
         Some(queued)
     }
 
-    /// What is served up to the end of a further group of `client` that costs so much: of each
-    /// client that waits no more than of this one.
+    /// Estimates the cost served until a new group of `client` with this `cost` is done. Each other
+    /// active client is served at most as much as this one.
     fn before(&self, client: &PublicKey, cost: u64) -> u64 {
         let own = self.clients.get(client).filter(|turn| turn.groups > 0);
         let others = self.busy - usize::from(own.is_some());
@@ -112,7 +111,7 @@ impl Flow {
     }
 }
 
-/// Groups that wait, clients in turn.
+/// The queues of both classes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Queue {
     known: Flow,
@@ -129,14 +128,14 @@ impl Queue {
         }
     }
 
-    /// Puts a group at the end of what its client has here.
+    /// Queues a group after its client's other groups.
     pub(super) fn push(&mut self, class: Class, queued: Queued) {
         let (flow, other) = match class {
             Class::Known => (&mut self.known, &self.new),
             Class::New => (&mut self.new, &self.known),
         };
         if flow.waiting.is_empty() {
-            // What it did not ask for while it was empty is no claim on what comes.
+            // A class earns no credit for the time in which it was empty.
             flow.served = flow.served.max(other.served);
         }
         self.weight.add(queued.weight());
@@ -152,13 +151,13 @@ impl Queue {
         if is_new { Class::New } else { Class::Known }
     }
 
-    /// The group whose turn it is.
+    /// Returns the group that is served next.
     pub(super) fn first(&self) -> Option<&Queued> {
         let (flow, _) = self.flows(self.turn());
         flow.waiting.first_key_value().map(|(_, queued)| queued)
     }
 
-    /// Takes the group whose turn it is.
+    /// Removes and returns the group that is served next.
     pub(super) fn pop(&mut self) -> Option<Queued> {
         let queued = match self.turn() {
             Class::Known => self.known.pop(),
@@ -168,14 +167,15 @@ impl Queue {
         Some(queued)
     }
 
-    /// What is served here up to the end of a further group of `client` that costs so much.
+    /// Estimates the cost served in both classes until a new group of `client` with this `cost` is
+    /// done.
     pub(super) fn before(&self, class: Class, client: &PublicKey, cost: u64) -> u64 {
         let (flow, other) = self.flows(class);
         let own = flow.before(client, cost);
         own.saturating_add(own.min(other.cost))
     }
 
-    /// Everything that waits.
+    /// Returns the total weight of the queued groups.
     pub(super) fn weight(&self) -> Weight {
         self.weight
     }

@@ -1,57 +1,60 @@
-//! How much of what this member admitted is on its way at once; the rest waits here, where clients
-//! are served in turn.
+//! Limits the cost of this member's batches that are in flight, meaning sent but not yet applied.
 //!
-//! Source: TCP Vegas (Brakmo and Peterson, 1995), which judges a path by its delay.
-//! In: how long own batches took from leaving to being applied. Out: a limit, by cost.
-//! Holds: the limit grows by addition and shrinks by a factor; whatever makes the path slow, other
-//! members, ordering or execution, shows in that time, so no rate is guessed; one batch is always
-//! on its way. At the least limit it is alone there, so what it takes is the path's own time and
-//! not that of a queue which we made. Elsewhere: what a group that waits is told (`expected_wait`),
-//! whose turn it is (`fair_queue`).
+//! Groups above the limit stay in the fair queue, where a new client can still overtake a busy one.
+//! As in TCP Vegas (Brakmo and Peterson, 1995), the limit is steered by delay. We time one batch at
+//! a time. If it takes longer than a target, the limit shrinks by a quarter. Otherwise the limit
+//! grows, provided that groups are waiting. Any bottleneck, whether in the network, ordering or
+//! execution, shows up in that time, so no rate has to be estimated.
+//!
+//! The target is derived from the latency of a *lone* batch, one that did not queue behind our own
+//! batches. At the minimum limit, essentially one batch is in flight at a time, which measures that
+//! latency afresh. One batch may always be sent.
 
 use crate::consortium::lap_times::LapTimes;
 use crate::crypto::Digest;
 use crate::machine::{Span, Time};
 
-/// So long a batch may take under load: blocks are large enough by then, and who is served next
-/// waits for little more than two of them.
+/// The lowest target latency. It is long enough for blocks to be large, and short enough that the
+/// next client in the queue waits for little more than two blocks.
 const TARGET: Span = Span::from_ms(60);
-/// Where a lone batch takes longer than half of that, so many times as long as it does.
+/// The target latency as a multiple of the lone latency, if that exceeds [`TARGET`].
 const LONES: u64 = 2;
-/// Up to this long. A lone batch that takes longer may stand behind what others have on their way:
-/// were it doubled too, all of us would lengthen the queue in turns.
+/// The cap on that multiple. A lone batch that is this slow may be queued behind other members'
+/// batches, and if all members doubled its latency, they would lengthen the queue in turns.
 const DOUBLED_MAX: Span = Span::from_ms(1_000);
-/// The longest that is aimed for.
+/// The highest target latency.
 const TARGET_MAX: Span = Span::from_ms(5_000);
-/// The limit at the beginning, at least and at most, and what is added to it near the target; far
-/// from it half of the limit is.
+/// Limits, in units of cost. `FIRST` is the initial limit, `LEAST` the minimum and `MOST` the
+/// maximum. Near the target latency the limit grows by `STEP`, and far below it by half. At the
+/// minimum limit, less than `LITTLE` in flight counts as nothing.
 const FIRST: u64 = 128 << 10;
 const LEAST: u64 = 32 << 10;
 const LITTLE: u64 = LEAST / 8;
 const MOST: u64 = 8 << 20;
 const STEP: u64 = 32 << 10;
 
-/// A batch whose time is taken.
+/// The batch whose latency is being measured.
 #[derive(Clone, Copy, Debug)]
 struct Probe {
     batch: Digest,
     since: Time,
-    /// Whether nothing else of ours was on its way or waited.
+    /// Whether the batch was sent without a queue of our own making, so that it measures the lone
+    /// latency.
     is_lone: bool,
 }
 
-/// The limit, and what it was learnt from.
+/// The current limit and the measurements behind it.
 #[derive(Clone, Debug)]
 pub(super) struct FlowControl {
     limit: u64,
-    /// What a lone batch takes, as far as one was seen.
+    /// The latency of a lone batch, or zero before the first measurement.
     lone: Span,
     laps: LapTimes,
     probe: Option<Probe>,
 }
 
 impl FlowControl {
-    /// Nothing measured.
+    /// Creates a controller with the initial limit.
     pub(super) fn new() -> Self {
         Self {
             limit: FIRST,
@@ -61,18 +64,18 @@ impl FlowControl {
         }
     }
 
-    /// How long the last batch that was measured stood in queues.
+    /// Returns how long the last measured batch spent in queues.
     pub(super) fn queued(&self) -> Span {
         self.laps.queued()
     }
 
-    /// What may be on its way at once.
+    /// Returns the cost that may be in flight.
     pub(super) fn limit(&self) -> u64 {
         self.limit
     }
 
-    /// Whether another batch may leave while `sent` is on its way. A little that nobody orders
-    /// holds up nothing.
+    /// Returns whether another batch may be sent while the cost `sent` is in flight. Even at the
+    /// minimum limit, a small batch that is stuck does not block the next one.
     pub(super) fn has_room(&self, sent: u64) -> bool {
         let most = if self.limit == LEAST {
             LITTLE
@@ -82,7 +85,7 @@ impl FlowControl {
         sent == 0 || sent < most
     }
 
-    /// What a batch costs at most: who is served next does not wait for a larger one.
+    /// Returns the maximum cost of one batch, which bounds how long it delays the next client.
     pub(super) fn batch_cost_max(&self) -> u64 {
         match self.limit {
             LEAST => LEAST,
@@ -90,8 +93,8 @@ impl FlowControl {
         }
     }
 
-    /// An own batch leaves while `sent` is on its way and others wait or not; one at a time is
-    /// measured.
+    /// Starts to time a batch, unless another is being timed. `sent` is the cost already in flight,
+    /// and `waits` says whether more groups are queued.
     pub(super) fn sent(&mut self, batch: Digest, since: Time, sent: u64, waits: bool) {
         let is_lone = sent == 0 && (!waits || self.limit == LEAST);
         self.probe.get_or_insert(Probe {
@@ -101,7 +104,8 @@ impl FlowControl {
         });
     }
 
-    /// An own batch was applied at `now`, and whether others wait for room here.
+    /// Adjusts the limit if `batch`, which was just applied, is the one being timed. `waits` says
+    /// whether groups are queued.
     pub(super) fn arrived(&mut self, now: Time, batch: &Digest, waits: bool) {
         let Some(probe) = self.probe.take_if(|probe| probe.batch == *batch) else {
             return;
@@ -121,7 +125,8 @@ impl FlowControl {
         }
     }
 
-    /// How long a batch may take under load.
+    /// Returns the target latency in microseconds. Below [`TARGET_MAX`], it is at least a quarter
+    /// above the lone latency.
     fn target(&self) -> u64 {
         let doubled = self.doubled(DOUBLED_MAX);
         doubled.max(self.lone.0 / 4 * 5).min(TARGET_MAX.0)
@@ -132,12 +137,13 @@ impl FlowControl {
         doubled.clamp(TARGET.0, most.0)
     }
 
-    /// An own batch left in a way that says nothing of how long it takes.
+    /// Cancels the measurement of a batch that left the pool without being committed.
     pub(super) fn lost(&mut self, batch: &Digest) {
         self.probe.take_if(|probe| probe.batch == *batch);
     }
 
-    /// The leader changed: a pause that is its own measures nothing.
+    /// Discards the running measurement and the lap times, for example because they include a
+    /// leader change.
     pub(super) fn interrupt(&mut self) {
         self.probe = None;
         self.laps = LapTimes::default();

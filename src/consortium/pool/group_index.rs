@@ -1,24 +1,23 @@
-//! An index from each group to the batches here that hold it.
+//! An index from each group to the batches that contain it, which `duplicates` uses.
 //!
-//! In: batches that come and go. Out: their digests, by group.
-//! Holds: a batch is listed under each of its groups once, however often it holds one; a group
-//! has at most [`PLACES_MAX`] of them, the first ones.
-//! Elsewhere: the batches (`batch_store`), what follows from it (`pool::duplicates`).
+//! A batch is listed once per group, even if it repeats the group. Only the first [`PLACES_MAX`]
+//! batches of a group are listed.
 
 use super::client_shares::{GroupName, name};
 use crate::blocks::Group;
 use crate::consortium::Lookup;
 use crate::crypto::Digest;
 
-/// Batches that are noted for one group, at most: a member that lies may put it into many.
+/// The maximum number of batches listed for one group. A faulty member could put the same group
+/// into any number of batches.
 const PLACES_MAX: usize = 8;
 
-/// Batches by group, in the order in which they came.
+/// The digests of each group's batches, in arrival order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct GroupIndex(Lookup<GroupName, Vec<Digest>>);
 
 impl GroupIndex {
-    /// The batches that hold `group`.
+    /// Returns the batches that contain `group`.
     pub(super) fn of(&self, group: &Group) -> &[Digest] {
         self.0.get(&name(group)).map_or(&[], Vec::as_slice)
     }

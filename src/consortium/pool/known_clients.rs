@@ -1,14 +1,14 @@
-//! Remembers the clients that had something executed recently.
+//! Remembers which clients had a transaction executed recently, to classify them in `fair_queue`.
 //!
-//! In: clients of committed groups. Out: whether one is among them.
-//! Holds: at most [`KNOWN_CLIENTS_MAX`]; a client that goes on stays, and of the others the older
-//! half is forgotten at once. Elsewhere: what follows from it (`fair_queue`).
+//! The set approximates an LRU cache of [`KNOWN_CLIENTS_MAX`] clients with two generations. When
+//! the newer generation is full, the older one is discarded, so an active client is always
+//! retained.
 
 use super::KNOWN_CLIENTS_MAX;
 use crate::consortium::Lookup;
 use crate::crypto::PublicKey;
 
-/// Known clients, those of late and those from before them.
+/// The known clients. `late` is the newer generation, and `early` the older one.
 #[derive(Clone, Debug, Default)]
 pub(super) struct KnownClients {
     late: Lookup<PublicKey, ()>,
@@ -16,7 +16,7 @@ pub(super) struct KnownClients {
 }
 
 impl KnownClients {
-    /// Something of `client` executed.
+    /// Records that a transaction of `client` has executed.
     pub(super) fn note(&mut self, client: PublicKey) {
         self.late.insert(client, ());
         if self.late.len() >= KNOWN_CLIENTS_MAX / 2 {

@@ -1,8 +1,7 @@
-//! Open proposals by height, and the batches that they name.
+//! Tracks which batches are in open proposals.
 //!
-//! In: heights with digests. Out: whether a batch is spoken for. Holds: one proposal is open per
-//! height; a batch that two of them name is spoken for until both are closed.
-//! Elsewhere: what closes one (`pool`).
+//! Each height has at most one open proposal. Several proposals can contain the same batch, so
+//! batches are reference-counted.
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
@@ -10,7 +9,7 @@ use std::ops::RangeBounds;
 use crate::committee::Height;
 use crate::crypto::Digest;
 
-/// The heights with an open proposal and the batches that each names.
+/// The batches of each open proposal.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OpenProposals {
     by_height: BTreeMap<Height, Vec<Digest>>,
@@ -30,7 +29,7 @@ impl OpenProposals {
         assert!(before.is_none(), "one proposal is open per height");
     }
 
-    /// Closes the proposal at `height` and gives what it named.
+    /// Closes the proposal at `height` and returns its batches.
     pub(super) fn remove(&mut self, height: Height) -> Vec<Digest> {
         let digests = self.by_height.remove(&height).unwrap_or_default();
         for digest in &digests {
@@ -44,7 +43,7 @@ impl OpenProposals {
         digests
     }
 
-    /// Closes the proposals at `heights` and gives what they named.
+    /// Closes the proposals at `heights` and returns their batches.
     pub(super) fn remove_all(&mut self, heights: impl RangeBounds<Height>) -> Vec<Digest> {
         let open = self.by_height.range(heights);
         let heights: Vec<Height> = open.map(|(height, _)| *height).collect();
@@ -52,7 +51,7 @@ impl OpenProposals {
         named.flatten().collect()
     }
 
-    /// The highest height with an open proposal.
+    /// Returns the highest height with an open proposal, or zero.
     pub(super) fn top(&self) -> Height {
         let top = self.by_height.keys().next_back();
         top.copied().unwrap_or_default()

@@ -1,18 +1,19 @@
-//! Notices batches that a quorum holds and that a leader passes over.
+//! Detects censorship: a leader that keeps ordering blocks but leaves out a ready batch.
 //!
-//! In: batches that became ready, heights that were applied. Out: what to remind of, a complaint.
-//! Holds: time alone never blames; heights of an earlier regency, those known before the batch was
-//! ready, and those that were fetched count for nothing; the leader is reminded twice first.
-//! Elsewhere: what is ready (`pool`), what a complaint leads to (`fsm`).
+//! Each ready batch gets an *allowance*, the number of blocks that may overtake it. When that is
+//! used up, we *remind* the committee twice by sending the batch and our acknowledgement again, in
+//! case the leader lacked either. If blocks still overtake the batch, we complain about the leader.
 //!
-//! A leader takes the oldest of each origin and as much of each, and it closes a block only when
-//! nothing is left or the block is full. So a block that is not full has no excuse. Full ones have:
-//! a leader may have got this batch last of all that its origin may have there, however little of
-//! it is here, since an origin that lies gives each member what it likes.
+//! A correct leader closes a block only when it is full or no ready batch is left. Full blocks get
+//! a separate, larger allowance, because a faulty origin may have sent the leader a long queue of
+//! other batches that we have never seen.
 //!
-//! Before the complaint every holder spreads the batch again, so a leader that lacked the bytes
-//! or the acknowledgements has both, once they had the time of one progress timeout to come: fast
-//! blocks outrun a large batch. A member without a link to the leader reminds it of nothing.
+//! Invariants:
+//! - Only blocks count against a leader, never time alone.
+//! - Blocks from an earlier regency, blocks proposed before the batch was ready, and fetched blocks
+//!   do not count.
+//! - A complaint comes at least one progress timeout after the first reminder, because many small
+//!   blocks can be decided while a large batch is in transit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,73 +21,74 @@ use crate::committee::Height;
 use crate::crypto::Digest;
 use crate::machine::{Span, Time};
 
-/// Batches of one block that the leader is reminded of at most; others have their turn later.
+/// The maximum number of reminders after one block. Further batches wait for the next block.
 pub(super) const REMIND_MAX: usize = 8;
-/// Reminders before a complaint.
+/// The number of reminders before a complaint.
 const REMINDERS: u32 = 2;
 
-/// What a height leads to.
+/// The actions that the censorship check requires after a block.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Overtaken {
-    /// Batches to be spread again and acknowledged again.
+    /// The batches to send and acknowledge again.
     pub remind: Vec<Digest>,
-    /// A batch was overtaken although the leader was reminded of it: complain of the leader.
+    /// Whether to complain about the leader, because it has left out a batch despite the reminders.
     pub is_complaint: bool,
 }
 
-/// How many blocks may pass over a batch.
+/// How many blocks may overtake a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Allowance {
-    /// Until the first reminder, and again until the complaint; in the second half those that are
-    /// not full.
+    /// The number of blocks until the first reminder, and also the number of non-full blocks from
+    /// then until the complaint.
     pub(super) blocks: u64,
-    /// Full ones that excuse a leader which was reminded.
+    /// The number of full blocks from the first reminder until the complaint.
     pub(super) full: u64,
 }
 
-/// A block, as it passes over what waits.
+/// An applied block, which overtakes every batch that is still watched.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Passing {
     pub(super) height: Height,
-    /// Whether no other batch would have fitted.
+    /// Whether the block may have had no room for another batch.
     pub(super) is_full: bool,
     pub(super) now: Time,
-    /// How long a reminder may be on its way.
+    /// How long a reminder may take to reach the leader.
     pub(super) patience: Span,
 }
 
-/// A batch that waits for its turn.
+/// The state of the check for one ready batch.
 #[derive(Clone, Copy, Debug)]
 struct Watch {
-    /// From this height on blocks count.
+    /// Only blocks above this height count.
     since: Height,
     allowance: Allowance,
     reminders: u32,
-    /// Full blocks applied before the first reminder, and when and at which height that was.
+    /// The count of full blocks, the time and the height at the first reminder.
     reminded: (u64, Time, Height),
-    /// What it is looked at next.
+    /// The batch is checked again when a block above this height is applied.
     due: Height,
 }
 
-/// Batches by the height at which they are looked at.
+/// The watched batches, indexed by the height of their next check.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OvertakenBatches {
-    /// No block up to here counts.
+    /// Blocks up to this height do not count.
     excused: Height,
-    /// Full blocks that were applied.
+    /// The number of full blocks applied so far.
     full: u64,
     watches: BTreeMap<Digest, Watch>,
     due: BTreeSet<(Height, Digest)>,
 }
 
 impl Watch {
-    /// Blames nobody for blocks up to `since`.
+    /// Starts counting again above the height `since`.
     fn restart(&mut self, since: Height) {
         (self.since, self.reminders) = (since, 0);
         self.due = since.plus(self.allowance.blocks);
     }
 
-    /// How many blocks have to pass still before the leader is to blame, where `full` were.
+    /// Returns how many more blocks must overtake the batch before we complain. `full` is the
+    /// current count of full blocks.
     fn wants(&self, full: u64, block: &Passing) -> u64 {
         let (before, since, from) = self.reminded;
         let full = full - before;
@@ -102,12 +104,12 @@ impl Watch {
 }
 
 impl OvertakenBatches {
-    /// No block up to `height` overtook anything.
+    /// Excludes the blocks up to `height` from all counts.
     pub(super) fn excuse(&mut self, height: Height) {
         self.excused = self.excused.max(height);
     }
 
-    /// `batch` is ready; more than what `allowance` grants may not pass it over above `known`.
+    /// Starts to watch a ready batch, counting the blocks above the height `known`.
     pub(super) fn watch(&mut self, batch: Digest, known: Height, allowance: Allowance) {
         if self.watches.contains_key(&batch) {
             return;
@@ -124,14 +126,15 @@ impl OvertakenBatches {
         self.watches.insert(batch, watch);
     }
 
-    /// `batch` left.
+    /// Stops watching a batch that has left the pool.
     pub(super) fn forget(&mut self, batch: &Digest) {
         if let Some(watch) = self.watches.remove(batch) {
             self.due.remove(&(watch.due, *batch));
         }
     }
 
-    /// A block was applied, and what it ordered was forgotten.
+    /// Counts an applied block and returns the actions that are due. The caller must first
+    /// [`forget`](Self::forget) the block's own batches.
     pub(super) fn passed(&mut self, block: &Passing) -> Overtaken {
         let height = block.height;
         self.full += u64::from(block.is_full);

@@ -1,8 +1,4 @@
-//! What the rest of the replica may ask of a pool, without changing it.
-//!
-//! In: digests. Out: batches, counts, whether there is work.
-//! Holds: work is what somebody waits for: what this member admitted, and what a quorum holds.
-//! Elsewhere: what comes in and what leaves (`pool`).
+//! Read-only queries on the pool.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +9,12 @@ use crate::crypto::{Digest, Verified};
 use crate::machine::{Span, Time};
 
 impl Pool {
-    /// A batch that is here.
+    /// Returns the batch with this digest, if it is in the pool.
     pub fn get(&self, digest: &Digest) -> Option<&Verified<CheckedBatch>> {
         self.batch_store.get(digest).map(|entry| &entry.batch)
     }
 
-    /// Those of `digests` that are not here, each once.
+    /// Returns the `digests` that are not in the pool, without duplicates.
     pub fn missing(&self, digests: &[Digest]) -> Vec<Digest> {
         let mut missing: Vec<Digest> = Vec::new();
         for digest in digests {
@@ -29,13 +25,13 @@ impl Pool {
         missing
     }
 
-    /// Every batch that is here, oldest first: to acknowledge them to a new leader.
+    /// Returns the digests of all batches, oldest first.
     pub fn held(&self) -> impl Iterator<Item = Digest> {
         self.batch_store.in_order()
     }
 
-    /// Up to `count` batches that are here, each with its bytes: the oldest of each origin, then
-    /// the next of each.
+    /// Returns the digests and sizes of up to `count` batches, taking the oldest from each origin
+    /// in round-robin order.
     pub(crate) fn in_turn(&self, count: usize) -> Vec<(Digest, u64)> {
         let mut turns = BTreeMap::new();
         let entries = self.held().filter_map(|one| self.batch_store.get(&one));
@@ -54,8 +50,7 @@ impl Pool {
             .collect()
     }
 
-    /// Batches of this member that are here, and those of others that are ours too, oldest first:
-    /// to spread them again.
+    /// Returns the batches that this member created or adopted, oldest first.
     pub fn own(&self) -> impl Iterator<Item = &Verified<CheckedBatch>> {
         self.held().filter_map(move |digest| {
             let entry = self.batch_store.get(&digest)?;
@@ -63,23 +58,24 @@ impl Pool {
         })
     }
 
-    /// Whether there is one of [`Pool::own`].
+    /// Returns whether [`Pool::own`] would yield any batch.
     pub fn has_own(&self) -> bool {
         self.batch_store.has_ours()
     }
 
-    /// Whether a group waits for its batch.
+    /// Returns whether any group is queued for a batch.
     pub fn has_unsent(&self) -> bool {
         self.own.waits()
     }
 
-    /// Whether something is to be ordered: what this member admitted, or a batch that a quorum
-    /// holds. A batch that its origin spread to a few alone is no reason to replace a leader.
+    /// Returns whether we expect the leader to order something: a group that we admitted, or a
+    /// ready batch. Other batches do not count, because a faulty origin could then cause a leader
+    /// change by sending a batch to only a few members.
     pub fn has_work(&self) -> bool {
         !self.work.is_empty() || self.own.waits()
     }
 
-    /// Whether [`Pool::pick`] would give something.
+    /// Returns whether [`Pool::pick`] would select any batch.
     pub fn has_choice(&self) -> bool {
         let picked = self
             .ready_batches
@@ -87,39 +83,39 @@ impl Pool {
         !picked.is_empty()
     }
 
-    /// Bytes of the batches that may be proposed.
+    /// Returns the total size of the batches that can be proposed.
     pub fn ready_bytes(&self) -> usize {
         self.ready_batches.bytes()
     }
 
-    /// Whether a batch can be proposed by name.
+    /// Returns whether any batch can be proposed by digest.
     pub fn has_ready(&self) -> bool {
         self.ready_batches.has_ready()
     }
 
-    /// How long the oldest work has waited that a leader could have proposed and did not. What
-    /// waits for its batch is no leader's business yet.
+    /// Returns the age of the oldest batch that we expect to be ordered and that is not proposed
+    /// yet. Queued groups do not count, because the leader has not seen them.
     pub fn oldest_wait(&self, now: Time) -> Option<Span> {
         let first = self.left_out.values().next();
         first.map(|since| now - *since)
     }
 
-    /// Batches that are here.
+    /// Returns the number of batches.
     pub fn len(&self) -> usize {
         self.batch_store.len()
     }
 
-    /// Whether there is neither a batch nor a group that waits for one.
+    /// Returns whether there are no batches and no queued groups.
     pub fn is_empty(&self) -> bool {
         self.batch_store.len() == 0 && !self.own.waits()
     }
 
-    /// Bytes of the batches that are here.
+    /// Returns the total size of the batches.
     pub fn bytes(&self) -> usize {
         self.batch_store.total().bytes
     }
 
-    /// What is here, for operators.
+    /// Returns a summary for operators.
     pub fn overview(&self) -> PoolOverview {
         let here = self.batch_store.total().plus(self.own.unsent());
         PoolOverview {
@@ -129,12 +125,12 @@ impl Pool {
         }
     }
 
-    /// Transactions that this member admitted and that are not committed.
+    /// Returns the number of transactions that this member has admitted and not yet seen committed.
     pub fn admitted(&self) -> usize {
         self.own.total().transactions
     }
 
-    /// Batches refused so far because their origin had its share.
+    /// Returns how many batches have been dropped because their origin was over its quota.
     pub fn refused(&self) -> u64 {
         self.refused
     }

@@ -1,9 +1,7 @@
-//! Batches that a leader may propose, in one line per origin.
+//! The batches that a leader can propose, in one queue per origin.
 //!
-//! In: batches by origin and arrival. Out: the next ones to propose.
-//! Holds: within an origin the oldest goes first; over origins the one that got least bytes of this
-//! proposal goes next, the oldest head first among equals.
-//! Elsewhere: which batches are ready (`pool`).
+//! Each origin's batches are proposed oldest first. The next batch comes from the origin that has
+//! the fewest bytes in the proposal so far, and ties go to the oldest batch.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Iter;
@@ -13,31 +11,31 @@ use super::INLINE_BYTES_MAX;
 use crate::committee::MemberId;
 use crate::crypto::Digest;
 
-/// A batch in a line.
+/// A batch that can be proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Waiting {
     pub(super) digest: Digest,
     pub(super) bytes: usize,
-    /// Held by too few: it can only ride inline.
+    /// Whether the batch can only be included inline, because fewer than a quorum hold it.
     pub(super) is_inline: bool,
 }
 
-/// The batches of one origin, by arrival.
+/// One origin's batches by arrival. `ready` ones go by digest, and `small` ones inline.
 #[derive(Clone, Debug, Default)]
 struct Line {
     ready: BTreeMap<u64, Waiting>,
     small: BTreeMap<u64, Waiting>,
 }
 
-/// One line per origin that has something to propose.
+/// The queues of all origins that have something to propose.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ReadyBatches {
     lines: BTreeMap<MemberId, Line>,
-    /// Bytes of all batches in them.
+    /// The total size of the queued batches.
     bytes: usize,
 }
 
-/// How far a pick has come in one line.
+/// The position in one origin's queue during a selection, and the bytes taken from it so far.
 struct Cursor<'a> {
     ready: Peekable<Iter<'a, u64, Waiting>>,
     small: Peekable<Iter<'a, u64, Waiting>>,
@@ -73,7 +71,7 @@ impl Line {
 }
 
 impl ReadyBatches {
-    /// Takes a batch out of its line, if it stands there.
+    /// Removes a batch from its origin's queue, if it is there.
     pub(super) fn remove(&mut self, origin: &MemberId, arrival: u64) {
         let Some(line) = self.lines.get_mut(origin) else {
             return;
@@ -86,7 +84,7 @@ impl ReadyBatches {
         }
     }
 
-    /// Puts a batch into its line, at the place of its arrival.
+    /// Inserts a batch into its origin's queue, in arrival order.
     pub(super) fn insert(&mut self, origin: MemberId, arrival: u64, waiting: Waiting) {
         let line = self.lines.entry(origin).or_default();
         let before = if waiting.is_inline {
@@ -98,19 +96,19 @@ impl ReadyBatches {
         self.bytes -= before.map_or(0, |before| before.bytes);
     }
 
-    /// Bytes of all batches.
+    /// Returns the total size of the queued batches.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether a batch can be proposed by name.
+    /// Returns whether any batch can be proposed by digest.
     pub(super) fn has_ready(&self) -> bool {
         self.lines.values().any(|line| !line.ready.is_empty())
     }
 
-    /// The next batches: at least one if there is any, then as long as they stay within
-    /// `bytes_target` in sum and `count_max` in number. Those that ride inline stay within
-    /// [`INLINE_BYTES_MAX`] in sum. What is `idle` is passed over and keeps its place.
+    /// Selects up to `count_max` batches within `bytes_target`, although the first may exceed it.
+    /// Inline batches total at most [`INLINE_BYTES_MAX`]. Batches for which `idle` returns true are
+    /// skipped. No batch is removed from its queue.
     pub(super) fn pick(
         &self,
         bytes_target: usize,

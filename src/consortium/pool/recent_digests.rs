@@ -1,18 +1,14 @@
-//! The newest digests of a kind, up to a bound.
-//!
-//! In: digests, and a word on each. Out: whether one is among them.
-//! Holds: never more than the bound; the oldest is forgotten first.
-//! Elsewhere: what they mean (`pool`).
+//! A bounded map that evicts its oldest digest first.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::crypto::Digest;
 
-/// Digests, each with a word on it, of which the oldest are forgotten.
+/// The most recently inserted digests, each with a value.
 #[derive(Clone, Debug)]
 pub(super) struct RecentDigests<V = ()> {
     words: BTreeMap<Digest, V>,
-    /// In order of insertion; may name digests that were taken out meanwhile.
+    /// The insertion order. It may still list digests that have been removed.
     order: VecDeque<Digest>,
 }
 
@@ -34,7 +30,7 @@ impl<V> RecentDigests<V> {
         self.words.get_mut(digest)
     }
 
-    /// Adds `digest` where it is not there, and forgets the oldest beyond `most`.
+    /// Inserts `digest` unless it is present, and evicts the oldest entries beyond `most`.
     pub(super) fn insert(&mut self, digest: Digest, word: V, most: usize) {
         if self.contains(&digest) {
             return;
@@ -48,7 +44,7 @@ impl<V> RecentDigests<V> {
         }
     }
 
-    /// Takes `digest` out; whether it was in.
+    /// Removes `digest`, and returns whether it was present.
     pub(super) fn remove(&mut self, digest: &Digest) -> bool {
         self.words.remove(digest).is_some()
     }

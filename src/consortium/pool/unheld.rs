@@ -1,21 +1,20 @@
-//! Batches of others that nobody can order yet, since too few are known to hold them.
+//! Tracks other members' batches that fewer than a quorum have acknowledged.
 //!
-//! In: such batches by arrival. Out: what those cost that stay so.
-//! Holds: the sum is that of its entries; each becomes stale once. Elsewhere: which members hold
-//! what (`pool`), what a backlog says of the ledger's speed (`expected_wait`).
+//! A batch that stays in this state is *stale*. It is excluded from the backlog that
+//! `expected_wait` sees, because it would make an idle ledger look overloaded.
 
 use std::collections::BTreeMap;
 
 use crate::machine::{Span, Time};
 
-/// After so long a batch that too few hold is no backlog: its origin gave it to some alone, and no
-/// ledger is slow for not ordering it.
+/// The age at which such a batch becomes stale. By then, its origin has probably sent it to only a
+/// few members.
 const STALE_AFTER: Span = Span::from_ms(1_000);
 
-/// What each costs, by arrival.
+/// The cost of each such batch, by arrival.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Unheld {
-    /// Those of late, with the time when they came.
+    /// The batches that are not stale yet, with their arrival times.
     fresh: BTreeMap<u64, (Time, u64)>,
     stale: BTreeMap<u64, u64>,
     stale_cost: u64,
@@ -28,13 +27,13 @@ impl Unheld {
         }
     }
 
-    /// It left, or can be ordered now.
+    /// Forgets a batch that has left the pool, become ready or been adopted.
     pub(super) fn remove(&mut self, arrival: u64) {
         self.fresh.remove(&arrival);
         self.stale_cost -= self.stale.remove(&arrival).unwrap_or_default();
     }
 
-    /// What those cost that have been here for long.
+    /// Returns the total cost of the batches that are stale at `now`.
     pub(super) fn stale(&mut self, now: Time) -> u64 {
         while let Some((arrival, (since, cost))) = self.fresh.pop_first() {
             if now - since < STALE_AFTER {
