@@ -1,9 +1,13 @@
-//! Applying: decided or certified bodies execute in height order, and leaders make new ones.
+//! Applies decided and fetched blocks in height order, and builds the leader's proposals.
 //!
-//! In: decided payloads, certified blocks, results. Out: applied blocks.
-//! Holds: one block executes at a time; a block is saved before anything speaks of it; a header
-//! that differs from the certified one halts voting.
-//! Elsewhere: what follows from a block (`ledger`), PERSIST votes (`blocks::certify`).
+//! A block is applied in two steps. `apply` passes its operations to the application once all its
+//! batches are here. When the results return, `on_executed` computes the header, saves the block,
+//! and updates the pool and the other parts of the replica.
+//!
+//! Invariants:
+//! - Only one block executes at a time.
+//! - A block is saved before it is reported as applied, and before we sign PERSIST for it.
+//! - If our header differs from the certified one, the member halts.
 
 use std::collections::BTreeMap;
 
@@ -23,15 +27,16 @@ use crate::fsm;
 use crate::machine::{Span, Time, To};
 use crate::mutants::{self, Mutant};
 
-/// While a proposal is open, the next one waits until so many bytes are ready.
+/// The minimum size of a proposal that is made while an earlier one is undecided. A smaller one
+/// waits for that decision.
 const PIPELINE_BYTES: usize = 64 << 10;
 
-/// A body to apply and where it came from.
+/// A block that waits to be applied.
 #[derive(Clone, Debug)]
 pub(crate) enum Source {
-    /// Decided here.
+    /// This member saw the proposal being decided.
     Decided(Box<Proposal>),
-    /// Fetched: certified, with the header that must follow from it.
+    /// The block was fetched with a certificate, and executing it must reproduce its header.
     Certified(Box<Block>),
 }
 
@@ -44,19 +49,21 @@ impl Source {
     }
 }
 
-/// The chain's growing end.
+/// The ledger, and the blocks around its tip.
 #[derive(Debug)]
 pub(crate) struct Chain {
     pub(crate) ledger: Ledger,
-    /// What is decided or certified above the ledger, by height; bounded by the window and by one
-    /// extent.
+    /// The decided or fetched blocks above the tip. The window and the size of an extent bound
+    /// their number.
     pub(crate) pending: BTreeMap<Height, Source>,
-    /// The block that executes: whether it is sealed and what its header must be, where known.
+    /// For the block that is executing, whether it is sealed, and its certified header digest if it
+    /// was fetched.
     under_way: Option<(bool, Option<Digest>)>,
-    /// Header digests of applied blocks from the newest certified height on, and whether they are
-    /// sealed.
+    /// The header digest and sealed flag of each applied block, from the newest certified height
+    /// up.
     pub(crate) recent: BTreeMap<Height, (Digest, bool)>,
-    /// Whether our state contradicts a certificate: nothing is signed here any more, in no view.
+    /// Whether our state contradicts a certificate. If so, we sign nothing more, even in later
+    /// views.
     pub(crate) has_halted: bool,
 }
 
@@ -75,7 +82,7 @@ impl Chain {
         }
     }
 
-    /// The height up to which bodies are here without a gap.
+    /// Returns the height up to which all blocks are applied or pending.
     pub(crate) fn reach(&self) -> Height {
         let applied = self.ledger.height();
         let above = self.pending.range(applied.next()..);
@@ -84,26 +91,26 @@ impl Chain {
         applied.plus(here.count() as u64)
     }
 
-    /// Whether the block at `height` executes now.
+    /// Returns whether the block at `height` is executing.
     pub(crate) fn is_under_way(&self, height: Height) -> bool {
         self.under_way.is_some() && height == self.ledger.height().next()
     }
 
-    /// Whether the next block came from others, certified, as it does for those who lag.
+    /// Returns whether the next block was fetched, which indicates that we are catching up.
     pub(crate) fn follows(&self) -> bool {
         let next = self.pending.get(&self.ledger.height().next());
         next.is_some_and(|source| matches!(source, Source::Certified(_)))
     }
 
-    /// Whether something is decided and not applied.
+    /// Returns whether any block is executing or waiting to be applied.
     pub(crate) fn has_pending(&self) -> bool {
         self.under_way.is_some() || !self.pending.is_empty()
     }
 }
 
 impl Consortium {
-    /// Judges a proposal: its bytes were judged when it was heard, so all that is left is whether
-    /// every batch that it names is here.
+    /// Completes the validation of a proposal, whose format and signatures were checked on arrival.
+    /// Checks its timestamp, and then waits until every batch that it names is here.
     pub(crate) fn on_check(
         &mut self,
         now: Time,
@@ -137,14 +144,14 @@ impl Consortium {
         }
     }
 
-    /// A height is decided.
+    /// Queues a decided proposal to be applied.
     pub(crate) fn on_decided(&mut self, height: Height, payload: &fsm::Payload) {
         if height <= self.chain.ledger.height() {
             return;
         }
-        // It was decoded when it was heard or made, so it decodes.
+        // This cannot fail, because the payload was decoded on arrival or encoded by us.
         if let Ok(proposal) = Proposal::from_bytes(&payload.bytes) {
-            // What was decided above a view's last block is void.
+            // A decision above the last block of its view is void.
             if proposal.view == self.chain.ledger.views().present {
                 let source = Source::Decided(Box::new(proposal));
                 self.chain.pending.entry(height).or_insert(source);
@@ -152,7 +159,7 @@ impl Consortium {
         }
     }
 
-    /// Begins the next block if nothing executes and all of it is here.
+    /// Starts to execute the next block, if no block is executing and all its batches are here.
     pub(crate) fn apply(&mut self, now: Time, out: &mut Out) {
         let height = self.chain.ledger.height();
         self.chain.pending = self.chain.pending.split_off(&height.next());
@@ -190,7 +197,7 @@ impl Consortium {
         out.emit(Event::Execute(execute));
     }
 
-    /// The groups of a body whose named batches are all here.
+    /// Returns the groups in `body`. Every batch that it names must be in the pool.
     fn groups(&self, body: &Body) -> Vec<Group> {
         let bounds = self.options.genesis.parameters.bounds();
         let mut groups = Vec::new();
@@ -201,7 +208,7 @@ impl Consortium {
                 (Some(batch), _) => groups.extend(batch.groups.iter().cloned()),
                 (None, BatchRef::Named(_)) => unreachable!("nothing was missing"),
                 (None, BatchRef::Inline(bytes)) => {
-                    // Whatever is decided or certified was decoded by a quorum's correct seats.
+                    // This cannot fail, because correct seats decoded the batch before they voted.
                     let chain = self.view.chain();
                     let batch = CheckedBatch::decode(bytes.clone(), chain, &bounds);
                     groups.extend(batch.into_iter().flat_map(|(batch, _)| batch.groups));
@@ -211,15 +218,15 @@ impl Consortium {
         groups
     }
 
-    /// The application answered: the header is known, the block is saved, and whoever waits is
-    /// told.
+    /// Finishes the executing block with the application's results: computes its header, saves it
+    /// and reports it.
     pub(crate) fn on_executed(&mut self, now: Time, execution: Execution, out: &mut Out) {
         let Some((is_sealed, expected)) = self.chain.under_way else {
             return;
         };
         let height = execution.height;
         let Ok(applied) = self.chain.ledger.finish(execution) else {
-            // An application that answers less or more than it was asked is no basis for a vote.
+            // The application's results do not match the block, so we cannot vote on them.
             return self.halt_at(now, height, None, out);
         };
         self.chain.under_way = None;
@@ -230,7 +237,7 @@ impl Consortium {
         let batches: Vec<Digest> = applied.block.body.batches().map(BatchRef::digest).collect();
         let transactions = applied.answers.len();
         let bytes = applied.block.body.batches().map(|b| self.bytes_of(b)).sum();
-        // A control block is one step like a transaction.
+        // A control block counts as much progress as one transaction.
         let is_control = applied.block.body.is_control();
         let ordered = transactions as u64 + u64::from(is_control);
         self.chain.recent.insert(height, (digest, is_sealed));
@@ -263,7 +270,7 @@ impl Consortium {
         };
         match expected {
             None => self.look_back(now, &block, out),
-            Some(_) => self.pool.excuse(), // Fetched: it was ordered without us.
+            Some(_) => self.pool.excuse(), // A fetched block says nothing about the leader.
         }
         self.catch_up(now, Input::Applied, out);
         if is_sealed {
@@ -279,13 +286,14 @@ impl Consortium {
         self.flush_more(now, out);
     }
 
-    /// A block shows how fast the ledger is and whom its leader passes over. Every holder spreads a
-    /// batch again before the leader is blamed: he may lack it, or have been told of it by too few.
+    /// Updates the pool's measurements for a decided block, and checks the leader for censorship.
+    /// Batches are sent again before we complain, because the leader may lack them or their
+    /// acknowledgements.
     fn look_back(&mut self, now: Time, block: &Committed<'_>, out: &mut Out) {
         let patience = self.ordering.timeout();
         let overtaken = self.pool.measure(now, patience, block);
         if self.ordering.has_lost_leader() {
-            return self.pool.excuse(); // It hears none of our reminders.
+            return self.pool.excuse(); // The leader cannot receive our reminders.
         }
         if self.ordering.is_leading() || self.view.seat_of(&self.options.me).is_none() {
             return;
@@ -304,7 +312,8 @@ impl Consortium {
         }
     }
 
-    /// Our block at `height` is another than the certified one.
+    /// Halts because our block at `height` is wrong. `certified` is the correct header digest, if
+    /// it is known.
     pub(crate) fn halt_at(
         &mut self,
         now: Time,
@@ -322,7 +331,7 @@ impl Consortium {
         self.halt(now, why, out);
     }
 
-    /// Our state contradicts a certificate: nothing is signed any more, and why is said once.
+    /// Halts and reports `why`, unless we have already halted.
     pub(crate) fn halt(&mut self, now: Time, why: Change, out: &mut Out) {
         if !self.chain.has_halted {
             out.emit(Event::Changed(why));
@@ -330,7 +339,7 @@ impl Consortium {
         self.stop(now, out);
     }
 
-    /// Halts, for a reason that was told.
+    /// Stops signing and announces that our seat is vacant. The caller reports the reason.
     pub(crate) fn stop(&mut self, now: Time, out: &mut Out) {
         if std::mem::replace(&mut self.chain.has_halted, true) {
             return;
@@ -340,16 +349,18 @@ impl Consortium {
         self.tell_vacancy(To::Members, out);
     }
 
-    /// Leaders propose: at once when nothing is open, else when enough has gathered.
+    /// Proposes as many blocks as are due, if we lead. A due control body comes before
+    /// transactions. A height that must be closed after a leader change gets a proposal even if it
+    /// is empty.
     pub(crate) fn lead(&mut self, now: Time, out: &mut Out) {
         while let Some((height, must_close)) = self.ordering.next_height() {
-            // What was fetched and executes block by block is ordered, though its certificate is
-            // only taken behind its last block: a body of today would have no place down there.
+            // While we apply a fetched extent, ordering still considers its heights open, because
+            // it learns the certificate only after the last block. Do not propose for them.
             if height <= self.chain.ledger.height() {
                 return;
             }
             if self.handover.is_ending() && !must_close {
-                return; // What stands above the view's last block is void.
+                return; // Anything above the view's last block would be void.
             }
             let control = self.control_due();
             if self.is_early(control.as_ref(), height) && !must_close {
@@ -383,7 +394,7 @@ impl Consortium {
                 view: self.view.id(),
                 height,
                 timestamp_us: self.timestamp(now),
-                // Without backlog nothing follows soon that would seal it.
+                // Without a backlog, no later block would certify this one soon.
                 is_sealed: !self.pool.has_choice(),
                 body,
                 carried: self.certificate().cloned(),
@@ -402,34 +413,37 @@ impl Consortium {
                 .next_height()
                 .is_some_and(|(next, _)| next == height)
             {
-                return; // The machine did not take it; it will say when it can.
+                return; // Ordering declined the proposal. We try again after the next input.
             }
             self.pacing.proposed(height, bytes, now);
             self.on_proposed(height, is_control, ends);
         }
     }
 
-    /// Whether a block of transactions goes now; a timer asks again where it does not.
+    /// Returns whether to propose a block of transactions now. If pacing delays it, sets a timer.
+    /// `is_alone` says that no earlier proposal is undecided.
     fn is_time(&mut self, now: Time, is_alone: bool, out: &mut Out) -> bool {
         let ready = self.pool.ready_bytes();
         if ready == 0 || ready >= BLOCK_BYTES_GOAL {
             return true;
         }
         if !is_alone && ready < PIPELINE_BYTES {
-            return false; // The next decision asks again.
+            return false; // We check again after the next decision.
         }
-        // Members that wait for a block ask for another leader in the end.
+        // Stay well below the timeout, after which members would ask for another leader.
         let most = Span(self.ordering.timeout().0 / 4);
         let rest = self.pacing.rest(now, ready, most);
         if rest > Span(0) {
-            out.arm(Timer::Propose, rest); // In place of one that runs: an answer shortens it.
+            out.arm(Timer::Propose, rest); // Replaces the running timer, which may be too late.
         }
         rest == Span(0)
     }
 
-    /// Whether the last block needs another one behind it, though there is no work. It may have no
-    /// seal: the backlog that its leader saw went another way. Or it makes a checkpoint, which only
-    /// the next header names: until then nothing is pruned, and newcomers take the one before.
+    /// Returns whether the last block needs a successor even though there is no work.
+    ///
+    /// That is the case if it is not sealed, because its leader saw a backlog that has since
+    /// disappeared. It is also the case for a checkpoint block, because pruning and newcomers can
+    /// only use the checkpoint once a later header links to it.
     pub(crate) fn needs_successor(&self) -> bool {
         let ledger = &self.chain.ledger;
         let tip = ledger.height();
@@ -452,7 +466,7 @@ impl Consortium {
     }
 }
 
-/// The batches that a body names and that must be here.
+/// Returns the batches that `body` refers to by digest, as opposed to inline.
 pub(crate) fn named(body: &Body) -> Vec<Digest> {
     let named = body.batches().filter_map(|batch| match batch {
         BatchRef::Named(digest) => Some(*digest),

@@ -1,9 +1,13 @@
-//! Sealing: PERSIST votes over headers become block certificates.
+//! Collects PERSIST votes into block certificates (the PERSIST phase of SmartChain, Bessani et al.,
+//! 2020).
 //!
-//! Source: SmartChain (Bessani et al., 2020), PERSIST phase.
-//! In: applied sealed blocks, PERSIST votes, certificates. Out: the newest certificate.
-//! Holds: a PERSIST leaves only after the save of its block; a certificate is taken only for a
-//! header that is ours. Elsewhere: what to do when we are behind one (`catchup`).
+//! A seat signs the header of each sealed block that it applies, and a quorum of matching votes is
+//! a certificate. A certificate above our tip is kept for later and makes us catch up. Any other is
+//! compared with our own header and then passed to the group engine, which makes it final.
+//!
+//! Invariants:
+//! - A PERSIST vote is sent only after its block is saved.
+//! - A certificate is accepted only if it matches our own header.
 
 use std::collections::BTreeMap;
 
@@ -18,38 +22,39 @@ use crate::fsm;
 use crate::machine::{Time, To};
 use crate::mutants::{self, Mutant};
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "consortium::consortium::seal";
 
-/// PERSIST votes of open heights, and certificates ahead of us.
+/// The PERSIST votes for uncertified heights, and the certificates above our tip.
 #[derive(Debug, Default)]
 pub(crate) struct Seals {
     votes: BTreeMap<Height, BTreeMap<Seat, Verified<Vote>>>,
-    /// Certificates above what is applied: each is taken when its height is reached, so that the
-    /// archive has the certificate of every extent that it fetched.
+    /// The certificates above our tip. Each is processed when we reach its height, so that we store
+    /// the certificate of every extent that we fetched.
     ahead: BTreeMap<Height, Verified<Certificate>>,
 }
 
-/// Certificates above what is applied, at most; beyond it only the newest is exchanged.
+/// The maximum number of certificates kept above our tip. At the limit, only the newest one is
+/// replaced.
 pub(crate) const AHEAD_MAX: usize = 1024;
 
 impl Seals {
-    /// The height of the newest certificate above what is applied.
+    /// Returns the height of the newest certificate above our tip.
     pub(crate) fn ahead(&self) -> Option<Height> {
         self.ahead.last_key_value().map(|(height, _)| *height)
     }
 
-    /// Heights that have votes.
+    /// Returns the number of heights that have votes.
     pub(crate) fn heights(&self) -> usize {
         self.votes.len()
     }
 
-    /// How many certificates wait.
+    /// Returns the number of certificates above our tip.
     pub(crate) fn kept(&self) -> usize {
         self.ahead.len()
     }
 
-    /// Keeps a certificate for later; whether it is the newest.
+    /// Keeps a certificate for later, and returns whether it is the newest.
     fn keep(&mut self, certificate: Verified<Certificate>) -> bool {
         let height = certificate.ballot.height;
         let is_newest = self.ahead().is_none_or(|newest| height > newest);
@@ -63,7 +68,7 @@ impl Seals {
         is_newest
     }
 
-    /// Takes out the lowest certificate at or below `height`.
+    /// Removes and returns the lowest certificate, if it is at or below `height`.
     fn reached(&mut self, height: Height) -> Option<Verified<Certificate>> {
         let first = self.ahead.first_entry()?;
         (*first.key() <= height).then(|| first.remove())
@@ -71,7 +76,7 @@ impl Seals {
 }
 
 impl Consortium {
-    /// Signs PERSIST for a sealed block that was just saved.
+    /// Signs and sends PERSIST for a sealed block that has been saved.
     pub(crate) fn seal(&mut self, now: Time, height: Height, digest: Digest, out: &mut Out) {
         if !self.ordering.normal_state().votes() {
             return;
@@ -91,7 +96,8 @@ impl Consortium {
                 out.send(To::Committee, Message::Persist(*vote));
                 self.on_persist(now, vote, out);
             }
-            // Execution gave another header than before the restart, or the height is settled.
+            // We have already voted at this height. Either execution produced a different header
+            // than before the restart, or the height is settled.
             Err(refused) if voter.persisted(height).is_some() => {
                 tracing::debug!(target: LOG_TARGET, %refused, "PERSIST refused");
                 self.halt_at(now, height, None, out);
@@ -100,8 +106,8 @@ impl Consortium {
         }
     }
 
-    /// Votes may leave again: PERSIST votes of sealed blocks that no certificate covers yet go out,
-    /// also those that a crash cut off behind their blocks.
+    /// Sends PERSIST for all sealed blocks that are not certified yet, when we start to vote. This
+    /// includes blocks that were saved just before a crash and never voted on.
     pub(crate) fn seal_again(&mut self, now: Time, out: &mut Out) {
         let above = self.chain.recent.range(self.certified().next()..);
         let sealed: Vec<(Height, Digest)> = above
@@ -113,7 +119,8 @@ impl Consortium {
         }
     }
 
-    /// Counts a PERSIST; one per seat and height, the first. Another header is a fault.
+    /// Counts a PERSIST vote. A seat that votes for two different headers at one height is reported
+    /// as faulty.
     pub(crate) fn on_persist(&mut self, now: Time, vote: Verified<Vote>, out: &mut Out) {
         self.ordering.note(&vote);
         let height = vote.ballot.height;
@@ -148,7 +155,7 @@ impl Consortium {
         }
     }
 
-    /// A block certificate, from wherever: ours is taken, one ahead is remembered and followed.
+    /// Handles a block certificate from any source.
     pub(crate) fn on_certificate(
         &mut self,
         now: Time,
@@ -167,18 +174,18 @@ impl Consortium {
             return;
         }
         if self.gate.is_some() || self.witnessed.fork.is_some() {
-            return; // Which block counts is for the gate to say, or for nobody.
+            return; // The gate decides what is final. After a fork without a gate, nothing is.
         }
         match self.chain.recent.get(&ballot.height) {
             Some((ours, _)) if *ours == ballot.digest => {
                 self.submit_to_gate(now, &certificate, out)
             }
             Some(_) => self.halt_at(now, ballot.height, Some(ballot.digest), out),
-            None => {} // Below what is certified here; nothing new.
+            None => {} // The height is below the blocks that we track.
         }
     }
 
-    /// Applying may have reached a certificate that was ahead.
+    /// Processes the kept certificates whose heights we have now applied.
     pub(crate) fn certify_reached(&mut self, now: Time, out: &mut Out) {
         let height = self.chain.ledger.height();
         while let Some(certificate) = self.seals.reached(height) {
@@ -186,11 +193,13 @@ impl Consortium {
         }
     }
 
-    /// The gate let a certificate of our own header pass.
+    /// Makes a block final, after the group engine has agreed on a certificate that matches our
+    /// header.
     pub(crate) fn certify(&mut self, now: Time, certificate: Certificate, out: &mut Out) {
         let height = certificate.ballot.height;
         self.pacing.answered(height, self.pool.ready_bytes(), now);
-        // It is its own proof, and a quorum holds the block: nobody has to wait until it is saved.
+        // The certificate can be announced before it is saved, because it is its own proof and a
+        // quorum has stored the block.
         self.spread(now, &certificate, out);
         out.emit(Event::Certified(certificate.clone()));
         out.save(Record::Certificate(certificate.clone()));
@@ -216,7 +225,8 @@ impl Consortium {
         self.accuse(evidence.accused(), Some(Box::new(evidence)), out);
     }
 
-    /// A member asks where we stand: what it lacks and we have in memory goes with the answer.
+    /// Responds to a member's status with what it lacks: our newest certificate, or our PERSIST
+    /// votes above it.
     pub(crate) fn help(&self, from: MemberId, status: &fsm::Status, out: &mut Out) {
         if status.certified < self.certified() {
             if let Some(certificate) = self.certificate().cloned() {
@@ -229,7 +239,7 @@ impl Consortium {
         }
     }
 
-    /// Our PERSIST votes above `certified`, for one who may lack them.
+    /// Returns our own PERSIST votes above `certified`.
     fn votes_above(&self, certified: Height) -> Vec<Vote> {
         let Some(seat) = self.view.seat_of(&self.options.me) else {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! Decided bodies become blocks: they are executed, certified, and agreed on beyond the committee.
+//! Proposing blocks, executing and certifying them, and distributing them beyond the committee.
 
 pub(super) mod apply;
 pub(super) mod certify;

@@ -1,9 +1,7 @@
-//! Hosts the overlay in the replica: tells it what happens, and carries out what it wants.
+//! Runs the gossip overlay inside the replica, by passing it inputs and executing its outputs.
 //!
-//! In: the certified list, links, messages, notices of the driver. Out: messages, timers,
-//! deliveries. Holds: user events that wait are bounded. Elsewhere: whom the overlay serves
-//! (`hosted_overlay`), what a delivered certificate means (`spread`), which way a message takes
-//! (`node`).
+//! Delivered blocks and certificates go to `spread`, and user events wait in a bounded queue for
+//! the driver. The overlay's suspicions only affect which peers we ask for data.
 
 use bytes::Bytes;
 
@@ -14,16 +12,16 @@ use crate::consortium::replica::{Consortium, Out};
 use crate::machine::{Outbox, Time, To};
 use crate::membership::{Notice, Overlay, OverlayInput, OverlayOutput, UserEvent};
 
-/// User events that wait for the driver, at most; the oldest give way.
+/// The maximum number of user events that wait for the driver. The oldest is dropped first.
 const USER_EVENTS_MAX: usize = 512;
 
 impl Consortium {
-    /// The overlay, to ask what it knows.
+    /// Returns the overlay, for read-only queries.
     pub fn hosted_overlay(&self) -> &dyn Overlay {
         &*self.plugins.overlay.overlay
     }
 
-    /// Hands a notice to the overlay, also before the start.
+    /// Passes a notice to the overlay. This may be called before the replica has started.
     pub fn tell_overlay(&mut self, now: Time, notice: Notice, out: &mut Outbox<Self>) {
         if let Notice::Observers(observers) = notice {
             self.plugins.overlay.observers = observers;
@@ -33,7 +31,8 @@ impl Consortium {
         self.obey_overlay(now, outputs, out);
     }
 
-    /// Says whether `member` runs this overlay too; until told, everybody does.
+    /// Records whether `member` runs the same overlay as we do. By default, every member is assumed
+    /// to.
     pub fn set_shares_overlay(
         &mut self,
         now: Time,
@@ -42,19 +41,20 @@ impl Consortium {
         out: &mut Outbox<Self>,
     ) {
         if self.plugins.overlay.set_shares(member, shares) {
-            // Its silence meant nothing, and an overlay that forgets it never trusts it again.
+            // Clear any suspicion. The member was silent only because it runs another overlay, and
+            // ours would never report it as trusted again.
             self.catchup.suspect(member, false);
             self.tell_members_again(now, out);
         }
     }
 
-    /// Broadcasts a user event, which is heard here too.
+    /// Broadcasts a user event, and also delivers it locally.
     pub fn send_user_event(&mut self, now: Time, event: UserEvent, out: &mut Outbox<Self>) {
         self.overlay(now, OverlayInput::Broadcast(event.to_bytes()), out);
         self.keep_user_event(self.options.me, event);
     }
 
-    /// The oldest user event that waits, with the member that sent it.
+    /// Removes and returns the oldest delivered user event, with its sender.
     pub fn take_user_event(&mut self) -> Option<(MemberId, UserEvent)> {
         self.plugins.user_events.pop_front()
     }
@@ -78,14 +78,14 @@ impl Consortium {
         }
     }
 
-    /// The overlay is told whom the chain lists and whom the settings name beside them.
+    /// Gives the overlay the current membership list and the configured observers.
     pub(crate) fn tell_members(&mut self, now: Time, out: &mut Out) {
         let (members, connected) = (self.roster.list().identities(), self.catchup.connected());
         let outputs = self.plugins.overlay.list(now, members, connected);
         self.obey_overlay(now, outputs, out);
     }
 
-    /// Hands one input to the overlay and carries out what it wants.
+    /// Passes one input to the overlay and executes its outputs.
     pub(crate) fn overlay(&mut self, now: Time, input: OverlayInput, out: &mut Out) {
         let outputs = self.plugins.overlay.handle(now, input);
         self.obey_overlay(now, outputs, out);

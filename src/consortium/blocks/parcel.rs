@@ -1,9 +1,9 @@
-//! Parcels: certified blocks and their batches, cut to the size of a broadcast.
+//! Packs certified blocks and their batches into *parcels*, each of which fits in one overlay
+//! broadcast.
 //!
-//! In: applied blocks and certificates; parcels of others. Out: encoded parcels; batches by digest.
-//! Holds: batches leave before the extent that names them; what does not fit a broadcast is left
-//! out, to be pulled; batches that wait take [`PUSHED_BYTES_MAX`] at most.
-//! Elsewhere: who pushes to whom, and what is believed (`spread`).
+//! Batches are sent before the extent that names them, and the receiver buffers up to
+//! [`PUSHED_BYTES_MAX`] of them. A batch or extent that is too large for a broadcast is left out,
+//! and receivers fetch it instead. `spread` decides who sends parcels and what is trusted.
 
 use std::collections::BTreeMap;
 
@@ -16,28 +16,29 @@ use crate::consortium::message::{Block, EXTENT_BLOCKS_MAX, Extent};
 use crate::crypto::{Digest, Domain};
 use crate::membership::CONTENT_BYTES_MAX;
 
-/// The first byte of a parcel; that of an encoded certificate is its kind.
+/// The first byte of a parcel. It distinguishes a parcel from a certificate, which starts with its
+/// kind.
 const PARCEL: u8 = 0xff;
-/// Bytes of batches and extent in one parcel, at most: the rest is its own encoding.
+/// The room for batches and an extent in one parcel, after the parcel's own encoding overhead.
 const LOAD_BYTES_MAX: usize = CONTENT_BYTES_MAX - 16;
-/// Bytes of the length before each batch.
+/// The size of the length prefix of each batch.
 const LENGTH_BYTES: usize = 8;
-/// Bytes of pushed batches that wait for their blocks, at most; the oldest give way.
+/// The size of the buffer for pushed batches. The oldest is evicted first.
 const PUSHED_BYTES_MAX: usize = 32 << 20;
-/// What each counts for beside its bytes.
+/// The bookkeeping overhead that is charged for each buffered batch.
 const PUSHED_CHARGE_BYTES: usize = 256;
 
-/// One broadcast of whoever leads.
+/// The content of one broadcast by the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Parcel {
-    /// Batches that this extent or the next one names.
+    /// Encoded batches that are named by this parcel's extent or by the next one.
     pub(super) batches: Vec<Bytes>,
-    /// Certified blocks.
+    /// Certified blocks, if this is the last parcel for them.
     pub(super) extent: Option<Extent>,
 }
 
 impl Parcel {
-    /// None where `bytes` do not claim to be one.
+    /// Decodes a parcel. Returns `None` if `bytes` does not start with the parcel tag.
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<Result<Self, DecodeError>> {
         let rest = bytes.strip_prefix(&[PARCEL])?;
         Some(codec::decode(rest, CONTENT_BYTES_MAX))
@@ -48,18 +49,17 @@ impl Parcel {
     }
 }
 
-/// Blocks that are still to be pushed. Bounded by what may be ordered above a certificate, and by
-/// what is certified between two broadcasts.
+/// The blocks that the leader has applied and not pushed yet, at most [`EXTENT_BLOCKS_MAX`].
 #[derive(Debug, Default)]
 pub(super) struct Gathered {
-    /// Without a gap, each with the batches that it names.
+    /// Consecutive blocks, each with the batches that it names.
     blocks: Vec<(Block, Vec<Bytes>)>,
-    /// The newest certificate, where it is of one of them.
+    /// The newest certificate, if it belongs to one of `blocks`.
     certificate: Option<Certificate>,
 }
 
 impl Gathered {
-    /// Adds an applied block; after a gap those before it are forgotten.
+    /// Adds an applied block. After a gap, or at the limit, the earlier blocks are discarded.
     pub(super) fn add(&mut self, block: Block, batches: Vec<Bytes>) {
         let follows = |(last, _): &(Block, _)| last.header.height.next() == block.header.height;
         if !self.blocks.last().is_some_and(follows) || self.blocks.len() == EXTENT_BLOCKS_MAX {
@@ -68,7 +68,8 @@ impl Gathered {
         self.blocks.push((block, batches));
     }
 
-    /// Notes a certificate of our own header; whether its block is here.
+    /// Records a certificate that matches our header, and returns whether its block is among those
+    /// gathered.
     pub(super) fn certify(&mut self, certificate: &Certificate) -> bool {
         let height = certificate.ballot.height;
         let mut heights = self.blocks.iter().map(|(block, _)| block.header.height);
@@ -81,7 +82,7 @@ impl Gathered {
         is_here
     }
 
-    /// Takes out what is certified, as the broadcasts to make in this order.
+    /// Removes the certified blocks, and returns the broadcasts for them in sending order.
     pub(super) fn take(&mut self) -> Vec<Bytes> {
         let Some(certificate) = self.certificate.take() else {
             return Vec::new();
@@ -97,7 +98,8 @@ impl Gathered {
     }
 }
 
-/// As few broadcasts as keep the order.
+/// Packs the batches and then the extent into as few broadcasts as their order allows. If the
+/// extent is too large, only its certificate is sent.
 fn cut(batches: Vec<Bytes>, extent: Extent) -> Vec<Bytes> {
     let extent_bytes = codec::encode(&extent).len();
     let (mut made, mut open, mut load) = (Vec::new(), Parcel::default(), 0);
@@ -126,10 +128,10 @@ fn cut(batches: Vec<Bytes>, extent: Extent) -> Vec<Bytes> {
     made
 }
 
-/// Batches that were pushed and that no block has asked for yet; nothing of them is checked.
+/// Pushed batches that no block has needed yet. They are not verified.
 #[derive(Debug, Default)]
 pub(super) struct PushedBatches {
-    /// Each with its arrival and who pushed it.
+    /// The arrival number, sender and bytes of each batch.
     batches: BTreeMap<Digest, (u64, MemberId, Bytes)>,
     by_arrival: BTreeMap<u64, Digest>,
     arrivals: u64,
@@ -137,7 +139,7 @@ pub(super) struct PushedBatches {
 }
 
 impl PushedBatches {
-    /// Keeps what `from` pushed.
+    /// Buffers the batches that `from` pushed.
     pub(super) fn keep(&mut self, from: MemberId, batches: Vec<Bytes>) {
         for batch in batches {
             let digest = Digest::of(Domain::Batch, &batch);
@@ -154,7 +156,7 @@ impl PushedBatches {
         }
     }
 
-    /// Takes out the batch of that digest, with who pushed it.
+    /// Removes and returns the batch with this digest, with its sender.
     pub(super) fn take(&mut self, digest: &Digest) -> Option<(MemberId, Bytes)> {
         let (arrival, from, batch) = self.batches.remove(digest)?;
         self.by_arrival.remove(&arrival);
@@ -162,7 +164,7 @@ impl PushedBatches {
         Some((from, batch))
     }
 
-    /// Whether none waits.
+    /// Returns whether the buffer is empty.
     pub(super) fn is_empty(&self) -> bool {
         self.batches.is_empty()
     }

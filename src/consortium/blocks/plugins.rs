@@ -1,11 +1,12 @@
-//! Connects the plug-ins with the replica: the group engine, which makes blocks final, and the
-//! overlay, which spreads certificates.
+//! Creates the replica's plug-ins, the group engine and the overlay, and runs simple group engines.
 //!
-//! In: block certificates, messages of the group engine and the overlay.
-//! Out: certificates that the whole membership agrees on. Holds: nothing above `ordered` is final
-//! before the engine emits it; what it emitted is never undone.
-//! Elsewhere: the engines (`consensus`), hosting those that agree (`gate`) and the overlay
-//! (`overlay`), what travels on it (`spread`).
+//! A block certificate is submitted to the group engine, and the block becomes final when the
+//! engine emits it. An engine that emits at once runs here. An engine that *agrees*, meaning that
+//! it runs a protocol with the other members first, runs in `gate`.
+//!
+//! Invariants:
+//! - No block is final before the engine has emitted its certificate.
+//! - An emission is never undone.
 
 use std::collections::VecDeque;
 
@@ -27,20 +28,22 @@ use crate::machine::Time;
 use crate::membership::register::Register;
 use crate::membership::{List, UserEvent};
 
-/// The plug-ins that a chain and a member have chosen.
+/// The plug-ins that the genesis file and this member's settings select.
 pub(crate) struct Plugins {
-    /// None where the engine agrees: the gate has it then.
+    /// The group engine, or `None` if it runs in the gate.
     engine: Option<Box<dyn Engine>>,
-    /// What its emissions are worth.
+    /// The finality guarantee of that engine's emissions.
     pub(crate) finality: Finality,
     pub(crate) overlay: HostedOverlay,
-    /// What it delivered for the driver, with who sent each.
+    /// Delivered user events that wait for the driver, with their senders.
     pub(super) user_events: VecDeque<(MemberId, UserEvent)>,
-    /// What the group engine journalled and may not be dropped, each with its place.
+    /// The engine's journal records that are still needed, each with the height at which it may be
+    /// dropped.
     pub(crate) journal: Vec<(u64, Bytes)>,
 }
 
-/// Why the chosen plug-ins cannot be made. The genesis document or the configuration is at fault.
+/// The selected plug-ins cannot be created, because of an error in the genesis file or the
+/// settings.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct PlugError {
@@ -78,7 +81,8 @@ impl Plugins {
         })
     }
 
-    /// Makes a group engine that does not agree: once for each start, of the founders.
+    /// Creates a group engine that emits without agreement. It lasts for the life of the process,
+    /// and its participants are the founders.
     pub(crate) fn make_engine(
         &mut self,
         options: &crate::consortium::Options,
@@ -117,7 +121,8 @@ impl Plugins {
             emitted,
             journal,
         };
-        // Nobody knows any more when it may be dropped; an engine journals once in a view at most.
+        // The log no longer says when these records may be dropped, so keep them. Such an engine
+        // writes at most one per view.
         let kept = setup.journal.iter().map(|bytes| (u64::MAX, bytes.clone()));
         let kept = kept.collect();
         let choice = EngineChoice::parse(&genesis.parameters.group_engine);
@@ -135,7 +140,7 @@ impl Plugins {
     }
 }
 
-/// A block certificate, as engines are given it.
+/// Converts a block certificate to an engine's input item.
 pub(crate) fn item_of(certificate: &Certificate) -> Item {
     Item {
         place: certificate.ballot.height.0,
@@ -145,7 +150,7 @@ pub(crate) fn item_of(certificate: &Certificate) -> Item {
 }
 
 impl Consortium {
-    /// Both plug-ins begin: the overlay with the certified list.
+    /// Starts the group engine and the overlay.
     pub(crate) fn start_plugins(&mut self, now: Time, out: &mut Out) {
         match self.gate {
             Some(_) => self.start_gate(now, out),
@@ -154,7 +159,7 @@ impl Consortium {
         self.tell_members(now, out);
     }
 
-    /// The register changed with the block at `height`: so does what others follow.
+    /// Updates the roster and the overlay after the block at `height` has changed the register.
     pub(crate) fn follow_register(
         &mut self,
         now: Time,
@@ -169,12 +174,12 @@ impl Consortium {
         self.tell_members(now, out);
     }
 
-    /// A certificate of our own header asks to pass.
+    /// Submits a certificate that matches our header to the group engine.
     pub(crate) fn submit_to_gate(&mut self, now: Time, certificate: &Certificate, out: &mut Out) {
         self.tell_engine(now, EngineInput::Submit(item_of(certificate)), out);
     }
 
-    /// Hands one input to the group engine and carries out what it wants.
+    /// Passes one input to the group engine and executes its outputs.
     pub(crate) fn tell_engine(&mut self, now: Time, input: EngineInput, out: &mut Out) {
         let Some(engine) = &mut self.plugins.engine else {
             return self.drive_engine(now, input, out);
@@ -196,7 +201,7 @@ impl Consortium {
                 EngineOutput::Cancel(timer) => out.cancel(Timer::Engine(timer)),
                 EngineOutput::Emit(agreed) => {
                     let decoded = codec::decode(&agreed.item.payload, CERTIFICATE_BYTES_MAX);
-                    // The engine gives back what was submitted, which was an encoded certificate.
+                    // This cannot fail, because the engine emits the certificate that we submitted.
                     if let Ok(certificate) = decoded {
                         self.certify(now, certificate, out);
                     }
@@ -206,7 +211,7 @@ impl Consortium {
         }
     }
 
-    /// The group engine noticed misbehaviour.
+    /// Handles a fault that an engine has detected.
     pub(crate) fn on_engine_fault(&mut self, now: Time, fault: &EngineFault, out: &mut Out) {
         let kind = match fault.what {
             EngineFaultKind::DeadView => return self.on_dead_view(now, &fault.evidence, out),

@@ -1,11 +1,20 @@
-//! When a leader closes a block: at once, or once more has gathered where blocks queue up.
+//! Decides how long the leader collects batches before it proposes the next block.
 //!
-//! In: what is proposed and answered, and when. Out: how long the next block gathers.
-//! Holds: a block waits only where the ones before it spent their time in queues, or were quick and
-//! served several clients, so that fewer and larger ones are made where each of them keeps
-//! processors or disks busy, and not where the time goes to links; on a quiet ledger no transaction
-//! waits.
-//! Elsewhere: what goes into a block (`pool`), when a height may be proposed (`fsm`).
+//! Every block has a fixed cost in signatures, messages and disk syncs. If processors or disks are
+//! the bottleneck, fewer and larger blocks give more throughput. If the ledger is quiet, or the
+//! time goes into network latency, waiting would only add delay.
+//!
+//! To tell these cases apart, the leader measures each block's *lap time*, from its proposal until
+//! it is *answered*. A sealed block is answered when it is certified, and any other when it is
+//! applied. The leader delays a proposal only if the last lap shows one of two signs of load:
+//!
+//! - **Queued:** more than a third of the lap was spent in queues, judging by the fastest recent
+//!   lap.
+//! - **Crowded:** the lap was quick, and the last proposal was large enough to serve several
+//!   clients.
+//!
+//! Under load, it waits for its previous block to be answered. It then waits a little longer,
+//! because the clients of that block are likely to submit again at once.
 
 use std::collections::BTreeMap;
 
@@ -13,38 +22,41 @@ use crate::committee::Height;
 use crate::consortium::lap_times::LapTimes;
 use crate::machine::{Span, Time};
 
-/// With so many bytes a block is closed at once: what each block costs is little beside them.
+/// The backlog at which a block is proposed without delay, because the fixed cost of a block is
+/// small by comparison.
 pub(crate) const BLOCK_BYTES_GOAL: usize = 512 << 10;
-/// A block waits no longer for the one before it, which is about ten times what it costs to make.
+/// The longest wait for the previous block to be answered. It is about ten times the cost of making
+/// a block.
 const PAUSE_MAX: Span = Span::from_ms(100);
-/// Nor for clients that were answered just now and have something new.
+/// The longest wait for the previous block's clients to submit again, if the lap was only queued
+/// and not crowded.
 const RETURN_MAX: Span = Span::from_ms(10);
-/// A block with more bytes is taken to serve several clients.
+/// A block with more bytes than this is assumed to serve several clients.
 const CROWD_BYTES: usize = 2048;
-/// A block that is answered within this time spent little of it on links.
+/// A lap shorter than this cannot have been dominated by network latency.
 const QUICK: Span = Span::from_ms(50);
 
-/// How fast our own proposals are answered: certified, or applied where they have no seal.
+/// The leader's measurements of its own proposals.
 #[derive(Debug, Default)]
 pub(crate) struct Pacing {
-    /// Proposals without an answer, and when each was made; bounded by the heights that may be
-    /// open.
+    /// The time at which each unanswered proposal was made. The limits on open heights bound their
+    /// number.
     open: BTreeMap<Height, Time>,
-    /// When the last one was made, and how many bytes of batches it has.
+    /// The time and the size in bytes of the last proposal.
     made: (Time, usize),
-    /// When the last answer came, and how many bytes waited then.
+    /// The time of the last answer, and the bytes that were ready to be proposed at that moment.
     answered: (Time, usize),
     laps: LapTimes,
 }
 
 impl Pacing {
-    /// We proposed a block with so many bytes of batches.
+    /// Records that we proposed a block with `bytes` of batches.
     pub(crate) fn proposed(&mut self, height: Height, bytes: usize, now: Time) {
         self.open.insert(height, now);
         self.made = (now, bytes);
     }
 
-    /// Everything up to `height` is answered, while `ready` bytes wait.
+    /// Records that all blocks up to `height` are answered, with a backlog of `ready` bytes.
     pub(crate) fn answered(&mut self, height: Height, ready: usize, now: Time) {
         let later = self.open.split_off(&height.next());
         let answered = std::mem::replace(&mut self.open, later);
@@ -54,7 +66,8 @@ impl Pacing {
         }
     }
 
-    /// How long the next block still gathers where `ready` bytes wait, `most` at most.
+    /// Returns how much longer to wait before proposing a backlog of `ready` bytes. The result is
+    /// at most `most`.
     pub(crate) fn rest(&self, now: Time, ready: usize, most: Span) -> Span {
         let (made, bytes) = self.made;
         let is_queued = self.laps.queued().0 > self.laps.last().0 / 3;
@@ -64,11 +77,14 @@ impl Pacing {
         let until = match self.open.is_empty() {
             _ if !is_queued && !is_crowded => return Span(0),
             false => made + PAUSE_MAX.min(most),
-            // Those who were answered and those who waited meanwhile share the next block.
+            // The clients have split into two sets that take turns: those just answered, and those
+            // that waited meanwhile. To merge them into one block, wait up to half a lap for 7/8 of
+            // their combined size. The margin allows for clients that do not return.
             true if is_crowded && waited > 0 && ready < (bytes + waited) / 8 * 7 => {
                 answered + Span(self.laps.last().0 / 2).min(most)
             }
-            // Whoever waited for the last block comes again.
+            // Wait up to a quarter of a lap for the backlog to reach the size of the last block,
+            // which means that its clients have submitted again.
             true if is_queued && ready < bytes => {
                 let returns = Span(self.laps.last().0 / 4);
                 answered + returns.min(RETURN_MAX).min(most)

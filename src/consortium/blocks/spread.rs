@@ -1,14 +1,12 @@
-//! Spreading: how certified blocks come to those who have no seat.
+//! Distributes certified blocks to the members that have no seat.
 //!
-//! In: blocks and certificates of this member, deliveries of the overlay.
-//! Out: certificates on links, broadcasts. Holds: the overlay vouches for who said something, never
-//! for what it says; whoever it does not reach is told of the certificate on a link, and pulls.
-//! Elsewhere: hosting the overlay (`overlay`), parcels (`parcel`), pulling (`catchup`).
+//! If the overlay can reach observers, the leader *pushes* blocks and their batches through it, so
+//! that no seat has to serve every observer. Seats then only *remind* those observers of a
+//! certificate after a delay, so that any that missed the push can fetch the blocks. All other
+//! observers are sent each certificate at once, and fetch the blocks from a seat.
 //!
-//! Where the overlay reaches observers, whoever leads *pushes* blocks and their batches through it,
-//! so that each member gets one copy and no seat serves all of them. Those who run the same overlay
-//! are then only *reminded* of a certificate, late enough to have its blocks. Everybody else is
-//! told of each certificate at once and pulls the blocks from a seat.
+//! The overlay only authenticates the sender of a broadcast, so its content is verified like any
+//! other message.
 
 use bytes::Bytes;
 
@@ -26,42 +24,44 @@ use crate::crypto::{Digest, Verified};
 use crate::machine::{Span, Time, To};
 use crate::membership::OverlayInput;
 
-/// Bytes of an encoded certificate, at most.
+/// The maximum size of an encoded certificate.
 pub(super) const CERTIFICATE_BYTES_MAX: usize = 64 << 10;
-/// Certificates and blocks are broadcast this often at most.
+/// The minimum interval between rounds of broadcasts, so that one round can cover several blocks.
 const SPREAD_EVERY: Span = Span::from_ms(50);
-/// How old a certificate is when a seat reminds of it, and how often one does at most.
+/// The delay before a reminder, which gives the push time to arrive. It is also the minimum
+/// interval between reminders.
 const REMIND_AFTER: Span = Span::from_ms(400);
 
-/// What is on its way into the overlay and out of it.
+/// The blocks and certificates that are being sent or received through the overlay.
 #[derive(Debug, Default)]
 pub(crate) struct Spreading {
-    /// Whether [`Timer::Tell`] runs.
+    /// Whether [`Timer::Tell`] is running.
     is_armed: bool,
-    /// Whether a certificate waits for it that goes without blocks.
+    /// Whether a certificate must be broadcast without its blocks when that timer fires.
     is_due: bool,
     gathered: Gathered,
     pushed: PushedBatches,
-    /// What [`Timer::Remind`] sends, while that runs.
+    /// The certificate to send when [`Timer::Remind`] fires.
     reminder: Option<Certificate>,
 }
 
 impl Consortium {
-    /// Whether blocks come to `member` through the overlay. Behind a gate a certificate makes no
-    /// block final, and the gate has its own offers.
+    /// Returns whether `member` receives blocks through the overlay. Nothing is pushed if there is
+    /// a gate, because a certificate alone is then not final, and the gate sends its own offers.
     fn is_pushed_to(&self, member: &MemberId) -> bool {
         let carries = self.plugins.overlay.offers().observers && self.gate.is_none();
         carries && self.plugins.overlay.shares(member)
     }
 
-    /// Whether we push; where nobody leads, the seat does that would.
+    /// Returns whether we push blocks. In a leaderless committee, the seat that would otherwise
+    /// lead does so.
     fn pushes(&self) -> bool {
         let leader = self.view.member(self.ordering.regency().1);
         let mut unseated = self.catchup.observers();
         leader == Some(self.options.me) && unseated.any(|member| self.is_pushed_to(member))
     }
 
-    /// A block that was decided here is applied, and its batches are still in the pool.
+    /// Collects a decided block for the next push. Call this before its batches leave the pool.
     pub(crate) fn gather_block(&mut self, block: &Block) {
         if self.pushes() {
             let digests = named(&block.body);
@@ -71,7 +71,7 @@ impl Consortium {
         }
     }
 
-    /// Tells others of a new certificate.
+    /// Announces a new certificate to the members without a seat.
     pub(crate) fn spread(&mut self, now: Time, certificate: &Certificate, out: &mut Out) {
         let mut is_any_pushed_to = false;
         for member in self.catchup.observers() {
@@ -86,7 +86,8 @@ impl Consortium {
         let has_blocks = self.spreading.gathered.certify(certificate);
         self.spreading.is_due =
             !has_blocks && (self.spreading.is_due || self.ordering.is_leading());
-        // An extent is of one view, and those who wait for the next one should not wait for this.
+        // Push the last block of a view at once, because an extent cannot span views and observers
+        // need that block to enter the next one.
         if has_blocks && (!self.spreading.is_armed || self.handover.has_last()) {
             self.push(now, out);
         } else if self.spreading.is_due {
@@ -94,7 +95,7 @@ impl Consortium {
         }
     }
 
-    /// The pause between two broadcasts is over.
+    /// Sends the broadcasts that accumulated while [`Timer::Tell`] was running.
     pub(crate) fn spread_newest(&mut self, now: Time, out: &mut Out) {
         self.spreading.is_armed = false;
         self.push(now, out);
@@ -125,7 +126,8 @@ impl Consortium {
         }
     }
 
-    /// The overlay has had its time: whoever it missed learns what to pull.
+    /// Sends a recent certificate directly to the observers, so that any that missed the push can
+    /// fetch the blocks.
     pub(crate) fn remind(&mut self, out: &mut Out) {
         let Some(certificate) = self.spreading.reminder.take() else {
             return;
@@ -140,7 +142,7 @@ impl Consortium {
         }
     }
 
-    /// A member broadcast a parcel or a certificate.
+    /// Handles a parcel or certificate that `who` has broadcast.
     pub(crate) fn on_delivery(&mut self, now: Time, who: MemberId, bytes: &Bytes, out: &mut Out) {
         let taken = match Parcel::from_bytes(bytes) {
             Some(Ok(parcel)) => self.on_parcel(now, who, parcel, out),
@@ -173,7 +175,7 @@ impl Consortium {
         parcel: Parcel,
         out: &mut Out,
     ) -> Result<(), HearError> {
-        // Seats decide blocks themselves.
+        // Seats do not need pushed blocks, because they take part in deciding them.
         let follows = self.view.seat_of(&self.options.me).is_none();
         let follows = follows && self.gate.is_none() && !self.chain.has_halted;
         if follows && self.view.seat_of(&who).is_some() {
@@ -201,7 +203,8 @@ impl Consortium {
             let certificate = Verified::vouch(extent.certificate.clone());
             self.catch_up(now, Input::Pushed, out);
             self.on_extent(now, extent, out);
-            // Behind a gap the blocks were not taken, and this has them pulled.
+            // If there is a gap before the extent, its blocks were ignored, and the certificate
+            // makes us fetch them.
             self.on_certificate(now, certificate, out);
         }
         Ok(())
@@ -222,7 +225,7 @@ impl Consortium {
         Ok(())
     }
 
-    /// Moves pushed batches into the pool that one of the next `blocks_max` blocks names.
+    /// Moves the pushed batches that the next `blocks_max` pending blocks name into the pool.
     pub(crate) fn take_pushed_batches(&mut self, now: Time, blocks_max: usize, out: &mut Out) {
         if self.spreading.pushed.is_empty() {
             return;
@@ -241,7 +244,8 @@ impl Consortium {
         }
     }
 
-    /// A decided block names these bytes, so correct seats have checked their signatures.
+    /// Adds a pushed batch to the pool without verifying its signatures. A decided block names its
+    /// digest, so correct seats have verified them.
     fn take_batch(&mut self, now: Time, from: MemberId, bytes: Bytes, out: &mut Out) {
         let bounds = self.options.genesis.parameters.bounds();
         let Ok((batch, _)) = CheckedBatch::decode(bytes.clone(), self.view.chain(), &bounds) else {
