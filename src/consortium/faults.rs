@@ -1,16 +1,12 @@
-//! Misbehaviour of others: counted, and kept where it can be proved.
+//! Counts other members' faults, and decides which evidence to save in the log.
 //!
-//! In: faults as they are noticed. Out: those that are news, and those to keep.
-//! Holds: one record per member, kind and height; at most [`FAULTS_MAX`] of them with
-//! [`EVIDENCE_ALL_BYTES_MAX`] bytes, of which one member has at most [`FAULTS_PER_MEMBER_MAX`]
-//! with [`EVIDENCE_BYTES_MAX`]. When full the first ones stay and later ones are only counted:
-//! the first convicts as well as the last. The first of each member and kind has room of its
-//! own beyond, [`FIRST_FAULTS_MAX`] with [`FIRST_BYTES_MAX`] of all members together. Evidence
-//! longer than [`PROOF_BYTES_MAX`] is told and not kept.
-//! Elsewhere: what proves a fault (`blocks::evidence`), the log (the driver).
+//! One piece of evidence is kept per member, kind and height, within the limits defined below. When
+//! a limit is reached, the earlier evidence stays and later faults are only counted, because one
+//! proof is as good as another. The first evidence for each member and kind has additional room, so
+//! that a flood of faults cannot hide a new offender.
 //!
-//! Heights that a block certificate closed are not watched any more: a vote for one can change
-//! nothing.
+//! Votes are not checked for conflicts once their height is certified, because they can no longer
+//! change anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,52 +16,53 @@ use crate::blocks::codec::ENCODED_BYTES_MAX;
 use crate::blocks::evidence::Evidence;
 use crate::committee::{Height, MemberId, Seat};
 
-/// Faults that are kept, at most.
+/// The maximum number of faults that are kept with evidence.
 pub const FAULTS_MAX: usize = 1_000;
-/// Faults of one member that are kept, at most.
+/// The maximum number of faults that are kept for one member.
 pub const FAULTS_PER_MEMBER_MAX: usize = 100;
-/// Bytes of evidence against one member that are kept, at most.
+/// The maximum total size of the evidence against one member.
 pub const EVIDENCE_BYTES_MAX: usize = 1 << 20;
-/// Bytes of evidence that are kept, at most: all of it is saved again in each log file.
+/// The maximum total size of all evidence. It matters because all evidence is saved again in each
+/// log file.
 pub const EVIDENCE_ALL_BYTES_MAX: usize = 16 << 20;
-/// Faults beyond [`FAULTS_MAX`] that are kept where each is a member's first of its kind.
+/// The additional room, beyond [`FAULTS_MAX`], for faults that are a member's first of their kind.
 pub const FIRST_FAULTS_MAX: usize = 4_096;
-/// Bytes of such evidence, at most.
+/// The additional room, beyond [`EVIDENCE_ALL_BYTES_MAX`], for the evidence of such first faults.
 pub const FIRST_BYTES_MAX: usize = 32 << 20;
-/// Bytes of one proof: the record of a longer one, with what stands around it, could not be read
-/// back from the log.
+/// The maximum size of one piece of evidence. A larger one could not be read back from the log, so
+/// its fault is reported without it.
 pub const PROOF_BYTES_MAX: usize = ENCODED_BYTES_MAX - 1024;
 
-/// What was noticed.
+/// The faults that this member has observed.
 #[derive(Debug, Default)]
 pub(crate) struct Faults {
-    /// Every one that was noticed, also those that are not kept.
+    /// The number of faults of each kind, including those that are not kept.
     counts: BTreeMap<FaultKind, u64>,
-    /// Of each member and kind the heights of what is kept.
+    /// The member, kind and height of each kept fault.
     proved: BTreeSet<(MemberId, FaultKind, Height)>,
-    /// What was told though nothing is kept that proves it.
+    /// The faults that have been reported without evidence.
     told: BTreeSet<(MemberId, FaultKind)>,
-    /// How many are kept of each member, and their bytes.
+    /// The number of kept faults and the size of their evidence, per member.
     kept: BTreeMap<MemberId, (usize, usize)>,
-    /// The bytes of all that are kept.
+    /// The total size of the kept evidence.
     bytes: usize,
-    /// What is kept itself: evidence must outlive the log files that it was written to.
+    /// The kept faults, which are saved again before old log files are deleted.
     durable: Vec<Fault>,
 }
 
-/// What is done with a fault.
+/// What to do with an observed fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kept {
-    /// It is news and goes to the log.
+    /// Report it and save it in the log.
     Durably,
-    /// It is news, and nothing proves it.
+    /// Report it but do not save it, because it has no evidence.
     Told,
-    /// The same was noticed before, or there is no room: it is counted.
+    /// Only count it, because it is a duplicate or there is no room.
     Counted,
 }
 
 impl Faults {
-    /// Starts from what the log gave back.
+    /// Restores the faults that were saved in the log.
     pub(crate) fn restore(faults: &[Fault]) -> Self {
         let mut restored = Self::default();
         for fault in faults {
@@ -74,17 +71,17 @@ impl Faults {
         restored
     }
 
-    /// Every one that was noticed, by kind.
+    /// Returns the number of observed faults of each kind.
     pub(crate) fn counts(&self) -> &BTreeMap<FaultKind, u64> {
         &self.counts
     }
 
-    /// What is kept in the log.
+    /// Returns the faults that must stay in the log.
     pub(crate) fn durable(&self) -> &[Fault] {
         &self.durable
     }
 
-    /// Counts `fault` and says what becomes of it.
+    /// Counts `fault`, and decides whether to report and save it.
     pub(crate) fn take(&mut self, fault: &Fault) -> Kept {
         let count = self.counts.entry(fault.kind).or_default();
         *count = count.saturating_add(1);
@@ -111,7 +108,7 @@ impl Faults {
         Kept::Durably
     }
 
-    /// Whether evidence of so many bytes may be kept.
+    /// Returns whether there is room for `fault`, whose evidence has `length` bytes.
     fn has_room(&self, fault: &Fault, length: usize) -> bool {
         let (all, grown) = (self.durable.len(), self.bytes + length);
         let of_kind =
@@ -129,7 +126,7 @@ impl Faults {
     }
 }
 
-/// The fault without evidence that is too long to be kept.
+/// Removes the fault's evidence if it exceeds [`PROOF_BYTES_MAX`].
 fn bounded(mut fault: Fault) -> Fault {
     let fits = |evidence: &mut Box<Evidence>| evidence.to_bytes().len() <= PROOF_BYTES_MAX;
     fault.evidence = fault.evidence.take_if(|evidence| fits(evidence));
@@ -137,7 +134,7 @@ fn bounded(mut fault: Fault) -> Fault {
 }
 
 impl Consortium {
-    /// A seat broke a rule, with what proves it where anything does.
+    /// Records a fault of the member in `seat`, with its evidence if there is any.
     pub(crate) fn accuse(&mut self, seat: Seat, evidence: Option<Box<Evidence>>, out: &mut Out) {
         let Some(who) = self.view.member(seat) else {
             return;
@@ -151,7 +148,7 @@ impl Consortium {
         self.fault(fault, out);
     }
 
-    /// A member misbehaves.
+    /// Records a fault, and reports and saves it if it is new.
     pub(crate) fn fault(&mut self, fault: Fault, out: &mut Out) {
         let fault = bounded(fault);
         let kept = self.faults.take(&fault);

@@ -1,9 +1,10 @@
-//! Two certified blocks at one height: noticing them, and naming who signed both.
+//! Detects forks, meaning two certified blocks at one height, and identifies the seats that signed
+//! both.
 //!
-//! In: block certificates of the view whose signatures hold. Out: evidence, [`Change::Forked`].
-//! Holds: a fork is told once in a life; a member that knows of one halts, at once or, where the
-//! group engine may still choose, when that height is final here.
-//! Elsewhere: which of the two is executed (`gate`), how much evidence is kept (`faults`).
+//! A fork proves that more than f seats are faulty. Every verified certificate of the view is
+//! therefore compared with the recent ones. The first fork is reported as [`Change::Forked`], and
+//! the member halts. If there is a gate, the group engine can still choose one of the blocks, so
+//! the member halts only when that height is final.
 
 use std::collections::BTreeMap;
 
@@ -18,20 +19,20 @@ use crate::consensus::{Conflict, PAYLOAD_BYTES_MAX, RECENT_PLACES_MAX};
 use crate::crypto::Digest;
 use crate::machine::{Time, To};
 
-/// A block, on whichever chain: its height and the digest of its header.
+/// A block's height and header digest, which identify it even across a fork.
 pub(crate) type BlockId = (Height, Digest);
 
-/// The block that `certificate` is of.
+/// Returns the block that `certificate` certifies.
 pub(crate) fn block_of(certificate: &Certificate) -> BlockId {
     (certificate.ballot.height, certificate.ballot.digest)
 }
 
-/// The newest certificates of the view, final or not.
+/// The recent certificates of the view, whether or not they are final.
 #[derive(Debug, Default)]
 pub(crate) struct Witnessed {
-    /// At most [`AHEAD_MAX`]; the lowest give way.
+    /// At most [`AHEAD_MAX`] certificates. The lowest is evicted first.
     certificates: BTreeMap<BlockId, Certificate>,
-    /// The first two that were of one height.
+    /// The first two conflicting certificates that were seen.
     pub(crate) fork: Option<[Certificate; 2]>,
 }
 
@@ -40,20 +41,20 @@ impl Witnessed {
         self.certificates.get(&block)
     }
 
-    /// Those above `height`, ascending.
+    /// Returns the certificates above `height`, in ascending order.
     pub(crate) fn above(&self, height: Height) -> impl DoubleEndedIterator<Item = &Certificate> {
         let above = self.certificates.range((height.next(), Digest::ZERO)..);
         above.map(|(_, certificate)| certificate)
     }
 
-    /// That of another block at the same height.
+    /// Returns a certificate for a different block at the same height.
     pub(crate) fn rival(&self, (height, digest): BlockId) -> Option<&Certificate> {
         let from = self.above(height.minus(1));
         let mut there = from.take_while(|held| held.ballot.height == height);
         there.find(|held| held.ballot.digest != digest)
     }
 
-    /// Keeps `certificate`, and forgets those far below what is `certified`.
+    /// Stores `certificate`, and evicts those far below the height `certified`.
     pub(crate) fn keep(&mut self, certificate: &Certificate, certified: Height) {
         let all = &mut self.certificates;
         all.insert(block_of(certificate), certificate.clone());
@@ -65,7 +66,8 @@ impl Witnessed {
 }
 
 impl Consortium {
-    /// Holds a certificate of this view, whose signatures were checked, against the others.
+    /// Records a verified certificate, and checks it for a fork. Certificates of other views are
+    /// ignored.
     pub(crate) fn witness(&mut self, now: Time, certificate: &Certificate, out: &mut Out) {
         let block = block_of(certificate);
         if self.witnessed.get(block).is_some() || certificate.ballot.view != self.view.id() {
@@ -81,7 +83,8 @@ impl Consortium {
         }
     }
 
-    /// The certificate that an engine carries as `payload`, if it is one of this view.
+    /// Decodes, verifies and records the certificate in an engine's `payload`. Returns `None` if it
+    /// is not a valid certificate of this view.
     pub(crate) fn witness_payload(
         &mut self,
         now: Time,
@@ -91,7 +94,8 @@ impl Consortium {
         self.witness_unchecked(now, codec::decode(payload, PAYLOAD_BYTES_MAX).ok()?, out)
     }
 
-    /// A certificate of the same block as `shown` that holds: one that is here, or else that one.
+    /// Returns a valid certificate for the same block as `shown`. That is the stored one if we have
+    /// it, and otherwise `shown` itself after it has been verified and recorded.
     pub(crate) fn witness_unchecked(
         &mut self,
         now: Time,
@@ -106,7 +110,8 @@ impl Consortium {
         Some(checked.into_inner())
     }
 
-    /// The engine says that the view is dead. Where `evidence` names no fork it is believed.
+    /// Handles an engine's report that the view cannot continue. If `evidence` does not prove a
+    /// fork, we trust the engine and halt anyway.
     pub(crate) fn on_dead_view(&mut self, now: Time, evidence: &[u8], out: &mut Out) {
         if let Ok(conflict) = Conflict::from_bytes(evidence) {
             self.witness_payload(now, &conflict.emitted_payload, out);
@@ -132,7 +137,7 @@ impl Consortium {
             return gate.keep_fork(fork, out);
         }
         if height <= self.certified() {
-            self.submit_to_gate(now, second, out); // The engine remembers it over a restart.
+            self.submit_to_gate(now, second, out); // The engine journals the fork.
         }
         for certificate in fork {
             out.send(To::Members, Message::Certificate(certificate));

@@ -1,9 +1,13 @@
-//! An engine that computes here, or on a thread of the driver.
+//! Runs a consensus engine either inline or, if its computations are slow, on a separate thread.
 //!
-//! In: inputs of the engine. Out: its outputs, at once or when its [`Job`] comes back.
-//! Holds: inputs are handled in order; one job is away at most, so neither thread ever waits for
-//! the other; what an engine did that was replaced meanwhile is dropped whole, as by a crash.
-//! Elsewhere: what outputs mean (`gate`), what the engine saved (`journal`), the thread (`node`).
+//! For a slow engine, inputs are queued. The driver then takes the engine together with its queue
+//! as a [`Job`], runs it on the other thread, and returns it with the outputs. The engine is moved
+//! and never shared, so neither thread waits for the other.
+//!
+//! Invariants:
+//! - Inputs are handled in order, and at most one job is running.
+//! - If the engine is replaced while its job runs, all outputs of that job are discarded, as in a
+//!   crash.
 
 use std::collections::BTreeMap;
 
@@ -13,25 +17,27 @@ use crate::committee::MemberId;
 use crate::consensus::{Engine, EngineInput, EngineOutput};
 use crate::machine::Time;
 
-/// Bytes of one participant's messages that wait; further ones are lost, as on a link.
+/// The maximum size of one participant's queued messages. Further ones are dropped, as the network
+/// might drop them.
 const WAITING_BYTES_MAX: usize = 4 << 20;
-/// What a message counts at least, so that their number is bounded too.
+/// The minimum charge for a message, which also bounds the number of messages.
 const MESSAGE_BYTES_MIN: usize = 1 << 10;
 
-/// The place of one engine after the other.
+/// A slot for an engine, which can be replaced by its successor.
 pub(crate) struct Hosted {
     owner: Owner,
-    /// None while it is away, and where there is none.
+    /// `None` if there is no engine, or while it is running in a job.
     engine: Option<Box<dyn Engine>>,
     away: Option<Away>,
     has_thread: bool,
-    /// Timers and submissions are bounded by the engine and the host, messages by `bytes`.
+    /// The inputs for the next job. `bytes` bounds the messages, and the engine and its host bound
+    /// the timers and submissions.
     waiting: Vec<EngineInput>,
     bytes: BTreeMap<MemberId, usize>,
 }
 
 impl Hosted {
-    /// No engine yet.
+    /// Creates an empty slot.
     pub(crate) fn new(owner: Owner) -> Self {
         Self {
             owner,
@@ -43,12 +49,12 @@ impl Hosted {
         }
     }
 
-    /// From now on the driver asks for jobs: a heavy engine computes in them alone.
+    /// Makes slow engines run only in jobs from now on.
     pub(crate) fn use_thread(&mut self) {
         self.has_thread = true;
     }
 
-    /// Another engine takes the place, or none.
+    /// Replaces or removes the engine, and discards its queued inputs.
     pub(crate) fn replace(&mut self, engine: Option<Box<dyn Engine>>) {
         self.engine = engine;
         self.away = self.away.map(|_| Away::Replaced);
@@ -56,12 +62,13 @@ impl Hosted {
         self.bytes.clear();
     }
 
-    /// Whether there is an engine, here or away.
+    /// Returns whether there is an engine, including one that is running in a job.
     pub(crate) fn is_running(&self) -> bool {
         self.engine.is_some() || self.away == Some(Away::Present)
     }
 
-    /// What the engine wants done after `input`; nothing where that waits for a job.
+    /// Passes `input` to the engine and returns its outputs. Returns none if the input was queued
+    /// for a job.
     pub(crate) fn handle(&mut self, now: Time, input: EngineInput) -> Vec<EngineOutput> {
         let mut outputs = Vec::new();
         let here = self.engine.as_mut();
@@ -73,7 +80,8 @@ impl Hosted {
         outputs
     }
 
-    /// The engine with all that waits for it, unless a job is away.
+    /// Takes the engine and its queued inputs as a job, unless a job is running or nothing is
+    /// queued.
     pub(crate) fn take_job(&mut self, now: Time) -> Option<Job> {
         let is_due = self.away.is_none() && !self.waiting.is_empty();
         let engine = self.engine.take_if(|_| is_due)?;
@@ -88,7 +96,7 @@ impl Hosted {
         })
     }
 
-    /// The job is back: what the engine wants done.
+    /// Takes back the engine from a completed job, and returns its outputs.
     pub(crate) fn finish(&mut self, job: Job) -> Vec<EngineOutput> {
         assert_eq!(job.owner, self.owner, "a job returns to where it began");
         assert!(job.inputs.is_empty(), "a job returns when it has run");
@@ -101,7 +109,7 @@ impl Hosted {
         }
     }
 
-    /// Whether `input` has room to wait.
+    /// Charges `input` to its sender's queue limit, and returns whether it fits.
     fn reserve(&mut self, input: &EngineInput) -> bool {
         let EngineInput::Message { from, bytes } = input else {
             return true;
@@ -113,17 +121,18 @@ impl Hosted {
 }
 
 impl Consortium {
-    /// The driver has a thread for heavy engines, and asks for their jobs after its inputs.
+    /// Declares that the driver has a thread for slow engines, and will call
+    /// [`Consortium::take_job`] after its inputs.
     pub(crate) fn use_engine_thread(&mut self) {
         self.hosted().for_each(Hosted::use_thread);
     }
 
-    /// What is to be run on that thread, and given to [`Consortium::finish_job`].
+    /// Returns a job to run on that thread. Pass it to [`Consortium::finish_job`] afterwards.
     pub(crate) fn take_job(&mut self, now: Time) -> Option<Job> {
         self.hosted().find_map(|hosted| hosted.take_job(now))
     }
 
-    /// An input like any other: a job has run.
+    /// Executes the outputs of a completed job, and then settles as after any other input.
     pub(crate) fn finish_job(&mut self, now: Time, job: Job, out: &mut Out) {
         let before = self.ordering.normal_state();
         if job.owner == Owner::Committee {
@@ -142,14 +151,14 @@ impl Consortium {
     }
 }
 
-/// Which engine is away.
+/// Whether the engine in the running job is still the current one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Away {
     Present,
     Replaced,
 }
 
-/// An engine on its way to another thread and back.
+/// An engine with its inputs, which can be run on another thread.
 pub(crate) struct Job {
     pub(crate) owner: Owner,
     engine: Box<dyn Engine>,
@@ -159,7 +168,7 @@ pub(crate) struct Job {
 }
 
 impl Job {
-    /// Computes, for however long.
+    /// Passes all inputs to the engine. This can take a long time.
     pub(crate) fn run(&mut self) {
         for input in self.inputs.drain(..) {
             self.engine.handle(self.now, input, &mut self.outputs);

@@ -1,9 +1,8 @@
-//! The overlay that a member has chosen, with whom it serves.
+//! Wraps the selected overlay and maintains its membership list, for both the replica and a
+//! newcomer.
 //!
-//! In: the certified list, observers, who runs the same overlay. Out: what the overlay wants.
-//! Holds: the overlay hears only of those who run it too, so a member on another one is neither
-//! sent to nor accused. Elsewhere: its hosts, the replica (`blocks::overlay`) and a newcomer
-//! (`newcomer_overlay`); the overlays (`membership`).
+//! Members can run different overlays. Ours is told only about the members that run the same one,
+//! so that it neither sends to nor suspects the others.
 
 use std::collections::BTreeSet;
 
@@ -16,19 +15,21 @@ use crate::membership::{
     OverlaySetup,
 };
 
-/// See the module's head.
+/// An overlay, and the members that it knows about.
 pub(crate) struct HostedOverlay {
     pub(super) overlay: Box<dyn Overlay>,
-    /// Whom it was told of, members and observers; none before the start.
+    /// The members and observers in the last list that the overlay was given, or `None` before the
+    /// first.
     told: Option<BTreeSet<MemberId>>,
-    /// Whom the settings name beside the list; it hears of them with the next list.
+    /// The observers from the settings. The overlay learns of changes with the next list.
     pub(super) observers: Vec<(MemberId, PublicKey)>,
-    /// Those who run another overlay; bounded by whom the network lets in.
+    /// The members that run a different overlay. Only peers that may connect can appear here, which
+    /// bounds the set.
     foreign: BTreeSet<MemberId>,
 }
 
 impl HostedOverlay {
-    /// The one that `options` name. Errors: [`PlugError`].
+    /// Creates the overlay that `options` selects.
     pub(super) fn make(options: &Options) -> Result<Self, PlugError> {
         let setup = OverlaySetup {
             chain: options.genesis.chain(),
@@ -46,22 +47,23 @@ impl HostedOverlay {
         })
     }
 
-    /// What it can do.
+    /// Returns the overlay's capabilities.
     pub(super) fn offers(&self) -> Offers {
         self.overlay.offers()
     }
 
-    /// Whether it has had a list.
+    /// Returns whether the overlay has received its first membership list.
     pub(super) fn has_started(&self) -> bool {
         self.told.is_some()
     }
 
-    /// Whether `member` runs this overlay too, as far as anybody knows.
+    /// Returns whether `member` runs the same overlay, as far as we know.
     pub(super) fn shares(&self, member: &MemberId) -> bool {
         !self.foreign.contains(member)
     }
 
-    /// Notes whether `member` does; gives whether that is news, and so the list is due again.
+    /// Records whether `member` runs the same overlay. Returns true if that is a change, in which
+    /// case the caller must call [`Self::list`] again.
     pub(super) fn set_shares(&mut self, member: MemberId, shares: bool) -> bool {
         match shares {
             true => self.foreign.remove(&member),
@@ -69,7 +71,8 @@ impl HostedOverlay {
         }
     }
 
-    /// Tells it whom the chain lists and whom the settings name; links stand to `connected`.
+    /// Gives the overlay the list of `members` and the configured observers. `connected` is the set
+    /// of peers that are currently connected.
     pub(super) fn list(
         &mut self,
         now: Time,
@@ -82,7 +85,7 @@ impl HostedOverlay {
         observers.retain(|(id, _)| self.shares(id) && told.insert(*id));
         let mut outputs = self.notice(now, Notice::Observers(observers));
         outputs.extend(self.handle(now, OverlayInput::Members(members)));
-        // To whom a link stood before the overlay knew it, nobody tells of that again.
+        // Repeat the notification for peers that connected before the overlay knew them.
         let before = self.told.take().unwrap_or_default();
         for member in connected.intersection(&told) {
             if !before.contains(member) {
@@ -93,14 +96,14 @@ impl HostedOverlay {
         outputs
     }
 
-    /// Hands it one input.
+    /// Passes one input to the overlay and returns its outputs.
     pub(super) fn handle(&mut self, now: Time, input: OverlayInput) -> Vec<OverlayOutput> {
         let mut outputs = Vec::new();
         self.overlay.handle(now, input, &mut outputs);
         outputs
     }
 
-    /// Hands it one notice.
+    /// Passes one notice to the overlay and returns its outputs.
     pub(super) fn notice(&mut self, now: Time, notice: Notice) -> Vec<OverlayOutput> {
         let mut outputs = Vec::new();
         self.overlay.notice(now, notice, &mut outputs);
@@ -109,7 +112,7 @@ impl HostedOverlay {
 }
 
 impl Message {
-    /// Whether this is a message of `overlay` that may travel as a datagram.
+    /// Returns whether this is a message of `overlay` that may be sent as a datagram.
     pub(crate) fn may_be_datagram(&self, overlay: &dyn Overlay) -> bool {
         let fits = |bytes: &[u8]| bytes.len() <= DATAGRAM_BYTES_MAX && overlay.is_datagram(bytes);
         matches!(self, Message::Overlay(bytes) if fits(bytes))

@@ -1,8 +1,10 @@
-//! What engines that live for one view have saved, until a block certificate covers it.
+//! The durable journal of an engine that runs for one view.
 //!
-//! Source: `docs/reference/formats.md`. In: records of an engine. Out: records of the log, and the
-//! same back. Holds: each has a number, so it stands once and in its order however often it was
-//! saved again. Elsewhere: reading the log (`log_replay`), running the engine (`hosted`).
+//! Entries are kept until a block certificate covers their height, and are saved again before old
+//! log files are deleted. They are numbered, so that `log_replay` restores each entry once and in
+//! order, however often it was saved.
+//!
+//! The encoding is in `docs/reference/formats.md`.
 
 use bytes::{Buf, Bytes};
 
@@ -10,7 +12,8 @@ use super::contract::Record;
 use crate::committee::{Height, ViewId};
 use crate::consensus::JournalRecord;
 
-/// Tells an entry from the record of an engine that knows no views.
+/// The prefix that distinguishes an entry from the raw record of an engine that is not tied to a
+/// view.
 const MAGIC: &[u8] = b"consort/journal";
 
 /// The journal of one owner in one view.
@@ -23,7 +26,7 @@ pub(crate) struct Journal {
 }
 
 impl Journal {
-    /// Takes what is its own out of what the log gave back.
+    /// Creates the journal from the `restored` records that belong to this owner and view.
     pub(crate) fn new(owner: Owner, view: ViewId, restored: &[Bytes]) -> Self {
         let entries = restored.iter().filter_map(Entry::from_bytes);
         let entries = entries.filter(|entry| (entry.owner, entry.view) == (owner, view));
@@ -36,7 +39,7 @@ impl Journal {
         }
     }
 
-    /// Keeps `record`, and gives what to save.
+    /// Appends `record`, and returns the log record that the caller must save.
     pub(crate) fn append(&mut self, record: JournalRecord) -> Record {
         let entry = Entry {
             owner: self.owner,
@@ -51,34 +54,35 @@ impl Journal {
         saved
     }
 
-    /// The certificate of `height` was saved: records up to that place are dropped.
+    /// Drops the entries up to `height`, after that height's certificate has been saved.
     pub(crate) fn settle(&mut self, height: Height) {
         self.entries.retain(|entry| entry.place > height.0);
     }
 
-    /// What was appended and is kept, in order.
+    /// Returns the contents of the retained entries, in order.
     pub(crate) fn contents(&self) -> Vec<Bytes> {
         self.entries.iter().map(|one| one.bytes.clone()).collect()
     }
 
-    /// The same, to be saved again.
+    /// Returns the retained entries as log records, so that they can be saved again.
     pub(crate) fn records(&self) -> impl Iterator<Item = Record> {
         self.entries.iter().map(Entry::to_record)
     }
 }
 
-/// Whose journal it is.
+/// The component that writes a journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Owner {
-    /// The group engine's.
+    /// The group engine.
     Group = 0,
-    /// That of its host.
+    /// The gate, which hosts the group engine.
     Gate = 1,
-    /// That of the engine which orders inside the committee.
+    /// The leaderless committee's engine.
     Committee = 2,
 }
 
-/// One record, as it stands in [`Record::Engine`].
+/// A journal entry, which is stored in a [`Record::Engine`]. `place` is the height at which it may
+/// be dropped.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) owner: Owner,
@@ -89,7 +93,7 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// None for any other bytes.
+    /// Decodes an entry, or returns `None` if `bytes` is not one.
     pub(crate) fn from_bytes(bytes: &Bytes) -> Option<Self> {
         let mut rest = bytes.slice_ref(bytes.strip_prefix(MAGIC)?);
         let owners = [Owner::Group, Owner::Gate, Owner::Committee];

@@ -1,27 +1,29 @@
-//! How long something takes again and again, and how much of that is spent in queues.
+//! Estimates queueing delay from the durations of a repeated operation, called *laps*.
 //!
-//! In: how long each lap took. Out: what the last one took beyond the fastest of late.
-//! Holds: links that became slow count as a queue only until the fastest lap is forgotten.
-//! Elsewhere: when a block closes (`blocks::proposal_pacing`) and a batch (`pool`), which gather
-//! more where laps queue up.
+//! The fastest recent lap is taken as the time without queues, and anything above it as queueing
+//! delay. That minimum slowly rises, so that a network that has become slower is not mistaken for a
+//! queue forever. Proposal pacing and the pool both collect more work at once when the queueing
+//! delay is high.
 
 use crate::machine::{Span, Time};
 
-/// The fastest lap grows by a hundredth in so many microseconds: it doubles in 70 times that.
+/// The interval, in microseconds, in which the minimum rises by 1%. It doubles in about 70
+/// intervals.
 const FORGOTTEN_US: u64 = 1_000_000;
-/// Steps of that which are made up for at once; by then nothing is left of a fastest lap.
+/// The maximum number of rises that are applied after a long pause. By then the old minimum is
+/// irrelevant.
 const STEPS_MAX: u64 = 2_000;
 
-/// The last lap and the fastest.
+/// The last lap time and the recent minimum.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LapTimes {
     last: Span,
-    /// The shortest of late, and when that was noted.
+    /// The minimum, and the time up to which its rises have been applied.
     fastest: Option<(Span, Time)>,
 }
 
 impl LapTimes {
-    /// A lap that ended at `now` took so long.
+    /// Records a lap that ended at `now`.
     pub(super) fn note(&mut self, took: Span, now: Time) {
         self.last = took;
         let (mut fastest, mut at) = self.fastest.unwrap_or((took, now));
@@ -33,12 +35,12 @@ impl LapTimes {
         self.fastest = Some((fastest.min(took), at));
     }
 
-    /// How long the last lap took.
+    /// Returns the duration of the last lap.
     pub(super) fn last(&self) -> Span {
         self.last
     }
 
-    /// How much of the last lap went into queues.
+    /// Returns the estimated queueing delay of the last lap.
     pub(super) fn queued(&self) -> Span {
         let fastest = self.fastest.map_or(Span(0), |(fastest, _)| fastest);
         Span(self.last.0.saturating_sub(fastest.0))

@@ -1,8 +1,7 @@
-//! Encodes records of the replica as records of the log.
+//! Converts the replica's [`Record`]s to and from log entries, each of which is a kind byte and a
+//! payload.
 //!
-//! Source: `docs/reference/formats.md`. In: [`Record`]. Out: a kind and bytes, and back.
-//! Holds: a record reads back equal; a batch is stored as its bytes, uncopied.
-//! Elsewhere: frames, checksums and files (`storage`).
+//! The encodings are in `docs/reference/formats.md`. Framing and checksums belong to `storage`.
 
 use bytes::Bytes;
 
@@ -21,34 +20,31 @@ const DECISION: u8 = 6;
 const ENGINE: u8 = 7;
 const FAULT: u8 = 8;
 
-/// Why a record of the log is none of ours. The disk is at fault, or a newer program wrote it.
+/// A log record cannot be decoded. Either the disk is corrupt, or a newer release wrote the record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RecordError {
-    /// No record has this kind.
+    /// The kind byte is unknown.
     #[error("records of kind {kind} are not known; a newer program wrote this log")]
-    Kind {
-        /// The kind.
-        kind: u8,
-    },
-    /// The bytes are no record of their kind.
+    Kind { kind: u8 },
+    /// The payload is invalid for its kind.
     #[error("record: {0}")]
     Decode(#[from] DecodeError),
 }
 
-/// What later finds a record again.
+/// The key under which a record is indexed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Name {
     /// A batch, by its digest.
     Batch(Digest),
-    /// An applied block.
+    /// An applied block, by its height.
     Block(Height),
-    /// A block certificate.
+    /// A block certificate, by its height.
     Certificate(Height),
-    /// Read only at the start.
+    /// The record is not indexed, because it is only read at startup.
     Nameless,
 }
 
-/// The name of `record`.
+/// Returns the index key of `record`.
 pub(crate) fn name(record: &Record) -> Name {
     match record {
         Record::Batch(bytes) => Name::Batch(Digest::of(Domain::Batch, bytes)),
@@ -59,7 +55,7 @@ pub(crate) fn name(record: &Record) -> Name {
     }
 }
 
-/// The kind and the bytes of `record`.
+/// Encodes `record` as a kind and a payload. A batch's bytes are not copied.
 pub(crate) fn encode(record: Record) -> (u8, Bytes) {
     match record {
         Record::Voter(view, promise) => (VOTER, codec::encode(&(view, promise)).into()),
@@ -73,9 +69,7 @@ pub(crate) fn encode(record: Record) -> (u8, Bytes) {
     }
 }
 
-/// The record of `kind` and `bytes`.
-///
-/// Errors: [`RecordError`].
+/// Decodes a record from its kind and payload.
 pub(crate) fn decode(kind: u8, bytes: &[u8]) -> Result<Record, RecordError> {
     let most = ENCODED_BYTES_MAX;
     Ok(match kind {
@@ -100,12 +94,13 @@ pub(crate) fn decode(kind: u8, bytes: &[u8]) -> Result<Record, RecordError> {
     })
 }
 
-/// Whether a record of `kind` is of the chain itself: a batch, a block or a certificate.
+/// Returns whether records of this `kind` are part of the chain: batches, blocks and certificates.
 pub(crate) fn is_of_the_chain(kind: u8) -> bool {
     kind == BATCH || kind == BLOCK || kind == CERTIFICATE
 }
 
-/// Whether tables that know a record of `kind` hold all that a start needs of it.
+/// Returns whether a restart can skip a record of this `kind` that the local database has already
+/// indexed.
 pub(crate) fn is_indexed(kind: u8) -> bool {
     kind == BATCH || kind == BLOCK
 }

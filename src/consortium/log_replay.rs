@@ -1,11 +1,13 @@
-//! What a log gives a replica back: the fold from its records, one after the other.
+//! Rebuilds the replica's state from its log at startup.
 //!
-//! In: records in the order in which they were saved. Out: the view that orders, promises,
-//! payloads, decisions, the newest certificate, the journal and faults of others.
-//! Holds: a view counts once the certificate of the block that opened it was read; promises and
-//! certificates of other views count for nothing; what the newest certificate settles is not kept,
-//! so what is held at once is bounded as in a replica that runs.
-//! Elsewhere: reading the records and applying their blocks again (`node`, `sim`).
+//! The driver passes in the records in the order in which they were saved, and re-executes the
+//! blocks itself. The result is a [`Restored`].
+//!
+//! Invariants:
+//! - A view becomes current only if the log contains the certificate of the block that opened it.
+//! - Only the current view's promises, proposals and decisions are restored.
+//! - Records that a later certificate covers are discarded during the replay, so it needs about as
+//!   much memory as a running replica.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -24,46 +26,48 @@ use crate::committee::{
 use crate::crypto::{Digest, PublicKey, SecretKey, Verified};
 use crate::fsm;
 
-/// Views of which promises are kept while a log is read: the present one, the one that it may not
-/// have entered yet, and the one before.
+/// How many views' records are retained during the replay: the current view, the previous one, and
+/// a next one that may not have been entered yet.
 const VIEWS_KEPT: usize = 3;
 
-/// What was read so far.
+/// The state accumulated from the records so far.
 #[derive(Debug, Default)]
 pub(crate) struct LogReplay {
     promises: BTreeMap<ViewId, Promises>,
     /// The newest certificate of each view.
     certificates: BTreeMap<ViewId, Certificate>,
-    /// In the order in which they were saved: of too many of one height the oldest give way.
+    /// The proposals in log order, which matters because ordering evicts the oldest if a height has
+    /// too many.
     payloads: Vec<(Height, fsm::Payload)>,
     decisions: Vec<Certificate>,
-    /// Of an engine that knows no views.
+    /// The records of an engine that is not tied to a view.
     journal: Vec<Bytes>,
-    /// Of those that live for a view, by their numbers, each with its place.
+    /// The journal entries of per-view engines, each with the height at which it may be dropped.
     entries: BTreeMap<(ViewId, Owner, u64), (u64, Bytes)>,
     faults: Vec<Fault>,
-    /// Batches that blocks name, the newest ones.
+    /// The digests of the most recently committed batches.
     committed: VecDeque<Digest>,
 }
 
-/// What stands beside the records: the blocks were applied again, the keys lie elsewhere.
+/// The recovered state that the driver supplies, because it comes from re-executing blocks or from
+/// key files.
 pub(crate) struct Beside<'a> {
-    /// The ledger at the last block.
+    /// The ledger after the last block.
     pub(crate) ledger: Ledger,
-    /// Blocks from [`LogReplay::certified`] on.
+    /// The result of [`recent`] for each block from [`LogReplay::certified`] up.
     pub(crate) recent: Vec<(Height, Digest, bool)>,
-    /// Batches that stand in no block.
+    /// The saved batches that are not in any block.
     pub(crate) batches: Vec<Verified<CheckedBatch>>,
-    /// The founders' view.
+    /// View 0.
     pub(crate) founders: &'a View,
-    /// An applied block.
+    /// Reads an applied block.
     pub(crate) block: &'a dyn Fn(Height) -> Option<Block>,
-    /// Our secret in a view; none without a seat there.
+    /// Loads our secret key for a view, if we have one.
     pub(crate) secret: &'a dyn Fn(&View) -> Option<SecretKey>,
 }
 
 impl LogReplay {
-    /// Takes the next record; of a block only its batches' names are of account here.
+    /// Processes the next record. For a block, only the digests of its batches are noted.
     pub(crate) fn take(&mut self, record: &Record) {
         match record {
             Record::Voter(view, promise) => self.promise(*view, promise),
@@ -75,9 +79,9 @@ impl LogReplay {
             }
             Record::Certificate(certificate) => self.certify(certificate),
             Record::Engine(_, bytes) => self.journal(bytes),
-            Record::Fault(fault) if self.faults.contains(fault) => {} // Saved again.
+            Record::Fault(fault) if self.faults.contains(fault) => {} // It was saved again.
             Record::Fault(fault) => self.faults.push(fault.clone()),
-            Record::Payload(..) | Record::Decision(_) => {} // Settled.
+            Record::Payload(..) | Record::Decision(_) => {} // A certificate covers the height.
             Record::Block(block) => self.commit(&block.body),
             Record::Batch(_) => {}
         }
@@ -90,7 +94,7 @@ impl LogReplay {
                 let name = (entry.view, entry.owner, entry.number);
                 self.entries.insert(name, (entry.place, bytes.clone()));
             }
-            None if self.journal.contains(bytes) => {} // Saved again.
+            None if self.journal.contains(bytes) => {} // It was saved again.
             None => self.journal.push(bytes.clone()),
         }
     }
@@ -111,7 +115,8 @@ impl LogReplay {
     fn certify(&mut self, certificate: &Certificate) {
         let ballot = &certificate.ballot;
         let newest = self.certificates.get(&ballot.view);
-        // The one that opened a view may come behind later ones: it is saved again.
+        // An old certificate can follow newer ones, because the one that opened the view is saved
+        // again.
         let is_old = newest.is_some_and(|newest| ballot.height <= newest.ballot.height);
         if ballot.kind != Kind::Persist || is_old {
             return;
@@ -128,20 +133,20 @@ impl LogReplay {
         decisions.retain(|decision| decision.ballot.height > settled);
     }
 
-    /// The height of the newest certificate.
+    /// Returns the height of the newest certificate so far.
     pub(crate) fn certified(&self) -> Height {
         let heights = self.certificates.values().map(|c| c.ballot.height);
         heights.max().unwrap_or_default()
     }
 
-    /// All that a replica resumes with; as error the height of a block that is not what the chain
-    /// says.
+    /// Returns the state from which the replica starts. Fails with the height of a reconfiguration
+    /// block that is missing or invalid.
     pub(crate) fn finish(mut self, beside: Beside<'_>) -> Result<Restored, Height> {
         let place = self.place(&beside)?;
         let id = place.view.id();
         let promises = self.promises.remove(&id).unwrap_or_default();
         let voter = (beside.secret)(&place.view).and_then(|key| Voter::new(&place.view, key));
-        // What was decided above a view's last block is void.
+        // Proposals and decisions above the view's last block are void.
         let last = place.ending.as_ref().map(|(opening, _)| opening.height);
         let is_open = |height: Height| last.is_none_or(|last| height <= last);
         let is_ours = |payload: &fsm::Payload| {
@@ -183,7 +188,8 @@ impl LogReplay {
         })
     }
 
-    /// The newest view whose opening certificate was read.
+    /// Determines the current view, which is the newest one whose opening certificate is in the
+    /// log.
     fn place(&self, beside: &Beside<'_>) -> Result<Place, Height> {
         let parts = beside.ledger.parts();
         let (newest, link) = (parts.views.present, parts.reconfiguration);
@@ -208,7 +214,7 @@ impl LogReplay {
                 ending: None,
             });
         }
-        // Its last block is applied, and nothing proves yet that the view is over.
+        // The view's last block is applied but not certified, so we are still in the old view.
         let (_, body) = opened_at(beside, link)?;
         let block = (beside.block)(link.height).ok_or(link.height)?;
         let earlier = block.header.reconfiguration;
@@ -233,7 +239,7 @@ impl LogReplay {
     }
 }
 
-/// Where a log ends.
+/// The view in which the log ends. The fields are those of [`Restored`].
 struct Place {
     view: View,
     listed: Vec<PublicKey>,
@@ -241,7 +247,7 @@ struct Place {
     ending: Option<(Opening, Box<Reconfiguration>)>,
 }
 
-/// The view that the reconfiguration block at `link` made.
+/// Reads the reconfiguration block at `link`, and returns the view that it opened with its body.
 fn opened_at(beside: &Beside<'_>, link: Link) -> Result<(View, Reconfiguration), Height> {
     let block = (beside.block)(link.height).ok_or(link.height)?;
     let Body::Reconfiguration(body) = block.body else {
@@ -255,12 +261,12 @@ fn opened_at(beside: &Beside<'_>, link: Link) -> Result<(View, Reconfiguration),
     Ok((view.map_err(|_| link.height)?, body))
 }
 
-/// The identity keys of the members that `body` lists.
+/// Returns the identity keys of the members that `body` lists.
 pub(crate) fn identities(body: &Reconfiguration) -> Vec<PublicKey> {
     body.members.iter().map(|member| member.identity).collect()
 }
 
-/// What a replica remembers of a stored block: height, header digest and whether it is sealed.
+/// Returns the height, header digest and sealed flag of a stored block, for [`Restored::recent`].
 pub(crate) fn recent(block: &Block, parameters: &Parameters) -> (Height, Digest, bool) {
     let height = block.header.height;
     let is_asked = block.header.state.is_some();
@@ -268,7 +274,7 @@ pub(crate) fn recent(block: &Block, parameters: &Parameters) -> (Height, Digest,
     (height, block.header.digest(), is_sealed)
 }
 
-/// The batches of proposals, by height, whether they are named or ride inside.
+/// Returns the digests of the batches in `payloads` by height, including inline batches.
 pub(crate) fn held_by<'a>(
     payloads: impl IntoIterator<Item = &'a (Height, fsm::Payload)>,
 ) -> BTreeMap<Height, Vec<Digest>> {

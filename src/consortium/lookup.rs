@@ -1,16 +1,15 @@
-//! Hash tables that are asked by key and never iterated.
+//! Hash tables for deterministic code.
 //!
-//! Source: SipHash (Aumasson and Bernstein, 2012), as SipHash-1-3 under a fixed key.
-//! In: keys and values. Out: values. Holds: nothing that can be observed depends on the order of
-//! their entries, so two members and two runs behave alike.
-//! Elsewhere: every map that is walked is a `BTreeMap`.
+//! They use a fixed hash function (SipHash-1-3 by Aumasson and Bernstein, 2012, with a constant
+//! key) and cannot be iterated, so no behaviour can depend on the order of their entries. Use a
+//! `BTreeMap` if you need iteration.
 
 use std::collections::hash_map::HashMap;
 use std::hash::{BuildHasher, Hash, Hasher};
 
 use hashbrown::HashTable;
 
-/// A map from `K` to `V` without iteration.
+/// A hash map without iteration.
 #[derive(Clone, Debug)]
 pub struct Lookup<K, V>(HashMap<K, V, Fixed>);
 
@@ -21,44 +20,44 @@ impl<K, V> Default for Lookup<K, V> {
 }
 
 impl<K: Eq + Hash, V> Lookup<K, V> {
-    /// The value of `key`.
+    /// Returns the value of `key`.
     pub fn get(&self, key: &K) -> Option<&V> {
         self.0.get(key)
     }
 
-    /// The value of `key`, to change.
+    /// Returns a mutable reference to the value of `key`.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         self.0.get_mut(key)
     }
 
-    /// Sets the value of `key` and gives the one before.
+    /// Sets the value of `key`, and returns the previous value.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         self.0.insert(key, value)
     }
 
-    /// Forgets `key` and gives its value.
+    /// Removes `key`, and returns its value.
     pub fn remove(&mut self, key: &K) -> Option<V> {
         self.0.remove(key)
     }
 
-    /// How many keys.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is no key.
+    /// Returns whether the map is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// Finds things that stand elsewhere by the key that each of them has there. It keeps their places
-/// alone, so a place of four bytes takes five.
+/// A hash index for items that are stored elsewhere. It stores only each item's position `P` and
+/// asks the caller for keys, so a four-byte position takes five bytes.
 #[derive(Clone, Debug)]
 pub(crate) struct Finder<P>(Vec<HashTable<P>>);
 
-/// Tables of a [`Finder`]. A table that grows asks for the key of each of its things, which takes
-/// long where there are many: so each table has a small part of them.
+/// The number of shards in a [`Finder`]. A growing table rehashes all its keys, so sharding keeps
+/// each pause short.
 const TABLES: usize = 64;
 
 impl<P> Default for Finder<P> {
@@ -68,14 +67,15 @@ impl<P> Default for Finder<P> {
 }
 
 impl<P: Copy + Eq> Finder<P> {
-    /// Where the thing with `key` stands; `key_at` gives the key of what stands at a place.
+    /// Returns the position of the item with `key`. `key_at` returns the key of the item at a
+    /// position.
     pub(crate) fn find<K: Eq + Hash>(&self, key: K, key_at: impl Fn(P) -> K) -> Option<P> {
         let hash = Fixed.hash_one(&key);
         let is_it = |place: &P| key_at(*place) == key;
         self.0.get(table(hash))?.find(hash, is_it).copied()
     }
 
-    /// Adds the place of a thing whose key no other has.
+    /// Adds the position of an item, whose key must not be in the index yet.
     pub(crate) fn insert<K: Hash>(&mut self, place: P, key_at: impl Fn(P) -> K) {
         if self.0.is_empty() {
             self.0.resize_with(TABLES, HashTable::new);
@@ -85,7 +85,7 @@ impl<P: Copy + Eq> Finder<P> {
         self.0[table(hash)].insert_unique(hash, place, hash_at);
     }
 
-    /// Forgets the place of the thing with `key`.
+    /// Removes the position of the item with `key`.
     pub(crate) fn remove<K: Hash>(&mut self, place: P, key: K) {
         let hash = Fixed.hash_one(&key);
         let found = self.0[table(hash)].find_entry(hash, |at| *at == place);
@@ -94,20 +94,20 @@ impl<P: Copy + Eq> Finder<P> {
     }
 }
 
-/// The table of a hash, by bits that none of them uses itself.
+/// Selects the shard, using bits of the hash that the tables do not use themselves.
 fn table(hash: u64) -> usize {
     (hash >> 48) as usize % TABLES
 }
 
-/// Starts every hash alike. A client that knows the key must still search for each colliding name,
-/// so crowding one bucket costs it far more than us.
+/// A hasher with a constant key. A client that knows the key must still search for each collision
+/// by brute force, so flooding one bucket costs it far more than it costs us.
 #[derive(Clone, Copy, Debug)]
 struct Fixed;
 
 impl BuildHasher for Fixed {
     type Hasher = Sip;
     fn build_hasher(&self) -> Sip {
-        // The initial state of SipHash under a zero key.
+        // The initial state of SipHash with a zero key.
         Sip {
             state: [
                 0x736f_6d65_7073_6575,
@@ -120,7 +120,8 @@ impl BuildHasher for Fixed {
     }
 }
 
-/// SipHash-1-3 over words; each write is padded to whole words, its length enters at the end.
+/// A variant of SipHash-1-3 that pads each write to whole words, and mixes in the total length at
+/// the end.
 struct Sip {
     state: [u64; 4],
     length: u64,

@@ -1,8 +1,7 @@
-//! How much a replica keeps of what others said, beside what each part may keep.
+//! Counts the replica's state that peers can grow, so that its bounds can be checked (guarantee B1
+//! in `docs/internals/protocol.md`).
 //!
-//! Source: B1 of `ARCHITECTURE.md`. In: a replica. Out: [`MemoryUse`], and the most that it may be.
-//! Holds: everything that a peer can make grow is counted here or in the pool.
-//! Elsewhere: what happens when a part is full (its own module).
+//! The pool does its own accounting. Each module defines what happens when its part is full.
 
 use super::blocks::certify::AHEAD_MAX;
 use super::catchup::anchor_votes::ANCHORED_MAX;
@@ -11,29 +10,29 @@ use crate::blocks::Parameters;
 use crate::committee::SEATS_MAX;
 use crate::fsm::PAYLOADS_MAX;
 
-/// Counts of what is kept.
+/// The number of entries in each part of the replica's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryUse {
     /// Heights with proposals or votes.
     pub(crate) heights: usize,
     /// Heights with PERSIST votes.
     pub(crate) seals: usize,
-    /// Certificates above what is applied.
+    /// Certificates above the last applied block.
     pub(crate) certificates: usize,
     /// Proposals that wait for batches.
     pub(crate) waiting: usize,
     /// Votes for snapshots.
     pub(crate) snapshots: usize,
-    /// Newcomers that got our word of late.
+    /// Newcomers that were recently given an anchor.
     pub(crate) anchors: usize,
 }
 
 impl MemoryUse {
-    /// The most that a replica under these parameters keeps, whatever it hears.
+    /// Returns the upper bounds for these parameters, which hold whatever peers send.
     pub(crate) fn most(parameters: &Parameters) -> Self {
         let (window, ahead) = (parameters.window as usize, parameters.ahead_max as usize);
-        // Ordered above a certificate: E; open above that: W; a certificate may close blocks that
-        // are not applied yet: a window of them.
+        // Ordering can run `ahead` heights past a certificate, with one window open above that. The
+        // rest allows for certified blocks that are not applied yet.
         let heights = ahead + 3 * window;
         Self {
             heights,
@@ -45,7 +44,7 @@ impl MemoryUse {
         }
     }
 
-    /// The first part of which there is more than in `most`.
+    /// Returns the name of the first part that exceeds its bound in `most`.
     pub(crate) fn excess(&self, most: &Self) -> Option<&'static str> {
         let parts = [
             ("heights", self.heights, most.heights),
@@ -61,7 +60,7 @@ impl MemoryUse {
 }
 
 impl Consortium {
-    /// What is kept now.
+    /// Returns the current counts.
     pub(crate) fn memory_use(&self) -> MemoryUse {
         MemoryUse {
             heights: self.ordering.open_heights(),

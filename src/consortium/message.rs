@@ -1,8 +1,10 @@
-//! What members say to each other, and what must hold before the replica hears it.
+//! The messages between members, and the checks that they pass before they reach the replica.
 //!
-//! Source: `docs/reference/formats.md`. In: frames of authenticated links. Out: [`Heard`].
-//! Holds: whatever reaches the replica was decoded canonically, is within its bounds, and every
-//! signature holds. Elsewhere: the threads that check in parallel (`node`), sockets (`net`).
+//! [`FrameChecker`] turns a frame from an authenticated connection into a [`Heard`] message, which
+//! is canonically encoded, within its limits and correctly signed. The checks need only the current
+//! view, so the driver can run them in parallel on other threads.
+//!
+//! The encodings are in `docs/reference/formats.md`.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -21,37 +23,36 @@ use crate::crypto::threshold::SIGNATURE_BYTES;
 use crate::crypto::{Check, Digest, Verified, Verifier};
 use crate::fsm;
 
-/// Digests in one request or acknowledgement, at most.
+/// The maximum number of digests in one request or acknowledgement.
 pub const DIGESTS_MAX: usize = 256;
-/// Blocks in one extent, at most.
+/// The maximum number of blocks in one extent.
 pub const EXTENT_BLOCKS_MAX: usize = 1024;
-/// Bytes of a message on the votes' lane, at most.
+/// The maximum size of a message on the [`Lane::Votes`] lane.
 pub const VOTES_BYTES_MAX: usize = 1 << 20;
-/// Bytes of a message of the overlay on that lane, at most: every certificate fits.
+/// The maximum size of an overlay message on that lane. It is large enough for any certificate.
 const OVERLAY_URGENT_BYTES_MAX: usize = 32 << 10;
 
-/// A block as it is stored and served: its header and what the header binds.
+/// A block in the form in which it is stored and served.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Block {
-    /// The header.
+    /// The header, which commits to the body.
     pub header: Header,
-    /// The body; batches that were named stay named.
+    /// The body. Batches that it refers to by digest are stored separately.
     pub body: Body,
 }
 
-/// A stretch of the chain that ends at a certified height.
+/// A run of consecutive blocks that ends at a certified height.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extent {
-    /// The blocks, by height, each following the one before.
+    /// The blocks in height order.
     pub blocks: Vec<Block>,
-    /// The certificate of the last one's header.
+    /// The certificate of the last block's header.
     pub certificate: Certificate,
 }
 
 impl Extent {
-    /// The signatures that prove it in `view`; all else of it was found to hold.
-    ///
-    /// Errors: [`HearError::Malformed`], [`HearError::Certificate`].
+    /// Checks the structure and hash links of the extent, and returns the signatures that remain to
+    /// be verified against `view`.
     pub(crate) fn checks(&self, view: &View) -> Result<Vec<Check>, HearError> {
         let malformed = Err(HearError::Malformed { what: "extent" });
         if self.blocks.is_empty() || self.blocks.len() > EXTENT_BLOCKS_MAX {
@@ -83,51 +84,51 @@ impl Extent {
 /// A message between members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// Between seats: ordering and its synchronisation.
+    /// A message of the ordering and leader change protocols, between seats.
     Order(fsm::Message),
-    /// A seat has executed and stored the block at a sealed height.
+    /// A PERSIST vote: the sender has executed and stored the block at a sealed height.
     Persist(Vote),
-    /// A member spreads the bytes of a batch.
+    /// An encoded batch.
     Batch(Bytes),
-    /// The sender holds these batches.
+    /// Acknowledges that the sender has stored these batches.
     Held(Vec<Digest>),
-    /// The sender lacks these batches.
+    /// Requests these batches.
     Fetch(Vec<Digest>),
-    /// The sender lacks certified blocks from this height on.
+    /// Requests certified blocks, starting at this height.
     Request(Height),
-    /// The answer.
+    /// Responds to [`Message::Request`] with blocks.
     Extent(Extent),
-    /// The newest block certificate, for one who lacks it.
+    /// A block certificate that the receiver may lack, normally the newest.
     Certificate(Certificate),
-    /// A message of the overlay.
+    /// An opaque message of the overlay.
     Overlay(Bytes),
-    /// A message of the group engine.
+    /// An opaque message of the group engine, or of the gate that hosts it.
     Engine(Bytes),
-    /// A fresh key for the next view, from the member that the assemble block names.
+    /// The sender's new key for the next view, in response to an assemble block.
     Key(Box<NextKey>),
-    /// A part of the beacon over the freeze block of this digest.
+    /// A contribution to the random beacon for the freeze block with this digest.
     Beacon(Digest, BeaconPart),
-    /// The sender's seat in this view has no key any more: nobody votes for it.
+    /// Announces that the sender can no longer vote with its seat in this view.
     Vacant(ViewId),
-    /// What a seat's snapshot is.
+    /// A seat's vote for its snapshot.
     Snapshot(CheckpointVote),
-    /// From a newcomer, or to one.
+    /// A request from a newcomer, or a response to one.
     Bootstrap(Box<bootstrap::Message>),
-    /// The answer to a request for blocks that are pruned: the lowest height that is kept.
+    /// Responds to a request for pruned blocks with the lowest height that the sender still has.
     Pruned(Height),
-    /// Goes with blocks that were asked for: a checkpoint is much shorter than those up to this
-    /// height.
+    /// Accompanies requested blocks if fetching the checkpoint at this height would be much faster
+    /// than fetching the blocks up to it.
     Shorter(Height),
-    /// Between seats of this view: a message of the engine that orders without a leader.
+    /// An opaque message of the leaderless engine, between the seats of this view.
     Committee(ViewId, Bytes),
 }
 
-/// What a seat has of a beacon.
+/// A seat's contribution to the random beacon, which is a threshold signature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BeaconPart {
-    /// Its share of the signature.
+    /// The seat's signature share.
     Share(Bytes),
-    /// The whole signature.
+    /// The combined signature.
     Whole(Bytes),
 }
 
@@ -138,23 +139,24 @@ impl BeaconPart {
     }
 }
 
-/// Which queue and connection a message takes.
+/// The queue and connection that a message uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
-    /// Small and urgent; promises wait for the barrier.
+    /// Small, urgent messages. They may contain promises, so they wait until earlier saves are
+    /// durable.
     Votes,
-    /// Large; carries bytes that others made, promises nothing and overtakes the barrier.
+    /// Large messages. They promise nothing, so they may overtake a pending save.
     Bulk,
 }
 
 impl Message {
-    /// Its lane.
+    /// Returns the lane on which this message is sent.
     pub fn lane(&self) -> Lane {
         match self {
             Message::Batch(_) | Message::Extent(_) => Lane::Bulk,
-            // Blocks that are pushed hold up no vote.
+            // Pushed blocks must not delay votes.
             Message::Overlay(bytes) if bytes.len() > OVERLAY_URGENT_BYTES_MAX => Lane::Bulk,
-            // Behind everything that consensus says, asks too: whoever waits for them can.
+            // Bootstrapping, including its requests, has lower priority than consensus.
             Message::Bootstrap(_) => Lane::Bulk,
             Message::Order(_) | Message::Persist(_) | Message::Held(_) => Lane::Votes,
             Message::Fetch(_) | Message::Request(_) | Message::Committee(..) => Lane::Votes,
@@ -164,13 +166,13 @@ impl Message {
         }
     }
 
-    /// Its frame.
+    /// Encodes the message as a frame.
     pub fn to_bytes(&self) -> Bytes {
         Bytes::from(codec::encode(self))
     }
 }
 
-/// A message whose bounds and signatures hold.
+/// A message that has passed the checks of [`FrameChecker`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Heard {
     /// See [`Message::Order`].
@@ -185,7 +187,8 @@ pub enum Heard {
     Fetch(Vec<Digest>),
     /// See [`Message::Request`].
     Request(Height),
-    /// See [`Message::Extent`]; headers are linked and certified, bodies are what the headers bind.
+    /// See [`Message::Extent`]. The headers are linked and certified, and each body matches its
+    /// header.
     Extent(Verified<Extent>),
     /// See [`Message::Certificate`].
     Certificate(Verified<Certificate>),
@@ -195,13 +198,14 @@ pub enum Heard {
     Engine(Bytes),
     /// See [`Message::Key`].
     Key(Verified<NextKey>),
-    /// See [`Message::Beacon`]; whether it holds shows when parts are put together.
+    /// See [`Message::Beacon`]. Only the size is checked here. The signature is verified when the
+    /// shares are combined.
     Beacon(Digest, BeaconPart),
     /// See [`Message::Vacant`].
     Vacant(ViewId),
     /// See [`Message::Snapshot`].
     Snapshot(Verified<CheckpointVote>),
-    /// See [`Message::Bootstrap`]; within its bounds, and not a signature in it is checked.
+    /// See [`Message::Bootstrap`]. Only the limits are checked here, not the signatures.
     Bootstrap(Box<bootstrap::Message>),
     /// See [`Message::Pruned`].
     Pruned(Height),
@@ -212,7 +216,8 @@ pub enum Heard {
 }
 
 impl Heard {
-    /// The view that it was checked in, where what it says means nothing in another.
+    /// Returns the view against which the message was checked, or `None` if it is valid in any
+    /// view.
     pub(crate) fn view(&self) -> Option<ViewId> {
         match self {
             Heard::Order(message) => message.view(),
@@ -228,46 +233,47 @@ impl Heard {
     }
 }
 
-/// Why a frame is dropped. Its sender is faulty, unless [`HearError::is_innocent`].
+/// The reason why a frame was rejected. The sender is faulty, unless [`HearError::is_innocent`]
+/// returns true.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HearError {
-    /// It does not decode.
+    /// The frame cannot be decoded.
     #[error("frame: {0}")]
     Decode(#[from] DecodeError),
-    /// The sender has no seat and said what only seats say.
+    /// The message may only be sent by a seat, and the sender does not hold that seat.
     #[error("only a seat may say this")]
     NoSeat,
-    /// It speaks of another view. From one below ours, its sender lags; one above shows that we do.
+    /// The message belongs to another view, so either the sender or this member lags.
     #[error("said in view {got}")]
     OtherView {
-        /// The view it names.
+        /// The view that the message names.
         got: ViewId,
     },
-    /// A list or a link is wrong.
+    /// The message is inconsistent or exceeds a limit.
     #[error("malformed {what}")]
     Malformed {
-        /// Which message.
+        /// The kind of message.
         what: &'static str,
     },
-    /// A proposal breaks a rule that its bytes alone decide.
+    /// A proposal is invalid, regardless of the ledger's state.
     #[error("proposal: {0}")]
     Proposal(#[from] ProposalError),
-    /// An ordering message is wrong.
+    /// An ordering message is invalid.
     #[error(transparent)]
     Order(#[from] fsm::MessageError),
-    /// A batch is wrong.
+    /// A batch is invalid.
     #[error("batch: {0}")]
     Batch(#[from] GroupError),
-    /// A certificate is wrong.
+    /// A certificate is invalid.
     #[error("certificate: {0}")]
     Certificate(#[from] CertificateError),
-    /// A signature does not hold.
+    /// A signature is invalid.
     #[error("a signature does not hold")]
     BadSignature,
 }
 
 impl HearError {
-    /// Whether a correct sender may have caused it, standing in another view than we.
+    /// Returns whether a correct member that is in a different view could have caused this error.
     pub fn is_innocent(&self) -> bool {
         match self {
             HearError::OtherView { .. } | HearError::NoSeat => true,
@@ -284,55 +290,55 @@ impl HearError {
     }
 }
 
-/// What frames are checked against.
+/// Decodes and verifies the frames that are received in one view.
 #[derive(Clone, Debug)]
 pub struct FrameChecker {
-    /// The present view.
+    /// The current view.
     pub view: View,
-    /// Sizes from the genesis document.
+    /// The size limits from the genesis file.
     pub bounds: Bounds,
-    /// Heights that may be ordered above a carried certificate.
+    /// How far a proposal's height may be above the certificate that it carries.
     pub ahead_max: u32,
     /// The signature scheme.
     pub verifier: Verifier,
 }
 
-/// A frame of which only the signatures are still to be checked.
+/// A decoded frame that has passed all checks except signature verification.
 #[derive(Debug)]
 pub struct Opened {
-    /// Not to be let out before `checks` hold.
+    /// This must not be passed to the replica until `checks` have been verified.
     heard: Heard,
     checks: Vec<Check>,
 }
 
 impl Opened {
-    /// What it says, for checks that are stricter than those of its format.
+    /// Returns the unverified message, so that the caller can apply further checks first.
     pub(crate) fn claim(&self) -> &Heard {
         &self.heard
     }
 
-    /// The signatures that are still to be checked.
+    /// Returns the signatures that remain to be verified.
     pub(crate) fn checks(&self) -> &[Check] {
         &self.checks
     }
 
-    /// Leaves out the checks that are known to hold, as the very same signature was checked before.
+    /// Removes the signatures that the caller has already verified.
     pub(crate) fn skip(&mut self, mut is_known: impl FnMut(&Check) -> bool) {
         self.checks.retain(|check| !is_known(check));
     }
 }
 
 impl FrameChecker {
-    /// Decodes and checks a frame from `from`. Pure and heavy: the driver runs it off the replica's
-    /// thread.
+    /// Decodes and verifies a frame from `from`. This is expensive, so the driver should call it
+    /// outside the replica's thread.
     pub fn hear(&self, from: &MemberId, frame: &[u8]) -> Result<Heard, HearError> {
         let opened = self.open(from, frame)?;
         self.all_valid(&opened.checks)?;
         Ok(opened.heard)
     }
 
-    /// Checks the signatures of several frames together, which is cheaper than one by one; a bad
-    /// one costs its own frame alone.
+    /// Verifies the signatures of several frames as one batch, which is faster. If the batch fails,
+    /// the frames are verified separately, so that only the invalid ones are rejected.
     pub fn judge(&self, opened: Vec<Opened>) -> Vec<Result<Heard, HearError>> {
         let checks = opened.iter().flat_map(|one| one.checks.iter().cloned());
         let checks: Vec<Check> = checks.collect();
@@ -346,7 +352,7 @@ impl FrameChecker {
         judged.collect()
     }
 
-    /// The law that evidence is checked against.
+    /// Returns the rules against which evidence is checked in this view.
     pub fn law(&self) -> Law<'_> {
         Law {
             view: &self.view,
@@ -356,8 +362,8 @@ impl FrameChecker {
         }
     }
 
-    /// Whom a frame that was refused convicts: its leader signed a proposal that nobody may vote
-    /// for. Anything else that is refused proves nothing, and is the business of its link.
+    /// Returns the leader's fault if a rejected frame contains an invalid proposal that it signed.
+    /// Other rejected frames prove nothing to third parties, and are left to the network layer.
     pub fn convict(&self, frame: &[u8], refused: &HearError) -> Option<Fault> {
         if !matches!(refused, HearError::Proposal(_) | HearError::BadSignature) {
             return None;
@@ -365,7 +371,7 @@ impl FrameChecker {
         self.convict_message(codec::decode(frame, ENCODED_BYTES_MAX).ok()?)
     }
 
-    /// As [`FrameChecker::convict`], of a refused message.
+    /// Like [`FrameChecker::convict`], for a message that is already decoded.
     pub(crate) fn convict_message(&self, message: Message) -> Option<Fault> {
         let Message::Order(fsm::Message::Propose(vote, payload)) = message else {
             return None;
@@ -379,13 +385,12 @@ impl FrameChecker {
         })
     }
 
-    /// Decodes a frame from `from` and checks everything but its signatures.
+    /// Decodes a frame from `from`, and checks everything except its signatures.
     pub fn open(&self, from: &MemberId, frame: &[u8]) -> Result<Opened, HearError> {
         self.open_message(from, codec::decode(frame, ENCODED_BYTES_MAX)?)
     }
 
-    /// Checks a message from `from` as [`FrameChecker::hear`] checks its frame, whose bytes it
-    /// spares.
+    /// Like [`FrameChecker::hear`], for a message that is already decoded.
     pub(crate) fn hear_message(
         &self,
         from: &MemberId,
@@ -422,8 +427,9 @@ impl FrameChecker {
             Message::Fetch(digests) => bounded(digests, "fetch").map(Heard::Fetch).map(plain),
             Message::Request(from) => Ok(plain(Heard::Request(from))),
             Message::Extent(extent) => self.extent(extent),
-            // What opened our view is of the view before, and no sign that its sender lags: it is
-            // the very answer that such a member would get.
+            // The certificate that opened our view belongs to the previous view, but it does not
+            // show that the sender lags. Use a different error than `OtherView`, whose handler
+            // would respond with this same certificate.
             Message::Certificate(Certificate { ballot, .. })
                 if ballot.view < self.view.id() && ballot.height == self.view.opening().height =>
             {
@@ -485,7 +491,7 @@ impl FrameChecker {
         if let fsm::Message::Payload(_, payload) = &order
             && let Ok(proposal) = Proposal::from_bytes(&payload.bytes)
         {
-            self.is_ours(proposal.view)?; // Asked for before a hand-over.
+            self.is_ours(proposal.view)?; // It may have been requested before a view change.
         }
         let seat = seat.ok_or(HearError::NoSeat)?;
         let mut checks = order.checks(&self.view, seat)?;
@@ -504,7 +510,7 @@ impl FrameChecker {
         Ok(Opened { heard, checks })
     }
 
-    /// Checks a block certificate.
+    /// Verifies a block certificate of the current view.
     pub fn certificate(
         &self,
         certificate: Certificate,
@@ -524,9 +530,9 @@ impl FrameChecker {
         Ok(certificate.checks(&self.view)?)
     }
 
-    /// A payload is an encoded proposal, and its digest is the proposal's. Everything that decides
-    /// its validity and needs no state is checked here, the signatures of its inline batches and of
-    /// its certificate among it.
+    /// Checks that `payload` is a valid proposal for `height` with a matching digest, as far as
+    /// that is possible without the ledger's state. Returns the signatures to verify, including
+    /// those of its inline batches and its certificate.
     fn payload_checks(
         &self,
         height: Height,
@@ -563,7 +569,7 @@ impl FrameChecker {
     }
 }
 
-/// What carries no signature of its own.
+/// Wraps a message that has no signatures to verify.
 fn plain(heard: Heard) -> Opened {
     let checks = Vec::new();
     Opened { heard, checks }

@@ -1,8 +1,13 @@
-//! The replica: owns the machines, the chain and the pool, and routes each input to one of them.
+//! The replica: one member's deterministic state machine, which combines the ordering protocols,
+//! the transaction pool and the ledger.
 //!
-//! In: checked messages, timers, commands. Out: messages, records, events.
-//! Holds: decided proposals apply in height order; every header follows from the decided prefix.
-//! Elsewhere: decisions (`fsm`), disk and execution (answered through events).
+//! [`Consortium`] does no I/O. Its *driver*, which is a real node or the simulator, feeds it
+//! verified messages, timers and [`Command`]s. The driver then executes the outputs: it sends
+//! messages, saves [`Record`]s and handles [`Event`]s, for example by running the application.
+//!
+//! Invariants:
+//! - Decided proposals are applied in height order.
+//! - Every header is a function of the decided prefix.
 
 mod blocks;
 mod catchup;
@@ -59,7 +64,7 @@ pub use overview::{Overview, PoolOverview};
 pub use pool::Pool;
 pub use replica::{Consortium, Options, Restored};
 
-/// Bytes of a result that are remembered for repeats, at most.
+/// How many bytes of a transaction's result are remembered, to respond to repeated submissions.
 pub const OUTCOME_BYTES_MAX: usize = 256;
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
-//! Hosts the overlay of a member that fetches a checkpoint, and has no replica yet.
+//! Runs the overlay while a member is bootstrapping and has no replica yet.
 //!
-//! In: whom the newest proved view lists, links, messages of the overlay. Out: messages, and hints
-//! for the bootstrap. Holds: the member answers probes and passes broadcasts on as any other does;
-//! it keeps none of them, since it can check no block yet.
-//! Elsewhere: what becomes of a hint (`bootstrap`), whom the overlay serves (`hosted_overlay`).
+//! The member responds to probes and relays broadcasts like any other, but discards their content,
+//! because it cannot verify blocks yet. The overlay's suspicions and peer samples become hints that
+//! tell the bootstrap which members to ask.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -18,32 +17,32 @@ use crate::crypto::PublicKey;
 use crate::machine::{Input, Machine, Outbox, Span, Time, To};
 use crate::membership::{Notice, Overlay, OverlayInput, OverlayOutput};
 
-/// How often the overlay is asked for a sample.
+/// How often the overlay is asked for a sample of peers.
 const SAMPLE_EVERY: Span = Span::from_ms(2_000);
 
-/// What the driver tells.
+/// An input from the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Command {
-    /// What the settings say; it comes before the first list.
+    /// A notice derived from the settings. These come before the first membership list.
     Notice(Notice),
-    /// Whom the newest proved view lists.
+    /// The members of the newest view that the bootstrap has verified.
     Members(Vec<Contact>),
-    /// Whether this member runs our overlay too; until told, everybody does.
+    /// Says whether this member runs the same overlay. By default, every member is assumed to.
     Shares(MemberId, bool),
-    /// A link stands, or fell.
+    /// A connection to this member was established (`true`) or lost (`false`).
     Link(MemberId, bool),
 }
 
-/// What a timer guards.
+/// The timers of a [`NewcomerOverlay`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// Something of the overlay.
+    /// One of the overlay's own timers.
     Overlay(u64),
-    /// The next sample.
+    /// The next peer sample is due.
     Sample,
 }
 
-/// See the module's head.
+/// A state machine that hosts the overlay during a bootstrap.
 pub(crate) struct NewcomerOverlay {
     hosted: HostedOverlay,
     members: Vec<(MemberId, PublicKey)>,
@@ -51,9 +50,8 @@ pub(crate) struct NewcomerOverlay {
 }
 
 impl NewcomerOverlay {
-    /// The one that the replica will run; none where that only broadcasts, and so has no hints.
-    ///
-    /// Errors: [`PlugError`].
+    /// Creates the same overlay as the replica will use. Returns `None` if that overlay only
+    /// broadcasts, and so would provide no hints.
     pub(crate) fn new(options: &Options) -> Result<Option<Self>, PlugError> {
         let hosted = HostedOverlay::make(options)?;
         Ok((!hosted.offers().is_plain()).then(|| Self {
@@ -63,7 +61,7 @@ impl NewcomerOverlay {
         }))
     }
 
-    /// The overlay, to ask what it knows.
+    /// Returns the overlay, for read-only queries.
     pub(crate) fn overlay(&self) -> &dyn Overlay {
         &*self.hosted.overlay
     }
@@ -86,7 +84,8 @@ impl NewcomerOverlay {
             }
             Command::Shares(member, shares) => {
                 if self.hosted.set_shares(member, shares) && self.hosted.has_started() {
-                    // Its silence meant nothing, and an overlay that forgets it never trusts it.
+                    // Clear any suspicion. The member was silent only because it runs another
+                    // overlay, and ours would never report it as trusted again.
                     out.emit(Hint::Trust(member));
                     return self.list(now);
                 }
@@ -106,7 +105,7 @@ impl NewcomerOverlay {
         self.hosted.list(now, self.members.clone(), &self.connected)
     }
 
-    /// Its first input is a list.
+    /// Passes an input to the overlay, or drops it if the overlay has no membership list yet.
     fn tell(&mut self, now: Time, input: OverlayInput) -> Vec<OverlayOutput> {
         match self.hosted.has_started() {
             true => self.hosted.handle(now, input),
@@ -144,7 +143,7 @@ impl Machine for NewcomerOverlay {
                 OverlayOutput::Cancel(timer) => out.cancel(Timer::Overlay(timer)),
                 OverlayOutput::Suspect(member) => out.emit(Hint::Suspect(member)),
                 OverlayOutput::Trust(member) => out.emit(Hint::Trust(member)),
-                // Our list may be older than that of the others, so nobody is blamed by it.
+                // Ignore faults too, because they may result from our list being out of date.
                 OverlayOutput::Deliver { .. } | OverlayOutput::Fault(_) => {}
             }
         }

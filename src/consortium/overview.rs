@@ -1,7 +1,4 @@
-//! The state of a replica, as operators see it.
-//!
-//! In: the replica. Out: plain data. Holds: it changes nothing.
-//! Elsewhere: what else a status holds (`node`).
+//! A read-only summary of the replica's state, for status reports.
 
 use std::collections::BTreeMap;
 
@@ -10,58 +7,58 @@ use super::{Consortium, FaultKind, LostSeats};
 use crate::committee::{Height, MemberId, Regency};
 use crate::consensus::Finality;
 
-/// Where a replica stands, for operators.
+/// The state of a replica, as shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overview {
-    /// `leader`, `follower` or `observer`.
+    /// This member's role: `leader`, `follower` or `observer`.
     pub role: &'static str,
-    /// The state of the normal machine.
+    /// The state of the normal operation machine.
     pub state: &'static str,
     /// The state of the regency machine.
     pub regency_state: &'static str,
     /// The last applied height.
     pub height: Height,
-    /// The newest certified height that is applied here.
+    /// The newest height that is both certified and applied.
     pub certified: Height,
-    /// The view.
+    /// The number of the current view.
     pub view: u64,
-    /// The regency.
+    /// The installed regency.
     pub regency: Regency,
-    /// Its leader.
+    /// The leader of that regency, or `None` if the committee is leaderless.
     pub leader: Option<MemberId>,
     /// The state of the view machine.
     pub view_state: &'static str,
-    /// Seats that are connected, this one counted.
+    /// The number of connected seats, including our own.
     pub connected: usize,
-    /// Fresh keys for the next view that are here, and how many are asked for.
+    /// How many keys for the next view have arrived, and how many are requested.
     pub keys: (usize, usize),
-    /// Which seats are lost and which are reachable.
+    /// The seats that are lost or reachable.
     pub losses: LostSeats,
-    /// Misbehaviour seen.
+    /// The number of observed faults of each kind.
     pub faults: BTreeMap<FaultKind, u64>,
-    /// What waits to be ordered.
+    /// The transactions that wait to be ordered.
     pub pool: PoolOverview,
-    /// When the next snapshot is due.
+    /// The snapshot schedule.
     pub snapshots: Snapshots,
-    /// What an emission of the group engine is worth in this view.
+    /// The finality guarantee of the group engine in this view.
     pub finality: Finality,
-    /// Among how many members it runs.
+    /// The number of members that run the group engine.
     pub participants: usize,
 }
 
-/// What waits to be ordered, for operators.
+/// The contents of the pool, as shown to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PoolOverview {
-    /// Whether there is work that is not yet ordered.
+    /// Whether this member is waiting for something to be ordered.
     pub has_work: bool,
-    /// Transactions in batches that are here, and those that this member still gathers.
+    /// The number of transactions in the pool, both in batches and queued for one.
     pub transactions: usize,
-    /// Their bytes.
+    /// The total size of those transactions.
     pub bytes: usize,
 }
 
 impl Consortium {
-    /// Where it stands.
+    /// Returns a summary of the replica's state.
     pub fn overview(&self) -> Overview {
         let (regency, leader) = self.ordering.regency();
         let role = match self.view.seat_of(&self.options.me) {

@@ -1,56 +1,54 @@
-//! The wall clock: the time that our proposals name, and whether that of others is believed.
+//! Uses the wall clock to timestamp our proposals and to check the timestamps of other leaders.
 //!
-//! In: what the wall clock shows beside the time of inputs, timestamps of fresh proposals.
-//! Out: our timestamps, a verdict. Holds: timers never see the wall clock, so it may jump either
-//! way; it is asked for fresh proposals alone and never matters for safety.
-//! Elsewhere: who reads it (the driver), what a block's timestamp is (`ledger`).
+//! Timers never use the wall clock, so it may jump in either direction. Only fresh proposals are
+//! checked against it, so it never affects safety.
 
 use super::ledger::TIMESTAMP_US_MAX;
 use super::replica::Consortium;
 use crate::committee::{Height, MemberId};
 use crate::machine::{Span, Time};
 
-/// How far a leader's clock may be ahead of ours before its fresh proposals are not voted for.
+/// How far a leader's clock may be ahead of ours before we refuse to vote for its fresh proposals.
 pub const SKEW_MAX: Span = Span::from_ms(600_000);
 
-/// A leader whose fresh proposals are not voted for here, since its clock and ours are too far
-/// apart.
+/// A leader whose fresh proposals we reject, because its clock is too far ahead of ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Untimely {
-    /// The leader.
+    /// The leader's ID.
     pub leader: MemberId,
     /// How far its clock is ahead of ours.
     pub ahead: Span,
 }
 
-/// The wall clock, as it was last told.
+/// The wall clock as the driver last reported it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct WallClock {
-    /// What it shows more than the time of inputs, in microseconds.
+    /// The offset of the wall clock from the time of inputs, in microseconds.
     ahead_us: i64,
     untimely: Option<Untimely>,
 }
 
 impl Consortium {
-    /// The wall clock shows `wall` at `now`, the time of inputs. Before this is said the two are
-    /// the same.
+    /// Records that the wall clock shows `wall` at the input time `now`. Until this is called, the
+    /// two clocks are assumed to be equal.
     pub fn set_wall(&mut self, now: Time, wall: Time) {
         let signed = |time: Time| i64::try_from(time.0).unwrap_or(i64::MAX);
         self.wall.ahead_us = signed(wall) - signed(now);
     }
 
-    /// Whose last fresh proposal was refused here for its time, where the latest one was.
+    /// Returns the leader and its clock skew, if the last fresh proposal was rejected for its
+    /// timestamp.
     pub fn untimely(&self) -> Option<Untimely> {
         self.wall.untimely
     }
 
-    /// The timestamp of a proposal that is made at `now`.
+    /// Returns the timestamp for a proposal that is made at `now`.
     pub(crate) fn timestamp(&self, now: Time) -> u64 {
         self.wall(now).0.min(TIMESTAMP_US_MAX)
     }
 
-    /// Whether a proposal for `height` may name this time. One that may have been decided is taken
-    /// as it is.
+    /// Returns whether the timestamp of a proposal for `height` is acceptable. A proposal that may
+    /// already have been decided is always accepted.
     pub(crate) fn is_timely(&mut self, now: Time, height: Height, timestamp_us: u64) -> bool {
         if self.ordering.is_bound(height) {
             return true;

@@ -1,11 +1,8 @@
-//! The replica's side of catching up: tells the machine what happens and does what it wants.
+//! Connects the catch-up machine to the replica.
 //!
-//! In: certificates ahead of us, extents, batches, links. Out: the machine's inputs; requests,
-//! timers and events from its outputs.
-//! Holds: outputs are carried out in order; nothing is decided here but which extents are taken and
-//! how far ahead batches are looked for.
-//! Elsewhere: whom to ask for what (`machine`), applying (`blocks::apply`), giving others what they
-//! lack (`pool::dissemination`, `serve`).
+//! The adapter reports events to the machine together with the replica's position, and executes the
+//! machine's outputs in order. It decides only which extents to accept and how far ahead to fetch
+//! batches.
 
 use std::collections::BTreeSet;
 
@@ -19,11 +16,11 @@ use crate::crypto::{Digest, Verified};
 use crate::fsm;
 use crate::machine::{Time, To};
 
-/// While more certified blocks wait to be applied, no further extent is asked for or taken.
+/// While more blocks than this wait to be applied, no further extent is requested or accepted.
 const PENDING_MAX: usize = 1024;
-/// Blocks whose batches are fetched ahead of their turn, at most.
+/// How many pending blocks have their batches fetched in advance.
 const PREFETCH_BLOCKS: usize = 32;
-/// Bytes of such batches that are here, after which no more are fetched.
+/// Fetching in advance stops once the batches of the pending blocks exceed this size.
 const PREFETCH_BYTES: usize = 8 << 20;
 
 impl CatchUp {
@@ -38,7 +35,7 @@ impl CatchUp {
 }
 
 impl Consortium {
-    /// Tells the machine of `input` and does what it wants.
+    /// Passes one input to the catch-up machine and executes its outputs.
     pub(crate) fn catch_up(&mut self, now: Time, input: Input, out: &mut Out) {
         let wanted = self.catchup.handle(input, &self.surroundings());
         self.carry_out(now, wanted, out);
@@ -83,8 +80,8 @@ impl Consortium {
         }
     }
 
-    /// Whether blocks are certified that are further away than any that execution is behind: what
-    /// looks open here may have executed long ago.
+    /// Returns whether the newest known certificate is further ahead than execution can normally
+    /// lag. If so, the transactions in our pool may have executed long ago.
     pub(crate) fn is_lagging(&self) -> bool {
         let parameters = &self.options.genesis.parameters;
         let most = u64::from(parameters.ahead_max) + u64::from(parameters.window);
@@ -92,7 +89,7 @@ impl Consortium {
         self.seals.ahead().is_some_and(|newest| newest > near)
     }
 
-    /// What the disk left undone is taken up.
+    /// Queues the decided blocks that are not applied yet, and starts the catch-up machine.
     pub(crate) fn resume(&mut self, now: Time, out: &mut Out) {
         let decided: Vec<_> = self.ordering.decisions().collect();
         decided
@@ -102,8 +99,8 @@ impl Consortium {
         self.apply(now, out);
     }
 
-    /// A link stands: what was said before may be lost. The member is greeted before it is asked
-    /// for anything.
+    /// Handles a new connection. Earlier messages may have been lost, so we send the member our
+    /// certificate and batches again before we request anything from it.
     pub(crate) fn on_connected(&mut self, now: Time, member: MemberId, out: &mut Out) {
         let input = Input::Connected(member);
         let wanted = self.catchup.handle(input, &self.surroundings());
@@ -122,7 +119,8 @@ impl Consortium {
         self.carry_out(now, wanted, out);
     }
 
-    /// The links to a member fell: ordering hears of it before others are asked instead.
+    /// Handles a lost connection. Ordering is informed first, and then pending requests go to
+    /// another peer.
     pub(crate) fn on_disconnected(&mut self, now: Time, member: &MemberId, out: &mut Out) {
         let input = Input::Disconnected(*member);
         let wanted = self.catchup.handle(input, &self.surroundings());
@@ -134,8 +132,8 @@ impl Consortium {
         self.carry_out(now, wanted, out);
     }
 
-    /// A proposal waits for `missing` batches. Those whose payload had to give way for others wait
-    /// no more, since each is checked anew when it comes again.
+    /// Fetches the `missing` batches of a proposal. Stops waiting for proposals at the same height
+    /// that ordering has evicted, because they are validated again if they return.
     pub(crate) fn await_batches(
         &mut self,
         now: Time,
@@ -154,15 +152,15 @@ impl Consortium {
         self.catch_up(now, input, out);
     }
 
-    /// A batch arrived: proposals that waited for it may be valid now.
+    /// Reports a new batch, which may complete a waiting proposal.
     pub(crate) fn on_arrived(&mut self, now: Time, digest: &Digest, out: &mut Out) {
         let bytes = self.pool.get(digest).map_or(0, |batch| batch.bytes.len());
         let digest = *digest;
         self.catch_up(now, Input::Batch { digest, bytes }, out);
     }
 
-    /// Asks for what the next blocks lack, their batches being let into the pool whatever their
-    /// origin has there. Gives whether all of the next one is here.
+    /// Requests the missing batches of the next pending blocks, and exempts them from their
+    /// origins' quotas. Returns whether the next block has no missing batches.
     pub(crate) fn prefetch(&mut self, now: Time, out: &mut Out) -> bool {
         self.take_pushed_batches(now, PREFETCH_BLOCKS, out);
         let next = self.chain.ledger.height().next();
@@ -185,8 +183,8 @@ impl Consortium {
         is_ready
     }
 
-    /// The first block that is not known to be wholly here: batches are looked for as far ahead as
-    /// they are fetched.
+    /// Returns the first height whose block or batches are missing. It looks at most
+    /// [`PREFETCH_BLOCKS`] ahead.
     fn first_lacking(&self) -> Height {
         let is_here = |height: &Height| {
             let source = self.chain.pending.get(height);
@@ -198,7 +196,7 @@ impl Consortium {
         next.plus(here as u64)
     }
 
-    /// A peer has pruned all blocks below `first`.
+    /// Handles a peer's report that it has pruned all blocks below `first`.
     pub(crate) fn on_pruned(&mut self, now: Time, from: MemberId, first: Height, out: &mut Out) {
         let lacking = self.first_lacking();
         let input = Input::Pruned {
@@ -209,7 +207,7 @@ impl Consortium {
         self.catch_up(now, input, out);
     }
 
-    /// Certified blocks arrive; only a stretch that follows what is applied is taken.
+    /// Queues the blocks of an extent, if it continues our chain without a gap.
     pub(crate) fn on_extent(&mut self, now: Time, extent: Verified<Extent>, out: &mut Out) {
         let Extent {
             blocks,
@@ -226,7 +224,8 @@ impl Consortium {
         for block in blocks {
             let height = block.header.height;
             if height > tip && !self.chain.is_under_way(height) {
-                // A certified body is the decided one: it may replace it, and brings its header.
+                // This may replace a decided proposal. The body is the same, and the certified
+                // header lets us check our execution.
                 let source = Source::Certified(Box::new(block));
                 self.chain.pending.insert(height, source);
             }

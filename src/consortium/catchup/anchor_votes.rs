@@ -1,10 +1,12 @@
-//! Newcomers: a seat says where it stands, and the rest is read from the disk.
+//! Handles requests from newcomers. A seat signs anchors here, and leaves all other requests to the
+//! driver.
 //!
-//! In: what newcomers ask. Out: signed words, asks for the driver.
-//! Holds: one word per newcomer and [`ANCHOR_EVERY`], whatever it asks; the block is certified and
-//! its certificate durable. No block is needed for it, so an idle chain has one too. Who halted
-//! gives none.
-//! Elsewhere: the newcomer (`bootstrap`), the header (the driver).
+//! An anchor is our newest certified block, signed together with the newcomer's nonce. It needs no
+//! new block, so an idle ledger can provide one too.
+//!
+//! Invariants:
+//! - A newcomer gets at most one signature per [`ANCHOR_EVERY`].
+//! - A halted member signs no anchor.
 
 use std::collections::BTreeMap;
 
@@ -14,19 +16,19 @@ use crate::consortium::contract::{Event, Standing, Wanted};
 use crate::consortium::replica::{Consortium, Out};
 use crate::machine::{Span, Time};
 
-/// How often one newcomer gets a word.
+/// The minimum interval between anchors for one newcomer.
 pub(crate) const ANCHOR_EVERY: Span = Span::from_ms(200);
-/// Newcomers that are remembered, at most; while so many asked of late, further ones get no word.
+/// The maximum number of newcomers that get an anchor within that interval.
 pub(crate) const ANCHORED_MAX: usize = 256;
 
-/// Whom we gave our word, and when.
+/// The rate limiter for anchors, with the time at which each newcomer last got one.
 #[derive(Debug, Default)]
 pub(crate) struct AnchorVotes {
     given: BTreeMap<MemberId, Time>,
 }
 
 impl AnchorVotes {
-    /// How many newcomers are remembered.
+    /// Returns the number of newcomers that are being tracked.
     pub(crate) fn kept(&self) -> usize {
         self.given.len()
     }
@@ -42,7 +44,8 @@ impl AnchorVotes {
 }
 
 impl Consortium {
-    /// A newcomer asks. An answer is none of our business: we do not bootstrap.
+    /// Handles a bootstrap request. Responses are ignored, because a running replica does not
+    /// bootstrap.
     pub(crate) fn on_newcomer(
         &mut self,
         now: Time,
@@ -54,7 +57,8 @@ impl Consortium {
             Message::Ask(Ask::Anchor(view, nonce)) if view == self.view.id() => {
                 self.give_anchor(now, from, nonce, out);
             }
-            Message::Ask(Ask::Anchor(view, _)) if view > self.view.id() => {} // It will be heard.
+            // We lag, so we cannot help.
+            Message::Ask(Ask::Anchor(view, _)) if view > self.view.id() => {}
             Message::Ask(ask) => out.emit(Event::Serve(from, Wanted::Bootstrap(ask))),
             Message::Answer(_) => {}
         }

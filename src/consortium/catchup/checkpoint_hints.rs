@@ -1,9 +1,9 @@
-//! Word of seats that a checkpoint is much shorter than the blocks that we lack.
+//! Counts the seats that advise us to fetch a checkpoint, because it is much smaller than the
+//! blocks that we lack.
 //!
-//! Source: `docs/operate/checkpoints.md`, 'Members that were away'. In: what seats say, how far we
-//! are. Out: whom to ask as well; whether more say so than may be faulty.
-//! Holds: a way that we are past is none, and whoever knew it counts for nothing.
-//! Elsewhere: who says so (`serve`), whom we ask for blocks (`catchup`).
+//! We act only on the advice of more than f seats, so after the first hint we ask other seats too.
+//! A hint no longer counts once we have passed its height. `docs/operate/checkpoints.md` describes
+//! the behaviour.
 
 use std::collections::BTreeMap;
 
@@ -11,20 +11,20 @@ use super::peers::Peers;
 use crate::committee::{Height, MemberId};
 use crate::mutants::{self, Mutant};
 
-/// What is known of shorter ways, since we had caught up last.
+/// The hints received since we were last caught up.
 #[derive(Debug, Default)]
 pub(crate) struct CheckpointHints {
-    /// Seats that know a checkpoint ahead of us, and its height.
+    /// The seats that have advised a checkpoint above our tip, with its height.
     known: BTreeMap<MemberId, Height>,
-    /// Whether the driver was told.
+    /// Whether the driver has been told.
     is_told: bool,
-    /// How often others were asked whether they know it too.
+    /// How many times we have asked other peers for confirmation.
     probes: usize,
 }
 
 impl CheckpointHints {
-    /// Whom of `peers` to ask whether it knows one too, where somebody does: one at a time, twice
-    /// each.
+    /// Returns the next peer to ask for confirmation of a hint, if any. Gives up after two rounds
+    /// through `peers`.
     pub(crate) fn probe(&mut self, peers: &Peers) -> Option<MemberId> {
         let order = peers.order();
         if self.is_told || self.known.is_empty() || self.probes >= 2 * order.len() {
@@ -36,22 +36,22 @@ impl CheckpointHints {
         others.find(|peer| peers.connected().contains(peer) && !self.known.contains_key(peer))
     }
 
-    /// A block was applied.
+    /// Discards the hints that the applied block at `height` has made obsolete.
     pub(crate) fn applied(&mut self, height: Height, faulty: usize) {
-        // Whoever knew a way that we are past does not stand for what others say.
+        // An obsolete hint must not count towards the f + 1 for a later checkpoint.
         if mutants::is(Mutant::PassedHint) {
             return;
         }
         let before = self.known.len();
         self.known.retain(|_, shorter| *shorter > height);
         if self.known.len() < before {
-            // The next one is told again, and looked for again.
+            // Allow a later checkpoint to be confirmed and reported.
             self.is_told &= self.known.len() > faulty;
             self.probes = 0;
         }
     }
 
-    /// A seat knows one; whether that makes more than may be faulty, for the first time.
+    /// Records a seat's hint. Returns true when the number of hints first exceeds `faulty`.
     pub(crate) fn hear(&mut self, from: MemberId, height: Height, faulty: usize) -> bool {
         self.known.insert(from, height);
         let planted = mutants::is(Mutant::LoneHint);

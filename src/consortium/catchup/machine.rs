@@ -1,10 +1,10 @@
-//! What a member that lacks something asks for, and of whom.
+//! The state machine that decides which missing blocks and batches to request, and from which peer.
 //!
-//! In: [`Input`], and [`Surroundings`] as they are then. Out: [`Output`], to carry out in order.
-//! Holds: one stretch of blocks is asked for at a time; connected peers take turns of [`PATIENCE`]
-//! each, so one that is silent or gives in drops delays us by its turns and a dead one not at all.
-//! Elsewhere: whose turn it is (`peers`), which batches are missing (`missing_batches`), what the
-//! inputs follow from and where the outputs go (`adapter`).
+//! Connected peers take *turns* of [`PATIENCE`] each, and whatever is still missing at the end of a
+//! turn is requested from the next peer. A silent or slow peer therefore delays us only for its own
+//! turns, and a disconnected one not at all. Only one range of blocks is requested at a time.
+//!
+//! This file routes the inputs, and `questions` contains the actions.
 
 use std::collections::BTreeSet;
 
@@ -16,135 +16,138 @@ use crate::committee::{Height, MemberId, Sizes};
 use crate::crypto::Digest;
 use crate::machine::Span;
 
-/// How long one peer is asked before the next is; whoever gave nothing by then has had its turn.
+/// The length of a turn, after which the next peer is asked.
 pub(super) const PATIENCE: Span = Span::from_ms(200);
-/// How often a member without a seat asks for what follows.
+/// How often an observer polls for new blocks.
 pub(super) const POLL: Span = Span::from_ms(2_000);
 
-/// What the machine is told.
+/// An event that the replica reports to the machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Input {
-    /// We take our place in the view, or begin anew.
+    /// The replica has started, or has entered a view.
     Start,
-    /// A link to this member stands: what was said before may be lost.
+    /// A connection to this member was established. Earlier requests may have been lost.
     Connected(MemberId),
-    /// The links to this member fell.
+    /// The connection to this member was lost.
     Disconnected(MemberId),
-    /// This member stands in a later view.
+    /// This member is in a later view.
     Ahead(MemberId),
-    /// The time that was asked for is over.
+    /// The timer has fired.
     Timer,
-    /// The newest certificate that we know of is above what is applied.
+    /// We have learned of a newer certificate above our tip.
     Certificate,
-    /// The overlay brought new certified blocks: their batches and the next ones come that way too.
+    /// The overlay has delivered new blocks, so their batches and later blocks should arrive that
+    /// way too.
     Pushed,
-    /// Certified blocks came that bring news.
+    /// An extent with new blocks has arrived.
     Blocks {
-        /// Whether there were none here to go on with.
+        /// Whether no blocks were pending before.
         are_first: bool,
     },
-    /// They are being applied: what follows on them may come meanwhile.
+    /// The extent is being applied, so the next one can be requested.
     More,
-    /// The next block was applied.
+    /// The next block has been applied.
     Applied,
-    /// A proposal names batches that are not here.
+    /// A proposal names batches that we do not have.
     Proposal {
         proposal: Proposed,
         missing: Vec<Digest>,
-        /// Proposals of the same height that ordering keeps no more.
+        /// The proposals at the same height that ordering has evicted.
         replaced: Vec<Proposed>,
     },
-    /// What is decided and not applied lacks these batches.
+    /// The complete set of batches that the next pending blocks are missing.
     Lacking(BTreeSet<Digest>),
-    /// A batch arrived.
+    /// A batch has arrived.
     Batch { digest: Digest, bytes: usize },
     /// A member has pruned all blocks below `first`.
     Pruned {
         from: MemberId,
         first: Height,
-        /// The first block that is not known to be wholly here.
+        /// The first height whose block or batches we are missing.
         lacking: Height,
     },
-    /// A member gives blocks, and knows a checkpoint at this height that is a much shorter way.
+    /// A member advises that fetching the checkpoint at this height would be much faster.
     Shorter(MemberId, Height),
 }
 
-/// What the machine wants.
+/// An action for the replica to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Output {
-    /// Ask this member for certified blocks from a height on.
+    /// Request certified blocks from this member, starting at this height.
     AskBlocks(MemberId, Height),
-    /// Ask this member for these batches.
+    /// Request these batches from this member.
     AskBatches(MemberId, Vec<Digest>),
-    /// Say [`Input::Timer`] after so long; what was armed before is void.
+    /// Deliver [`Input::Timer`] after this delay, replacing any running timer.
     Arm(Span),
-    /// Every batch that this proposal names is here.
+    /// Report that all batches of this proposal have arrived.
     Complete(Proposed),
-    /// Nobody who is asked has what we lack any more.
+    /// Report that our peers have pruned the blocks that we need.
     TooFar,
-    /// More members than may be faulty know a shorter way than block by block.
+    /// Report that more than f seats advise fetching a checkpoint.
     Shorter,
 }
 
-/// Where the replica stands when the machine is told something.
+/// The replica's state at the time of an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Surroundings {
     /// The last applied height.
     pub(crate) applied: Height,
-    /// The height up to which bodies are here without a gap.
+    /// The height up to which all blocks are applied or pending.
     pub(crate) reach: Height,
-    /// The height of the newest certificate that we know of, or what is applied.
+    /// The height of the newest known certificate, or `applied` if that is higher.
     pub(crate) newest: Height,
-    /// Heights up to this one are decided here, or about to be.
+    /// The height up to which we expect to learn blocks through ordering, without fetching them.
     pub(crate) deciding: Height,
-    /// Who leads: its proposals name what others may not have.
+    /// The leader, which is the most likely member to have a proposal's batches.
     pub(crate) leader: Option<MemberId>,
-    /// Whether the next block came from others, certified, as it does for those who lag.
+    /// Whether the next block was fetched, which indicates that we are catching up.
     pub(crate) follows: bool,
-    /// Whether the next block executes.
+    /// Whether the next block is executing.
     pub(crate) executes: bool,
-    /// Whether more blocks can be kept.
+    /// Whether there is room for more pending blocks.
     pub(crate) has_room: bool,
-    /// Whether our state contradicts a certificate: blocks of others are of no use here.
+    /// Whether we have halted, in which case fetched blocks are of no use.
     pub(crate) has_halted: bool,
 }
 
 impl Surroundings {
-    /// Blocks between what is applied and the newest certificate.
+    /// Returns how many blocks we are behind the newest known certificate.
     pub(super) fn distance(&self) -> u64 {
         self.newest.0.saturating_sub(self.applied.0)
     }
 }
 
-/// What is missing, and whom to ask next; of one view.
+/// The state of catching up in one view.
 #[derive(Debug)]
 pub(crate) struct CatchUp {
     pub(super) peers: Peers,
     pub(super) batches: MissingBatches,
-    /// Who has pruned what we lack. Bounded by `peers`.
+    /// The peers that have pruned blocks that we need. Its size is bounded by `peers`.
     pub(super) pruned_peers: PrunedPeers,
-    /// Bounded by the seats of the view.
+    /// The advice to fetch a checkpoint, with at most one hint per seat.
     pub(super) checkpoint_hints: CheckpointHints,
-    /// f of the view.
+    /// The view's fault threshold f.
     pub(super) faulty: usize,
     /// Whether we have no seat or no key for it, in which case we poll for new blocks.
     pub(super) is_observer: bool,
-    /// Whether blocks were pushed to us since the last poll was due.
+    /// Whether blocks have been pushed to us since the last poll was due.
     pub(super) is_fed: bool,
-    /// Whether batches were asked for since none were lacking.
+    /// Whether we have requested batches since the pending blocks were last complete.
     pub(super) is_pulling: bool,
-    /// Whether a peer was asked for blocks that did not come yet.
+    /// Whether a request for blocks is outstanding.
     pub(super) awaits_blocks: bool,
-    /// Whether a peer has its turn, which the timer ends.
+    /// Whether a turn is running. The timer ends it.
     pub(super) is_turn: bool,
-    /// Whether batches were asked for in the middle of it: the next turn leaves them time.
+    /// Whether batches were requested in the middle of the turn. If so, they get one more turn to
+    /// arrive.
     pub(super) is_fresh: bool,
-    /// Turns in which no batch came that decided blocks lack, since one did.
+    /// The number of turns since the last progress in which a request for a pending block's batches
+    /// got no response.
     pub(super) barren: usize,
 }
 
 impl CatchUp {
-    /// Nothing is missing yet in the view of `seats`.
+    /// Creates the machine for a view whose committee is `seats`.
     pub(crate) fn new(me: MemberId, seats: &[MemberId]) -> Self {
         Self {
             peers: Peers::new(me, seats),
@@ -162,7 +165,7 @@ impl CatchUp {
         }
     }
 
-    /// Takes one input, with the replica where `here` says.
+    /// Handles one input, given the replica's current state `here`.
     pub(crate) fn handle(&mut self, input: Input, here: &Surroundings) -> Vec<Output> {
         let mut out = Vec::new();
         match input {
@@ -180,7 +183,7 @@ impl CatchUp {
             Input::Disconnected(member) => {
                 self.peers.disconnect(&member);
                 if self.is_turn {
-                    self.next_turn(here, &mut out); // What it was asked for is asked of another.
+                    self.next_turn(here, &mut out); // The lost peer may have had our request.
                 }
             }
             Input::Ahead(member) => self.peers.add_ahead(member),
@@ -188,7 +191,7 @@ impl CatchUp {
                 self.pruned_peers.end_turn(self.faulty, here.distance());
                 self.next_turn(here, &mut out);
             }
-            // What lies further than we decide ourselves, or comes without a seat, is fetched.
+            // Fetch at once if ordering will not give us these blocks. Otherwise wait one turn.
             Input::Certificate if here.newest > here.deciding && !self.awaits_blocks => {
                 self.ask_blocks(here, &mut out);
             }
@@ -197,7 +200,9 @@ impl CatchUp {
             Input::Blocks { are_first } => {
                 self.awaits_blocks = false;
                 if are_first {
-                    self.progress(); // Blocks whose batches nobody has are none; they come once.
+                    // Only the first extent counts as progress. Further ones are useless if no peer
+                    // has their batches.
+                    self.progress();
                 }
             }
             Input::More => {
@@ -225,7 +230,7 @@ impl CatchUp {
                 let complete = self.batches.complete(&digest);
                 out.extend(complete.into_iter().map(Output::Complete));
             }
-            // Else it says so late: the blocks came from another.
+            // Otherwise the report is stale, because another peer has supplied the blocks.
             Input::Pruned {
                 from,
                 first,
@@ -235,32 +240,32 @@ impl CatchUp {
             Input::Shorter(from, height) if height > here.applied => {
                 self.on_shorter(from, height, &mut out);
             }
-            Input::Shorter(..) => {} // Late: we are past it.
+            Input::Shorter(..) => {} // We have already passed that checkpoint.
         }
         out
     }
 
-    /// Members to whom links stand.
+    /// Returns the connected members.
     pub(crate) fn connected(&self) -> &BTreeSet<MemberId> {
         self.peers.connected()
     }
 
-    /// Whether the overlay suspects `member`: then others are asked more often.
+    /// Records whether the overlay suspects `member`. Suspects get fewer turns.
     pub(crate) fn suspect(&mut self, member: MemberId, is_suspected: bool) {
         self.peers.suspect(member, is_suspected);
     }
 
-    /// Members to whom links stand and whom the overlay suspects all the same.
+    /// Returns the connected members that the overlay suspects.
     pub(crate) fn suspects(&self) -> impl Iterator<Item = &MemberId> {
         self.peers.suspects()
     }
 
-    /// Members without a seat to whom links stand: they are told of certificates.
+    /// Returns the connected members that have no seat.
     pub(crate) fn observers(&self) -> impl Iterator<Item = &MemberId> {
         self.peers.observers()
     }
 
-    /// Proposals that wait, and the batches that each waits for.
+    /// Returns the proposals that wait for batches, each with its missing batches.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = (&Proposed, &BTreeSet<Digest>)> {
         self.batches.waiting().iter()
     }

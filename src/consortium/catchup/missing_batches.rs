@@ -1,10 +1,8 @@
-//! Which batches are missing, and which of them one question asks for.
+//! Tracks the missing batches, and selects those for the next request.
 //!
-//! In: what proposals and decided blocks name that is not here, batches that arrive. Out: the next
-//! question.
-//! Holds: what decided blocks lack comes first, since others have it; what proposals wait for is
-//! asked for in turn, since a liar may have invented it.
-//! Elsewhere: who is asked (`peers`), when (`machine`).
+//! Batches of decided blocks come first, because correct members are known to have them. Batches of
+//! undecided proposals are requested in rotation, because a faulty leader may have invented their
+//! digests, and those must not crowd out the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -15,27 +13,27 @@ use crate::consortium::message::DIGESTS_MAX;
 use crate::crypto::Digest;
 use crate::mutants::{self, Mutant};
 
-/// A proposal: its height and the digest of its payload.
+/// A proposal's height and digest.
 pub(crate) type Proposed = (Height, Digest);
 
-/// What is missing, and what came of the last question.
+/// The missing batches, and the progress of the last request.
 #[derive(Debug, Default)]
 pub(super) struct MissingBatches {
-    /// Proposals that wait for batches, and those still missing. Bounded by the window, the
-    /// payloads that ordering keeps of each height and the batches of a body.
+    /// The waiting proposals, each with its missing batches. The window, the number of proposals
+    /// per height and the number of batches per body bound its size.
     waiting: BTreeMap<Proposed, BTreeSet<Digest>>,
-    /// Batches that decided blocks lack.
+    /// The batches that decided blocks are missing.
     lacking: BTreeSet<Digest>,
-    /// Batches of the last question that decided blocks lack and that did not come yet.
+    /// The batches of decided blocks that were in the last request and have not arrived yet.
     fetching: BTreeSet<Digest>,
-    /// Bytes of those that came.
+    /// The total size of those that have arrived.
     fetched: usize,
-    /// The last batch that was asked for because a proposal waits for it.
+    /// The position of the rotation through the batches of proposals.
     asked_last: Digest,
 }
 
 impl MissingBatches {
-    /// A proposal waits for `missing`, and those in `replaced` wait no more.
+    /// Records that `proposal` waits for `missing`, and forgets the `replaced` proposals.
     pub(super) fn wait(&mut self, proposal: Proposed, missing: &[Digest], replaced: &[Proposed]) {
         replaced.iter().for_each(|gone| {
             self.waiting.remove(gone);
@@ -44,12 +42,13 @@ impl MissingBatches {
         self.waiting.insert(proposal, missing);
     }
 
-    /// Decided blocks lack these batches and no others.
+    /// Replaces the set of batches that decided blocks are missing.
     pub(super) fn lack(&mut self, lacking: BTreeSet<Digest>) {
         self.lacking = lacking;
     }
 
-    /// A batch of so many bytes arrived; whether decided blocks lacked it and it was asked for.
+    /// Records the arrival of a batch. Returns whether the last request asked for it on behalf of a
+    /// decided block.
     pub(super) fn arrive(&mut self, digest: &Digest, bytes: usize) -> bool {
         self.lacking.remove(digest);
         let is_answer = self.fetching.remove(digest);
@@ -57,7 +56,7 @@ impl MissingBatches {
         is_answer
     }
 
-    /// Takes out the proposals that waited for nothing but this batch.
+    /// Removes and returns the proposals for which this was the last missing batch.
     pub(super) fn complete(&mut self, digest: &Digest) -> Vec<Proposed> {
         let mut complete = Vec::new();
         for (proposal, missing) in &mut self.waiting {
@@ -71,32 +70,33 @@ impl MissingBatches {
         complete
     }
 
-    /// The block at `height` was applied: nothing at or below it is missing any more.
+    /// Forgets the proposals up to the applied `height`.
     pub(super) fn applied(&mut self, height: Height) {
         self.waiting.retain(|(waiting, _), _| *waiting > height);
     }
 
-    /// Proposals that wait, and what for.
+    /// Returns the waiting proposals, each with its missing batches.
     pub(super) fn waiting(&self) -> &BTreeMap<Proposed, BTreeSet<Digest>> {
         &self.waiting
     }
 
-    /// Whether decided blocks lack any.
+    /// Returns whether any decided block is missing a batch.
     pub(super) fn hold_up_blocks(&self) -> bool {
         !self.lacking.is_empty()
     }
 
-    /// Whether nothing more comes of the last question: all did, or as much as one answer holds.
+    /// Returns whether the response to the last request is complete, because all batches have
+    /// arrived or it has reached its size limit.
     pub(super) fn is_answered(&self) -> bool {
         self.fetching.is_empty() || self.fetched >= FETCH_BYTES
     }
 
-    /// Whether nothing at all came of it.
+    /// Returns whether none of the decided blocks' batches in the last request has arrived.
     pub(super) fn is_unanswered(&self) -> bool {
         !self.fetching.is_empty() && self.fetched == 0
     }
 
-    /// What decided blocks lack, as much as one question holds.
+    /// Returns as many of the decided blocks' missing batches as fit in one request.
     pub(super) fn of_blocks(&self) -> Vec<Digest> {
         let most = if mutants::is(Mutant::NoFetch) {
             0
@@ -106,8 +106,8 @@ impl MissingBatches {
         self.lacking.iter().take(most).copied().collect()
     }
 
-    /// What to ask for now: first what decided blocks lack, then what proposals wait for, each time
-    /// what follows on what was asked last.
+    /// Selects the batches for the next request: first those of decided blocks, and then the next
+    /// ones in the rotation.
     pub(super) fn next(&mut self) -> Vec<Digest> {
         if mutants::is(Mutant::NoFetch) {
             return Vec::new();
@@ -125,7 +125,7 @@ impl MissingBatches {
         missing
     }
 
-    /// These batches are asked for.
+    /// Records that `asked` is being requested.
     pub(super) fn ask(&mut self, asked: &[Digest]) {
         let lacking = asked.iter().filter(|one| self.lacking.contains(one));
         self.fetching = lacking.copied().collect();

@@ -1,10 +1,8 @@
-//! Catching up: what is missing is asked for.
+//! Fetches the blocks and batches that this member is missing, and serves them to others.
 //!
-//! In: certificates ahead of us, extents, batches. Out: requests.
-//! Holds: whom to ask for what is decided in one place, `machine`, which sees neither the chain nor
-//! the pool; its acts are in `questions`, and `adapter` is all that the replica has to do with it.
-//! Elsewhere: giving others what they lack (`pool::dissemination`, `serve`), bootstrap from a
-//! snapshot (`bootstrap`).
+//! `machine` and `questions` decide what to request from which peer, without access to the chain or
+//! the pool. `adapter` connects them to the replica, and `serve` builds the responses. A member
+//! whose peers have pruned the blocks that it needs falls back to `bootstrap`.
 
 mod adapter;
 pub(super) mod anchor_votes;
@@ -19,5 +17,6 @@ pub mod serve;
 #[cfg(test)]
 mod tests;
 
-/// Bytes of batches after which the answer to one request, or to one who returns, ends.
+/// The size limit for the batches that are sent in response to one request, or to a member that
+/// reconnects.
 pub(crate) const FETCH_BYTES: usize = 4 << 20;

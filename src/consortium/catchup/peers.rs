@@ -1,44 +1,42 @@
-//! Whom a member asks: its peers take turns, and only those to whom a link stands.
+//! Selects the peer to fetch from, in round-robin order.
 //!
-//! In: the seats of a view, links that stand and fall, members ahead of us, whom the overlay
-//! suspects. Out: whose turn it is. Holds: a peer to whom no link stands is passed over, unless
-//! there is no other; so is a suspect, but for one round in [`DOUBT_ROUNDS`].
-//! Elsewhere: what is asked and when a turn ends (`machine`).
+//! Disconnected peers are skipped unless no peer is connected. Peers that the overlay suspects are
+//! skipped in all but one of every [`DOUBT_ROUNDS`] rounds.
 
 use std::collections::BTreeSet;
 
 use crate::committee::{MemberId, SEATS_MAX};
 
-/// Members that are asked in turn, at most; further ones of a later view are not.
+/// The maximum number of peers in the rotation, including members that were added from later views.
 const PEERS_MAX: usize = 2 * SEATS_MAX;
-/// Suspects have their turn in one round of so many: the overlay may be wrong about the only one
-/// that would answer.
+/// Suspects get a turn in one of this many rounds, because the overlay may be wrong about the only
+/// peer that can help.
 const DOUBT_ROUNDS: usize = 4;
 
-/// The members around us.
+/// The rotation of peers, and their connection state.
 #[derive(Debug)]
 pub(crate) struct Peers {
-    /// Who sits in the view.
+    /// The committee of the view.
     seated: BTreeSet<MemberId>,
-    /// Members to whom links stand.
+    /// The connected members.
     connected: BTreeSet<MemberId>,
-    /// Whom the overlay suspects; bounded by those that it was told of in this view.
+    /// The members that the overlay suspects. Its membership list bounds the set.
     suspected: BTreeSet<MemberId>,
-    /// Seats aside from ourselves, in the order in which they are asked, and members that stand
-    /// in a later view: of those who sit in this one nobody may be left.
+    /// The rotation. It contains the other seats, and members that are in a later view, because all
+    /// seats of our view may have left.
     order: Vec<MemberId>,
-    /// The place of the one whose turn it is.
+    /// The index in `order` of the peer whose turn it is.
     turn: usize,
-    /// How often the turn came round, modulo [`DOUBT_ROUNDS`].
+    /// The number of completed rounds, modulo [`DOUBT_ROUNDS`].
     round: usize,
 }
 
 impl Peers {
-    /// Those who sit in a view, by seat.
+    /// Creates the rotation for a view whose committee is `seats`.
     pub(crate) fn new(me: MemberId, seats: &[MemberId]) -> Self {
         let others = seats.iter().copied().filter(|member| *member != me);
         let mut order: Vec<MemberId> = others.collect();
-        // Members start with different peers, so that nobody serves all of them.
+        // Members start with different peers, so that no single peer serves all of them.
         let start = order.iter().filter(|peer| **peer < me).count();
         let count = order.len().max(1);
         order.rotate_left(start % count);
@@ -52,17 +50,17 @@ impl Peers {
         }
     }
 
-    /// A link to a member stands.
+    /// Marks a member as connected.
     pub(super) fn connect(&mut self, member: MemberId) {
         self.connected.insert(member);
     }
 
-    /// The links to a member fell.
+    /// Marks a member as disconnected.
     pub(super) fn disconnect(&mut self, member: &MemberId) {
         self.connected.remove(member);
     }
 
-    /// The overlay suspects a member, or does no more.
+    /// Records whether the overlay suspects a member.
     pub(super) fn suspect(&mut self, member: MemberId, is_suspected: bool) {
         match is_suspected {
             true => self.suspected.insert(member),
@@ -70,12 +68,13 @@ impl Peers {
         };
     }
 
-    /// Suspects to whom links stand.
+    /// Returns the connected suspects.
     pub(super) fn suspects(&self) -> impl Iterator<Item = &MemberId> {
         self.suspected.intersection(&self.connected)
     }
 
-    /// A member that is connected stands in a later view: it has what we lack.
+    /// Adds a connected member that is in a later view to the rotation, because it has the blocks
+    /// that we lack.
     pub(super) fn add_ahead(&mut self, member: MemberId) {
         let is_new = self.connected.contains(&member) && !self.order.contains(&member);
         if is_new && self.order.len() < PEERS_MAX {
@@ -83,39 +82,38 @@ impl Peers {
         }
     }
 
-    /// Whether `member` sits in the view.
+    /// Returns whether `member` is on the committee.
     pub(super) fn has_seat(&self, member: &MemberId) -> bool {
         self.seated.contains(member)
     }
 
-    /// Whether `member` has turns: we have none ourselves.
+    /// Returns whether `member` is in the rotation. This member itself never is.
     pub(super) fn is_asked(&self, member: &MemberId) -> bool {
         self.order.contains(member)
     }
 
-    /// Members to whom links stand.
+    /// Returns the connected members.
     pub(super) fn connected(&self) -> &BTreeSet<MemberId> {
         &self.connected
     }
 
-    /// Members without a seat to whom links stand.
+    /// Returns the connected members that have no seat.
     pub(super) fn observers(&self) -> impl Iterator<Item = &MemberId> {
         self.connected.difference(&self.seated)
     }
 
-    /// Everybody who is asked, in order.
+    /// Returns all peers in the rotation, in order.
     pub(super) fn order(&self) -> &[MemberId] {
         &self.order
     }
 
-    /// Those of them to whom links stand.
+    /// Returns the connected peers in the rotation.
     pub(super) fn reachable(&self) -> impl Iterator<Item = &MemberId> {
         let order = self.order.iter();
         order.filter(|peer| self.connected.contains(peer))
     }
 
-    /// Whom to ask: whoever's turn it is while it is connected and not passed over as a suspect,
-    /// else the next such; where nobody is connected, whoever's turn it is.
+    /// Returns the peer whose turn it is, after skipping any that are disconnected or suspected.
     pub(super) fn current(&mut self) -> Option<MemberId> {
         let is_any = self.reachable().next().is_some();
         let has_choice = self.reachable().any(|peer| !self.suspected.contains(peer));
@@ -130,7 +128,7 @@ impl Peers {
         }
     }
 
-    /// The present peer has had its turn: the next one is asked.
+    /// Ends the current peer's turn, and returns the next peer.
     pub(super) fn next(&mut self) -> Option<MemberId> {
         self.pass_turn();
         self.current()

@@ -1,10 +1,11 @@
-//! Blocks that follow a snapshot, fetched while the snapshot is and kept for the replica that goes
-//! on from it.
+//! Downloads the blocks above a snapshot while the snapshot itself is still being fetched.
 //!
-//! In: what members answer. Out: what to ask of whom; answers to what the replica asks for.
-//! Holds: nothing is kept but what certificates of the view chain cover; at most
-//! [`PREFETCHED_BYTES_MAX`], and what finds no room is fetched afterwards.
-//! Elsewhere: the snapshot (`bootstrap`), what a replica asks for (`catchup`).
+//! When the replica later starts from the snapshot, its requests for blocks and batches are served
+//! from this buffer first.
+//!
+//! Invariants:
+//! - Only blocks that are certified under the view chain are kept, with the batches that they name.
+//! - The buffer holds at most [`PREFETCHED_BYTES_MAX`]. The replica fetches the rest itself.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -20,74 +21,76 @@ use crate::consortium::serve::BATCHES_BYTES_MAX;
 use crate::crypto::{Digest, Domain, Verifier};
 use crate::machine::{Span, Time};
 
-/// Bytes of frames that are kept, at most.
+/// The maximum total size of the buffered frames.
 pub const PREFETCHED_BYTES_MAX: usize = 64 << 20;
-/// How long one member may be silent before the next is asked.
+/// How long a peer may be silent before the next one is asked.
 const PATIENCE: Span = Span::from_ms(1_000);
 
-/// A frame and who sent it.
+/// A frame with its sender.
 type Sent = (MemberId, Bytes);
 
-/// Blocks that came together.
+/// A buffered extent.
 #[derive(Debug)]
 struct Stretch {
     first: Height,
     last: Height,
-    /// Until the replica has it.
+    /// `None` once the frame has been given to the replica.
     frame: Option<Sent>,
 }
 
-/// A batch that one of the blocks names.
+/// A buffered batch.
 #[derive(Debug)]
 struct Named {
-    /// Where the stretch of the block ends.
+    /// The last height of the extent that names the batch.
     last: Height,
-    /// Until the replica has it.
+    /// `None` once the frame has been given to the replica.
     frame: Option<Sent>,
 }
 
-/// Somebody is asked.
+/// An outstanding request.
 #[derive(Debug)]
 struct Turn {
     who: MemberId,
-    /// When it was asked, or gave something last.
+    /// When the request was sent, or when its last batch arrived.
     at: Time,
-    /// Batches that it was asked for and did not give yet.
+    /// The requested batches that have not arrived yet.
     awaited: BTreeSet<Digest>,
-    /// Bytes of those that it gave.
+    /// The total size of those that have arrived.
     given: usize,
 }
 
-/// Blocks above a snapshot.
+/// A buffer of the blocks above a snapshot, with their batches.
 #[derive(Debug)]
 pub struct PrefetchedBlocks {
     snapshot: Height,
-    /// Who certifies what. Blocks that end a view lead on to the next.
+    /// The views against which extents are verified. Each reconfiguration block that arrives
+    /// extends it.
     views: ViewChain,
     verifier: Verifier,
-    /// Each follows the one before.
+    /// Consecutive extents.
     stretches: VecDeque<Stretch>,
     batches: BTreeMap<Digest, Named>,
-    /// The block that is asked for next.
+    /// The next height to request.
     next: Height,
-    /// Batches of the last stretch that did not come yet; they are asked for first.
+    /// The missing batches of the last extent, which are requested before the next extent.
     lacking: BTreeSet<Digest>,
     bytes: usize,
     /// [`PREFETCHED_BYTES_MAX`], or less in tests.
     pub(crate) bytes_max: usize,
-    /// Whether something found no room: nothing is asked for any more.
+    /// Whether a frame did not fit, after which nothing more is requested.
     is_full: bool,
-    /// Until it is answered.
+    /// The outstanding request, if any.
     turn: Option<Turn>,
-    /// Whose turn was last.
+    /// The peer that was asked last.
     last: Option<MemberId>,
-    /// Who gave nothing in its turn, and is heard all the same if it does later. Bounded by those
-    /// who are connected.
+    /// The connected peers that did not respond in time. They are skipped, but their late responses
+    /// are still accepted.
     silent: BTreeSet<MemberId>,
 }
 
 impl PrefetchedBlocks {
-    /// None yet of those above the snapshot of this height; `views` lead to it at least.
+    /// Creates an empty buffer for the blocks above the height `snapshot`. `views` must reach at
+    /// least that height.
     pub fn above(snapshot: Height, views: ViewChain, verifier: Verifier) -> Self {
         Self {
             snapshot,
@@ -106,22 +109,23 @@ impl PrefetchedBlocks {
         }
     }
 
-    /// The height of the snapshot.
+    /// Returns the height of the snapshot.
     pub fn snapshot(&self) -> Height {
         self.snapshot
     }
 
-    /// Whether nothing is kept.
+    /// Returns whether no extent is buffered.
     pub fn is_empty(&self) -> bool {
         self.stretches.is_empty()
     }
 
-    /// Bytes of frames that are kept.
+    /// Returns the total size of the buffered frames.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// What to ask of whom now: one of `peers` at a time, in turns, so that nobody sends all of it.
+    /// Returns the next request and its recipient, if one is due. The `peers` are asked in
+    /// rotation, to spread the load.
     pub fn ask(&mut self, now: Time, peers: &BTreeSet<MemberId>) -> Option<(MemberId, Ask)> {
         if self.is_full {
             return None;
@@ -155,9 +159,11 @@ impl PrefetchedBlocks {
         Some((who, ask))
     }
 
-    /// Keeps what a member sent, where it was asked for and there is room.
+    /// Buffers a peer's response, if it was requested and there is room.
     ///
-    /// Errors: [`HearError`] of blocks that are none: no correct member sends them.
+    /// # Errors
+    ///
+    /// Returns [`HearError`] for an invalid extent, which shows that the peer is faulty.
     pub fn hear(&mut self, now: Time, from: MemberId, message: &Message) -> Result<(), HearError> {
         let is_turn = self.turn.as_ref().is_some_and(|turn| turn.who == from);
         if !is_turn && !self.silent.contains(&from) {
@@ -182,7 +188,8 @@ impl PrefetchedBlocks {
         Ok(())
     }
 
-    /// Whether this batch was the last one of an answer.
+    /// Counts a batch towards the outstanding request, and returns whether the response is
+    /// complete.
     fn is_answered(&mut self, now: Time, digest: &Digest, bytes: usize) -> bool {
         self.turn.as_mut().is_some_and(|turn| {
             turn.at = now;
@@ -192,8 +199,7 @@ impl PrefetchedBlocks {
         })
     }
 
-    /// Whether a quorum certified these blocks; false where it is one of a view that we do not
-    /// know.
+    /// Verifies an extent. Returns `Ok(false)` if its view is unknown.
     fn prove(&mut self, extent: &Extent) -> Result<bool, HearError> {
         let ballot = &extent.certificate.ballot;
         let Some(seated) = self.views.certifier(ballot.view, ballot.height) else {
@@ -240,15 +246,16 @@ impl PrefetchedBlocks {
         has_room
     }
 
-    /// Makes room for so many bytes, or says that there is none any more.
+    /// Reserves `bytes`, or marks the buffer as full and returns false.
     fn has_room(&mut self, bytes: usize) -> bool {
         self.is_full |= self.bytes + bytes > self.bytes_max;
         self.bytes += if self.is_full { 0 } else { bytes };
         !self.is_full
     }
 
-    /// What is here of what a replica asks the others for, each once, and not more than a member
-    /// would give at once; and what is left to ask them.
+    /// Serves one of the replica's requests from the buffer. Returns the frames with their senders,
+    /// and the part of the request that must still go to the network. Each frame is returned only
+    /// once, and a response is no larger than a peer's would be.
     pub fn answer(&mut self, asked: Message) -> (Vec<Sent>, Option<Message>) {
         if let Message::Request(from) = asked {
             let place = self.stretches.partition_point(|held| held.last < from);
@@ -270,7 +277,8 @@ impl PrefetchedBlocks {
                     found.extend(frame.take());
                     given += found.last().map_or(0, |(_, frame)| frame.len());
                 }
-                // Given a moment ago: it is being checked. Asked once more it was lost.
+                // The replica already has this frame and is probably still verifying it. If it asks
+                // once more, the request goes to the network.
                 Some(_) => drop(self.batches.remove(&digest)),
                 None => rest.push(digest),
             }
@@ -279,7 +287,7 @@ impl PrefetchedBlocks {
         (found, (!rest.is_empty()).then_some(Message::Fetch(rest)))
     }
 
-    /// The replica has applied the blocks up to this height.
+    /// Frees the blocks and batches up to `height`, which the replica has applied.
     pub fn applied(&mut self, height: Height) {
         let mut freed = 0;
         let mut free = |frame: &Option<Sent>| freed += frame.as_ref().map_or(0, |one| one.1.len());

@@ -1,49 +1,49 @@
-//! Word of peers that they have pruned what we lack.
+//! Decides when to stop fetching blocks and load a checkpoint, because our peers have pruned the
+//! blocks that we need.
 //!
-//! Source: `docs/operate/checkpoints.md`, 'Members that were away'. In: who says so, turns, how far
-//! behind we are. Out: whether nobody who is asked gives it.
-//! Holds: as many as may be faulty show nothing, and keep nobody from a checkpoint for long.
-//! Elsewhere: whom we ask for blocks (`catchup`), shorter ways (`checkpoint_hints`).
+//! Up to f peers may lie in either direction. We therefore give up only if more than f report
+//! pruning. We then still try the others, but a peer that supplies nothing or too little cannot
+//! delay us for long. `docs/operate/checkpoints.md` describes the behaviour.
 
 use std::collections::BTreeMap;
 
 use super::peers::Peers;
 use crate::committee::{Height, MemberId};
 
-/// Where more than may be faulty have pruned what we lack, we come so many blocks nearer within so
-/// many turns of each peer, or half of the way: a faulty one that gives blocks no faster than they
-/// are made holds us no longer.
+/// The minimum pace once more than f peers have reported pruning. Within `PACE_TURNS` turns per
+/// peer, we must reduce our lag by `PACE_BLOCKS` or by half. Otherwise a faulty peer could stall us
+/// by supplying blocks no faster than they are produced.
 const PACE_BLOCKS: u64 = 256;
 const PACE_TURNS: usize = 16;
 
-/// Who has pruned what we lack, and what came of the others since.
+/// The peers that have pruned blocks that we need, and our progress with the others.
 #[derive(Debug, Default)]
 pub(crate) struct PrunedPeers {
-    /// Peers that have, and the lowest block that each keeps.
+    /// The peers that have reported pruning, each with the lowest height that it still has.
     pruned: BTreeMap<MemberId, Height>,
-    /// Turns since the first of them said so, in which nothing came that we lack.
+    /// The number of turns without progress since the first report.
     turns: usize,
-    /// Where more than may be faulty are among them: turns since we came nearer, and how many
-    /// blocks we were behind then.
+    /// While more than f peers have reported pruning: the turns since we last kept the pace, and
+    /// our lag at that time.
     pace: Option<(usize, u64)>,
-    /// Whether the driver was told.
+    /// Whether the driver has been told.
     is_told: bool,
 }
 
 impl PrunedPeers {
-    /// A peer has pruned what we lack and keeps blocks from `first` on; it was asked in its turn,
-    /// or says so late.
+    /// Records that a peer only has blocks from `first` on. `is_turn` says that this responds to
+    /// the current request.
     pub(crate) fn hear(&mut self, from: MemberId, first: Height, is_turn: bool) {
         let is_again = self.pruned.insert(from, first).is_some();
-        self.turns += usize::from(is_turn && is_again); // Another round is over.
+        self.turns += usize::from(is_turn && is_again); // We have completed a round of peers.
     }
 
-    /// Whether a peer said so.
+    /// Returns whether `peer` has reported pruning.
     pub(crate) fn has_pruned(&self, peer: &MemberId) -> bool {
         self.pruned.contains_key(peer)
     }
 
-    /// A turn is over, `distance` blocks behind the newest certificate.
+    /// Records the end of a turn, at which we are `distance` blocks behind the newest certificate.
     pub(crate) fn end_turn(&mut self, faulty: usize, distance: u64) {
         self.turns += usize::from(!self.pruned.is_empty());
         let (turns, before) = self.pace.unwrap_or((0, distance));
@@ -55,26 +55,27 @@ impl PrunedPeers {
         self.pace = (self.pruned.len() > faulty).then_some(pace);
     }
 
-    /// Somebody has what we lack.
+    /// Records that a peer has supplied something that we needed.
     pub(crate) fn progressed(&mut self) {
         self.turns = 0;
         self.is_told = false;
     }
 
-    /// A block was applied: who has the next one has pruned nothing that we lack.
+    /// Records an applied block, and forgets the reports of peers that still have the next one.
     pub(crate) fn applied(&mut self, height: Height) {
         self.progressed();
         self.pruned.retain(|_, first| *first > height.next());
     }
 
-    /// Whether nobody of `peers` has what we lack, `distance` blocks, and the driver was not told:
-    /// more than may be faulty have pruned it, and the others too, or they had two turns each and
-    /// gave nothing, or many and gave little.
+    /// Returns true, once, if we should give up. More than f connected peers must have reported
+    /// pruning. Any others must have had two turns each without progress, or have failed to keep
+    /// the pace.
     pub(crate) fn tell(&mut self, peers: &Peers, faulty: usize, distance: u64) -> bool {
         let reachable = peers.reachable();
         let (pruned, others): (Vec<_>, Vec<_>) = reachable.partition(|peer| self.has_pruned(peer));
         let seats = pruned.iter().filter(|peer| peers.has_seat(peer));
-        // Nothing bounds how many without a seat lie: they do not show that we lack anything.
+        // Only seats can show that we are behind, because any number of other members may be
+        // faulty.
         let is_behind = distance > 0 || seats.count() > faulty;
         let count = peers.order().len();
         let is_late = self.turns > 2 * count;

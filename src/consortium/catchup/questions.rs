@@ -1,26 +1,25 @@
-//! The acts of a member that lacks something: each asks somebody, or says that nobody is left.
+//! The actions of the catch-up machine: sending requests, ending turns and giving up.
 //!
-//! In: what an arm of `machine` asks for. Out: questions, and the timer that ends a turn.
-//! Holds: a question in the middle of a turn does not prolong it; while nothing comes, everything
-//! that is missing is asked for again each turn.
-//! Elsewhere: which input leads to which act (`machine`).
+//! A request in the middle of a turn does not extend the turn. While nothing arrives, everything
+//! that is missing is requested again in each turn.
 
 use super::checkpoint_hints::CheckpointHints;
 use super::machine::{CatchUp, Output, PATIENCE, POLL, Surroundings};
 use crate::committee::{Height, MemberId};
 use crate::crypto::Digest;
 
-/// Who is further behind the newest certificate waits for nothing that was pushed.
+/// A member that is more blocks behind than this fetches batches at once, without waiting for
+/// pushed ones.
 const PUSHED_BLOCKS_MAX: u64 = 32;
 
 impl CatchUp {
-    /// Somebody gives what we lack.
+    /// Records that a peer has supplied something that we needed.
     pub(super) fn progress(&mut self) {
         self.barren = 0;
         self.pruned_peers.progressed();
     }
 
-    /// The block at `height` was applied: nothing at or below it is missing any more.
+    /// Forgets everything that was missing up to the applied `height`.
     pub(super) fn on_applied(&mut self, height: Height) {
         self.progress();
         self.pruned_peers.applied(height);
@@ -28,7 +27,7 @@ impl CatchUp {
         self.checkpoint_hints.applied(height, self.faulty);
     }
 
-    /// A turn begins, unless one is under way: no question and no answer prolongs that.
+    /// Starts a turn, unless one is running.
     pub(super) fn begin_turn(&mut self, out: &mut Vec<Output>) {
         if !self.is_turn {
             self.is_turn = true;
@@ -36,7 +35,7 @@ impl CatchUp {
         }
     }
 
-    /// A turn is over: what is missing still is asked of the next peer.
+    /// Ends the turn, and requests whatever is still missing from the next peer.
     pub(super) fn next_turn(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
         self.is_turn = false;
         if here.has_halted {
@@ -61,9 +60,10 @@ impl CatchUp {
         }
     }
 
-    /// Whom to ask for the next block though it is here: its batches do not come. Who pruned them
-    /// says nothing when it is asked for them, and says so when it is asked for the block. Each
-    /// that is connected has its turn in the second of eight rounds: a link may be slow.
+    /// Returns a peer to ask for the next block, even though we have it, because its batches are
+    /// not arriving. A peer ignores requests for pruned batches, but reports pruning when it is
+    /// asked for the block. Each connected peer is asked in the second of every eight rounds, since
+    /// the cause may just be a slow connection.
     fn doubted(&mut self) -> Option<MemberId> {
         if !self.batches.is_unanswered() {
             return None;
@@ -73,7 +73,8 @@ impl CatchUp {
         self.peers.current().filter(|_| round % 8 == 1)
     }
 
-    /// Batches of pushed blocks may have been overtaken by them, and get a turn to come.
+    /// Requests the batches that pending blocks are missing. If the blocks were pushed, first waits
+    /// one turn, because the batches may be right behind them.
     pub(super) fn on_lacking(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
         let lacks = self.batches.hold_up_blocks();
         self.is_pulling &= lacks;
@@ -84,10 +85,12 @@ impl CatchUp {
         }
     }
 
-    /// Asks for missing batches, the first time of whoever leads: its proposals name them.
+    /// Requests missing batches. If only proposals are waiting, asks the leader, because it
+    /// proposed them.
     pub(super) fn ask_batches(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
-        // Batches of a proposal are on their way mostly, and the timer asks once more. Who follows
-        // by extents is sent none, and asks for the next ones as soon as it was answered.
+        // During a turn, leave a proposal's batches to the timer, because they are usually already
+        // in transit. A member that is catching up gets no batches unless it asks, so it asks again
+        // as soon as the last response is complete.
         let missing = if !self.is_turn {
             self.batches.next()
         } else if self.batches.is_answered() && here.follows {
@@ -113,7 +116,7 @@ impl CatchUp {
         self.begin_turn(out);
     }
 
-    /// What was asked for may be lost: while blocks are missing, they are asked for again.
+    /// Requests missing blocks again, in case the last request was lost.
     pub(super) fn ask_blocks_again(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
         self.awaits_blocks = false;
         if here.distance() > 0 {
@@ -123,22 +126,22 @@ impl CatchUp {
         }
     }
 
-    /// Asks for the blocks that follow on those that are here.
+    /// Requests the blocks that follow the pending ones.
     pub(super) fn ask_blocks(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
         let from = here.reach.next();
         if from > here.newest || here.has_halted {
-            return; // It is being applied, or nothing is any more.
+            return; // We have all known blocks, or have halted.
         }
         let peer = self.peers.current();
         if let Some(peer) = peer.filter(|_| here.has_room) {
             self.awaits_blocks = true;
             out.push(Output::AskBlocks(peer, from));
         }
-        self.begin_turn(out); // Without room it asks again.
+        self.begin_turn(out); // If there was no room, the timer retries.
     }
 
-    /// Without a seat nobody tells us twice of a certificate, so now and then we ask for what
-    /// follows, unless that is pushed to us.
+    /// Asks for new blocks, unless they are being pushed to us. An observer must poll, because a
+    /// certificate that it missed is not sent again.
     pub(super) fn poll(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
         let is_fed = std::mem::take(&mut self.is_fed);
         if let Some(peer) = self.peers.current().filter(|_| !is_fed) {
@@ -147,7 +150,7 @@ impl CatchUp {
         out.push(Output::Arm(POLL));
     }
 
-    /// A peer has pruned what we lack: the next one is asked, or, if all have, that is told.
+    /// Handles a peer's report of pruning: asks the next peer, or gives up if none can help.
     pub(super) fn on_pruned(
         &mut self,
         from: MemberId,
@@ -164,12 +167,12 @@ impl CatchUp {
             self.awaits_blocks = false;
             if self.next_giver().is_some() {
                 self.ask_blocks(here, out);
-            } // Else the timer asks again: somebody may have it all the same.
+            } // Otherwise the timer retries, in case a peer has the blocks after all.
         }
         self.tell_pruned(here, out);
     }
 
-    /// Passes the turn to the next peer that may have what we lack.
+    /// Advances to the next peer that has not reported pruning.
     fn next_giver(&mut self) -> Option<MemberId> {
         for _ in 0..self.peers.order().len() {
             let next = self.peers.next()?;
@@ -180,9 +183,9 @@ impl CatchUp {
         None
     }
 
-    /// A member gives blocks, and knows a checkpoint at `height` that is a shorter way.
+    /// Handles a member's advice to fetch the checkpoint at `height`.
     pub(super) fn on_shorter(&mut self, from: MemberId, height: Height, out: &mut Vec<Output>) {
-        // Those of a later view are asked too, and nothing bounds how many of them are faulty.
+        // Only seats count, because any number of the peers from later views may be faulty.
         let is_seat = self.peers.has_seat(&from) && self.peers.is_asked(&from);
         if is_seat && self.checkpoint_hints.hear(from, height, self.faulty) {
             out.push(Output::Shorter);

@@ -1,9 +1,7 @@
-//! Answers members that lack what our disk has.
+//! Builds the responses to other members' requests for stored blocks, batches and certificates.
 //!
-//! In: what is wanted, an archive. Out: messages of the bulk lane.
-//! Holds: an extent ends at the last certified height that fits a frame with all before it; nothing
-//! is answered where the archive lacks a piece.
-//! Elsewhere: where the bytes lie (`node`, `sim`), who asks and when (the replica).
+//! The driver calls this with its own storage as the [`Archive`]. An extent always ends at a
+//! certified height, so that the receiver can verify it.
 
 use bytes::Bytes;
 
@@ -15,21 +13,26 @@ use crate::consortium::gate::Say;
 use crate::consortium::message::{Block, DIGESTS_MAX, EXTENT_BLOCKS_MAX, Extent, Message};
 use crate::crypto::Digest;
 
-/// Bytes of the blocks in one extent, at most; a longer stretch is not served.
+/// The maximum total size of the blocks in one extent.
 pub const EXTENT_BYTES_MAX: usize = 3 << 20;
 
-/// Bytes of batches in one answer after which no further one is added.
+/// The size after which no further batch is added to a response.
 pub const BATCHES_BYTES_MAX: usize = 4 << 20;
 
-/// Files of the log from which on its blocks are long: a newcomer's start costs it some time
-/// besides, so fewer are never.
+/// The minimum number of log files that the missing blocks must span before a checkpoint is
+/// advised, because bootstrapping has a fixed cost.
 const LONG_FILES: u64 = 2;
 
-/// The height of the snapshot, where the blocks from `from` up to it take much longer to fetch than
-/// it does: they fill [`LONG_FILES`] files of the log, of `file_bytes` each, and twice the bytes of
-/// the snapshot. None where they are not all here; `file` says in which file a block stands.
+/// Returns the height of the snapshot `taken`, if fetching it would be much faster than fetching
+/// the blocks from `from` up to it.
 ///
-/// Errors: those of `file`.
+/// That is the case if the blocks span at least [`LONG_FILES`] log files of `file_bytes` each, and
+/// more than twice the snapshot's size. `file` returns the number of the log file that contains a
+/// block, or `None` if it is not stored.
+///
+/// # Errors
+///
+/// Returns any error from `file`.
 pub fn shorter<E>(
     from: Height,
     taken: &Taken,
@@ -47,30 +50,30 @@ pub fn shorter<E>(
     Ok(is_long.then_some(taken.height))
 }
 
-/// What a member keeps on its disk.
+/// Read access to a member's stored chain.
 pub trait Archive {
-    /// The applied block at `height`.
+    /// Returns the applied block at `height`.
     fn block(&self, height: Height) -> Option<Block>;
 
-    /// The block certificate of the lowest height from `height` on that has one.
+    /// Returns the lowest stored block certificate at or above `height`.
     fn certificate_at_or_after(&self, height: Height) -> Option<Certificate>;
 
-    /// The encoded batch.
+    /// Returns the encoded batch with this digest.
     fn batch(&self, digest: &Digest) -> Option<Bytes>;
 
-    /// The lowest height that was not pruned.
+    /// Returns the lowest height that has not been pruned.
     fn first(&self) -> Height {
         Height(1)
     }
 
-    /// The height of a certified snapshot that is much shorter than the blocks from `from` up to
-    /// it.
+    /// Returns the height of a certified snapshot that is much smaller than the blocks from `from`
+    /// up to it.
     fn shorter(&self, _from: Height) -> Option<Height> {
         None
     }
 }
 
-/// The messages that answer `wanted`; empty where the archive cannot help.
+/// Returns the response to `wanted`, which is empty if the archive does not have the data.
 pub fn answer(archive: &dyn Archive, wanted: &Wanted) -> Vec<Message> {
     match wanted {
         Wanted::Blocks(from) if *from < archive.first() => {
@@ -89,7 +92,7 @@ pub fn answer(archive: &dyn Archive, wanted: &Wanted) -> Vec<Message> {
             let asked = digests.iter().take(DIGESTS_MAX);
             let held = asked.filter_map(|digest| archive.batch(digest));
             let mut bytes = 0;
-            // What is beyond is asked for again.
+            // The member will request the batches that do not fit again.
             let fit = held.take_while(|batch| {
                 let is_room = bytes < BATCHES_BYTES_MAX;
                 bytes += batch.len();
@@ -104,12 +107,13 @@ pub fn answer(archive: &dyn Archive, wanted: &Wanted) -> Vec<Message> {
             None if *height < archive.first() => vec![Message::Pruned(archive.first())],
             None => Vec::new(),
         },
-        // Answered by whoever keeps snapshots.
+        // The driver serves these from its snapshots.
         Wanted::Bootstrap(_) => Vec::new(),
     }
 }
 
-/// What a newcomer wants of the blocks above its snapshot; nothing where it asks for anything else.
+/// Converts a newcomer's request for blocks or batches to a [`Wanted`]. Returns `None` for other
+/// requests.
 pub fn above(ask: &Ask) -> Option<Wanted> {
     if let Ask::Blocks(from) = ask {
         return Some(Wanted::Blocks(*from));
@@ -120,7 +124,7 @@ pub fn above(ask: &Ask) -> Option<Wanted> {
     None
 }
 
-/// As long an extent as fits: who lags by many blocks needs few round trips.
+/// Builds the longest extent that fits, so that a member that is far behind needs few round trips.
 fn extent(archive: &dyn Archive, from: Height) -> Option<Extent> {
     let (mut blocks, mut bytes) = (Vec::new(), 0);
     let mut last: Option<Certificate> = None;
@@ -132,7 +136,7 @@ fn extent(archive: &dyn Archive, from: Height) -> Option<Extent> {
         };
         let view = certificate.ballot.view;
         if last.as_ref().is_some_and(|held| held.ballot.view != view) {
-            break; // Whoever is in the view before checks what ends it first.
+            break; // The receiver must verify the end of a view before anything in the next.
         }
         blocks.extend(more);
         last = Some(certificate);
@@ -143,7 +147,8 @@ fn extent(archive: &dyn Archive, from: Height) -> Option<Extent> {
     })
 }
 
-/// The certificate that ended `view`; found along the chain of reconfigurations, newest first.
+/// Finds the certificate that ended `view`, by following the links between reconfiguration blocks
+/// backwards from `newest`.
 fn end(archive: &dyn Archive, view: ViewId, newest: Height) -> Option<Certificate> {
     let mut at = newest;
     loop {
@@ -160,7 +165,8 @@ fn end(archive: &dyn Archive, view: ViewId, newest: Height) -> Option<Certificat
     }
 }
 
-/// The blocks from `next` to the first certified height; nothing where they do not fit any more.
+/// Reads the blocks from `next` to the first certified height. Returns `None` if one is missing, or
+/// if they do not fit in the extent that starts at `from` and already has `bytes`.
 fn stretch(
     archive: &dyn Archive,
     from: Height,

@@ -1,11 +1,12 @@
-//! Checkpoints: votes for snapshots are gathered while blocks go on, and become a block.
+//! Collects votes for snapshots, and turns a quorum of matching votes into a checkpoint body.
 //!
-//! In: our own snapshot, votes of others. Out: our vote, a body for the leader to order, halting
-//! where ours is another than the certified one. Holds: a vote leaves once its snapshot is durable;
-//! of each seat one vote is kept, for the open snapshot or one ahead of us; votes are forgotten
-//! when their snapshot's try is over; a member that halted votes for no snapshot.
-//! Elsewhere: when a snapshot is due (`ledger`), taking it and what a checkpoint makes superfluous
-//! (`node`, `sim`).
+//! The ledger determines when a snapshot is due, and the driver takes it while blocks continue. A
+//! member whose snapshot differs from the certified one halts. This module also saves the records
+//! that are still needed again, so that old log files can be deleted.
+//!
+//! Invariants:
+//! - We vote for a snapshot only once it is durable, and never after we have halted.
+//! - We keep only the newest vote of each seat.
 
 pub mod snapshot;
 
@@ -21,22 +22,23 @@ use crate::crypto::{Digest, Verified};
 use crate::fsm;
 use crate::machine::{Span, Time, To};
 
-/// How often our vote is sent again while its try is open.
+/// How often our vote is retransmitted while its snapshot can still become a checkpoint.
 const VOTE_EVERY: Span = Span::from_ms(1_000);
 
-/// Bytes of batches that are saved again at once, at most.
+/// The maximum size of the batches that are saved again at once. It is limited because votes must
+/// wait for these saves.
 const RESAVED_BYTES: usize = 8 << 20;
 
-/// Checkpoints that a late snapshot of ours is compared with, at most: as many as may be taken
-/// while one is cut.
+/// How many recent checkpoints are remembered, so that a snapshot of ours that finishes late can
+/// still be compared with its checkpoint.
 const SETTLED_MAX: usize = 16;
 
-/// What is known of snapshots.
+/// Our own snapshot, the committee's votes and the recent checkpoints.
 #[derive(Debug, Default)]
 pub(crate) struct Checkpoints {
-    /// Ours, durable: the newest.
+    /// Our newest durable snapshot.
     own: Option<Taken>,
-    /// The newest that became checkpoints in this life.
+    /// The newest snapshots that have become checkpoints since this process started.
     settled: BTreeMap<Height, Taken>,
     /// The newest vote of each seat.
     votes: BTreeMap<Seat, Verified<CheckpointVote>>,
@@ -44,20 +46,20 @@ pub(crate) struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// How many votes are kept.
+    /// Returns the number of stored votes.
     pub(crate) fn kept(&self) -> usize {
         self.votes.len()
     }
 
-    /// Another view begins: its seats vote anew.
+    /// Discards the votes at the start of a new view.
     pub(crate) fn enter(&mut self) {
         self.votes.clear();
     }
 }
 
 impl Consortium {
-    /// Our snapshot is durable. Cutting it may have taken longer than its try, so it is compared
-    /// with what was certified meanwhile.
+    /// Handles our snapshot becoming durable. Votes for it, or compares it with the checkpoint if
+    /// the others have already certified one at that height.
     pub(crate) fn on_taken(&mut self, now: Time, taken: Taken, out: &mut Out) {
         let checkpoints = &mut self.checkpoints;
         if checkpoints.own.is_none_or(|own| own.height <= taken.height) {
@@ -70,7 +72,7 @@ impl Consortium {
         }
     }
 
-    /// Says what our snapshot is, as long as its try is open, and again after a while.
+    /// Votes for our snapshot if it is still open, and schedules a retransmission.
     fn vote_snapshot(&mut self, out: &mut Out) {
         let open = self.open_own().filter(|_| !self.chain.has_halted);
         let Some(taken) = open else { return };
@@ -86,20 +88,20 @@ impl Consortium {
         self.on_snapshot(vote);
     }
 
-    /// The vote may be lost.
+    /// Retransmits our vote, in case it was lost.
     pub(crate) fn vote_snapshot_again(&mut self, out: &mut Out) {
         self.checkpoints.is_armed = false;
         self.vote_snapshot(out);
     }
 
-    /// Our snapshot, where its try is open.
+    /// Returns our snapshot, if it can still become a checkpoint.
     fn open_own(&self) -> Option<Taken> {
         let open = self.chain.ledger.open_snapshot()?;
         let is_it = |own: &Taken| (own.height, own.header) == (open.height, open.digest);
         self.checkpoints.own.filter(is_it)
     }
 
-    /// A seat says what its snapshot is. It may stand ahead of us, so its newest word is kept.
+    /// Stores a seat's newest vote. It may be for a snapshot that we have not reached yet.
     pub(crate) fn on_snapshot(&mut self, vote: Verified<CheckpointVote>) {
         let held = self.checkpoints.votes.get(&vote.seat);
         if held.is_none_or(|held| held.taken.height <= vote.taken.height) {
@@ -107,7 +109,7 @@ impl Consortium {
         }
     }
 
-    /// The checkpoint body that can be ordered now: a quorum says the same of the open snapshot.
+    /// Returns the checkpoint body, if a quorum has cast the same vote for the open snapshot.
     pub(crate) fn checkpoint_due(&self) -> Option<Body> {
         let open = self.chain.ledger.open_snapshot()?;
         let mut tally: BTreeMap<Taken, Vec<&Verified<CheckpointVote>>> = BTreeMap::new();
@@ -121,7 +123,7 @@ impl Consortium {
         Checkpoint::assemble(&self.view, votes).map(Body::Checkpoint)
     }
 
-    /// A checkpoint was applied: ours is the same, or something here is wrong.
+    /// Handles an applied checkpoint, and halts if our snapshot at that height differs from it.
     pub(crate) fn on_checkpoint(&mut self, now: Time, body: &Checkpoint, out: &mut Out) {
         let certified = body.taken();
         let settled = &mut self.checkpoints.settled;
@@ -141,16 +143,18 @@ impl Consortium {
         }
     }
 
-    /// Our state contradicts a certified one.
+    /// Halts because our snapshot differs from the certified one.
     fn diverge(&mut self, now: Time, ours: Taken, certified: Taken, out: &mut Out) {
         let (ours, certified) = (Box::new(ours), Box::new(certified));
         self.halt(now, Change::Diverged { ours, certified }, out);
     }
 
-    /// Log files will be given up: whatever stands in them and is in no block is saved again.
+    /// Saves the records that are still needed again, because old log files are about to be
+    /// deleted.
     pub(crate) fn resave(&mut self, number: u64, out: &mut Out) {
         self.save_again(out);
-        // The oldest batches: they would hold the oldest files. Votes wait behind what is saved.
+        // Save the oldest batches first, because they would keep the oldest files from being
+        // deleted.
         let held: Vec<Digest> = self.pool.held().collect();
         let mut bytes = 0;
         for batch in held.iter().filter_map(|digest| self.pool.get(digest)) {
@@ -163,7 +167,7 @@ impl Consortium {
         out.emit(Event::Resaved(number, held));
     }
 
-    /// Whatever a start needs of the log is saved again, aside from blocks and batches.
+    /// Saves every record that a restart needs again, apart from blocks and batches.
     pub(crate) fn save_again(&self, out: &mut Out) {
         let view = self.view.id();
         for certificate in [self.handover.opened(), self.ordering.certificate()] {

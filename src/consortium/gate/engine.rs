@@ -1,9 +1,9 @@
-//! Makes the group engine of a view, and carries out what it wants.
+//! Creates the group engine for a view, and executes its outputs.
 //!
-//! In: the list of members, the journal, inputs of the engine. Out: frames, records, timers.
-//! Holds: only participants run one and are heard by it; it is made above a certificate that was
-//! saved; an emission that is no certificate of the view halts the member.
-//! Elsewhere: where it computes (`hosted`), what becomes of an emission (`finality`).
+//! Invariants:
+//! - Only participants run an engine, and it receives messages only from participants.
+//! - An engine starts from a certificate that has been saved.
+//! - If the engine emits anything other than a valid certificate of the view, the member halts.
 
 use std::sync::Arc;
 
@@ -23,7 +23,8 @@ use crate::crypto::{Domain, Hasher, PublicKey};
 use crate::fsm::NormalState;
 use crate::machine::{Time, To};
 
-/// Who takes part in a view, of the identity keys that the block which opened it lists.
+/// Returns a view's participants, sorted by ID, given the identity keys in the block that opened
+/// it.
 pub(crate) fn participants(listed: impl IntoIterator<Item = PublicKey>) -> Vec<Participant> {
     let all = listed.into_iter().map(|identity| Participant {
         id: MemberId::of(&identity),
@@ -36,8 +37,8 @@ pub(crate) fn participants(listed: impl IntoIterator<Item = PublicKey>) -> Vec<P
 }
 
 impl Gate {
-    /// Whether the chain's engine agrees. Only one that was made can tell, so one is made as if we
-    /// took part.
+    /// Returns whether the ledger's group engine runs an agreement protocol, and so needs a gate.
+    /// Only an instance can tell, so this creates a trial one with us as a participant.
     pub(super) fn is_wanted(&self, options: &Options, view: &View) -> bool {
         let keys = self.participants.iter().filter_map(|one| one.key);
         let setup = EngineSetup {
@@ -49,7 +50,8 @@ impl Gate {
         choice.is_ok_and(|choice| (choice.plugin.make)(setup).is_ok_and(|made| made.agrees()))
     }
 
-    /// A new engine above what is certified takes the place, where we take part.
+    /// Replaces the engine with a new one that starts at the last certified block. Leaves no engine
+    /// if we are not a participant.
     pub(super) fn make_engine(
         &mut self,
         options: &Options,
@@ -86,7 +88,8 @@ impl Gate {
     }
 }
 
-/// An item is a block certificate of the view, under the height and the digest that it names.
+/// Returns the engine's validity check, which accepts an item if it is a certificate of the view
+/// for the item's height and digest.
 fn judge(checker: FrameChecker) -> ItemJudge {
     Arc::new(move |item: &Item| {
         codec::decode(&item.payload, PAYLOAD_BYTES_MAX).is_ok_and(|shown: Certificate| {
@@ -97,7 +100,8 @@ fn judge(checker: FrameChecker) -> ItemJudge {
 }
 
 impl Consortium {
-    /// Makes and starts a new engine. Without one the member follows what the others say.
+    /// Creates and starts a new engine. If that fails, the member follows what the other
+    /// participants report.
     pub(super) fn renew_engine(&mut self, now: Time, out: &mut Out) {
         let Some(gate) = &mut self.gate else { return };
         match gate.make_engine(&self.options, &self.view) {
@@ -111,7 +115,8 @@ impl Consortium {
         self.submit_to_engine(now, out);
     }
 
-    /// The engine is given what was noted last as submitted, unless it is past that.
+    /// Gives the engine the last certificate that was noted as submitted, unless it has already
+    /// emitted that height.
     pub(super) fn submit_to_engine(&mut self, now: Time, out: &mut Out) {
         let newest = self.gate().newest;
         let item = self.witnessed.get(newest.submitted).map(item_of);
@@ -120,9 +125,9 @@ impl Consortium {
         }
     }
 
-    /// Hands one input to the engine.
+    /// Passes one input to the engine and executes its outputs.
     pub(crate) fn drive_engine(&mut self, now: Time, input: EngineInput, out: &mut Out) {
-        // A log that was rolled back has lost a part of the journal too.
+        // If our log was rolled back, the engine's journal is incomplete too, so it must stop.
         if self.has_left_gate() || self.ordering.normal_state() == (NormalState::Wiped {}) {
             return self.gate_mut().engine.replace(None);
         }

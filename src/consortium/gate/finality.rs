@@ -1,11 +1,13 @@
-//! From an emission to a final block.
+//! Decides when a block that the group engine has emitted is final.
 //!
-//! Source: the READY step of Bracha's reliable broadcast (1987). In: emissions, the tally, extents.
-//! Out: our word, certificates that pass, extents that may execute.
-//! Holds: a block is final when 2f + 1 participants durably know that it was emitted. So f + 1
-//! correct ones can tell whoever lags, and nobody needs our journal of it, or the engine of a view
-//! that ended. What was fetched executes only when it is final.
-//! Elsewhere: who said what (`tally`), asking (`talk`).
+//! This is the READY step of Bracha's reliable broadcast (1987). A participant durably records and
+//! announces that a block is *agreed* when its engine emits it, or when f + 1 participants have
+//! announced it. The block is *final* when 2f + 1 have announced it, or when f + 1 report that it
+//! is final.
+//!
+//! At least f + 1 correct participants therefore know about every final block and can tell members
+//! that lag. That makes it safe to discard the journal up to that block, and the engine of a view
+//! that has ended. A fetched extent is executed only once it is final.
 
 use std::collections::BTreeSet;
 
@@ -19,21 +21,23 @@ use crate::consortium::replica::{Consortium, Out};
 use crate::crypto::Verified;
 use crate::machine::{Time, To};
 
-/// Extents that wait, at most, and one of each member; further ones are asked for again.
+/// The maximum number of extents that wait to become final, with at most one per sender. Others are
+/// dropped and requested again.
 const FETCHED_MAX: usize = 8;
-/// Ticks after which an extent that waits gives way.
+/// The number of ticks after which a waiting extent is dropped.
 const FETCHED_TICKS: u64 = 32;
-/// Ticks for which the word of f + 1 participants is waited for, where less may do.
+/// How many ticks to wait for f + 1 confirmations before fewer are accepted, in the cases that
+/// `may_pass_gate` allows.
 const PATIENCE_TICKS: u64 = 8;
 
-/// Blocks that wait until they are known to be final.
+/// A fetched extent that is not known to be final yet.
 pub(super) struct Fetched {
     pub(super) extent: Verified<Extent>,
     ticks: u64,
 }
 
 impl Gate {
-    /// How many of `members` take part.
+    /// Returns how many of `members` are participants.
     fn count(&self, members: &BTreeSet<MemberId>) -> usize {
         members.iter().filter(|who| self.takes_part(who)).count()
     }
@@ -48,7 +52,8 @@ impl Gate {
             || self.count(&self.tally.vouchers(block)) > f
     }
 
-    /// Whether the f + 1 who could vouch for `block` are not there because some have pruned it.
+    /// Returns whether f + 1 participants have responded about `block`, counting those that have
+    /// pruned it.
     fn is_forgotten(&self, block: BlockId) -> bool {
         let pruned = self
             .tally
@@ -62,10 +67,12 @@ impl Gate {
 }
 
 impl Consortium {
-    /// A correct participant emitted this: we say so, once that is durable.
+    /// Durably records and then announces that a block is agreed. Halts if it conflicts with an
+    /// earlier agreed block.
     fn agree(&mut self, now: Time, certificate: &Certificate, out: &mut Out) {
         let (me, block) = (self.options.me, block_of(certificate));
-        // Who lags has nothing to add, and its notes would pile up.
+        // A member that lags announces only its own emissions. Others do not need its help, and its
+        // notes would accumulate.
         let is_lagging = self.is_lagging();
         let gate = self.gate_mut();
         let before = gate.newest.agreed;
@@ -84,9 +91,10 @@ impl Consortium {
         }
     }
 
-    /// Looks for the newest block that is agreed, and for the newest that is final.
+    /// Advances the newest agreed block and the newest final block, according to the tally.
     pub(super) fn count_words(&mut self, now: Time, out: &mut Out) {
-        // An engine may emit what a liar showed it, so headers must tell on which chain that lies.
+        // The engine may emit a block that a faulty member supplied, so wait for the headers that
+        // show whether it extends the agreed chain.
         let Newest {
             emitted, agreed, ..
         } = self.gate().newest;
@@ -112,7 +120,7 @@ impl Consortium {
         }
     }
 
-    /// The newest certificate above `block` of which something `holds`.
+    /// Returns the newest certificate above `block` that satisfies `holds`.
     pub(super) fn newest_above(
         &self,
         block: BlockId,
@@ -122,22 +130,24 @@ impl Consortium {
         candidates.find(|held| holds(held)).cloned()
     }
 
-    /// Whether `certificate`, which has waited for so many `ticks`, is taken as final.
+    /// Returns whether `certificate`, which has waited for `ticks`, can be treated as final.
     fn may_pass_gate(&self, certificate: &Certificate, ticks: u64) -> bool {
         let (gate, block) = (self.gate(), block_of(certificate));
         if gate.is_final(block) || gate.tally.extends(gate.newest.settled, block) == Some(true) {
             return true;
         }
-        // Of the participants of an old view too few may be left, or within reach.
+        // Too few participants of an old view may still be reachable, so after a while one
+        // confirmation is enough in the following two cases.
         let is_overdue = ticks.max(gate.ticks.doubtful) >= PATIENCE_TICKS;
         if !is_overdue || self.witnessed.fork.is_some() || gate.tally.vouchers(block).is_empty() {
             return false;
         }
-        // What a quorum of all participants signed has no rival, so one word of it is enough.
+        // If a quorum of all participants signed the certificate, no conflicting one can exist.
         if certificate.signers.count() >= gate.sizes().q {
             return true;
         }
-        // Who takes no part believes the committee, as a bootstrap does, unless f + 1 deny it.
+        // A non-participant trusts the committee, as a newcomer does, unless f + 1 participants
+        // deny the block.
         let reached = self.catchup.connected().iter();
         let denials = reached.filter(|who| gate.takes_part(who) && gate.tally.denies(who, block));
         !gate.takes_part(&self.options.me) && denials.count() <= gate.sizes().f
@@ -151,13 +161,14 @@ impl Consortium {
         }
         gate.newest.settled = gate.newest.settled.max(block);
         if gate.finals.len() >= AHEAD_MAX {
-            gate.finals.pop_last(); // The extent that brings its block brings a certificate.
+            gate.finals.pop_last(); // The extent that contains its block will bring a certificate.
         }
         gate.finals.insert(block.0, certificate.clone());
         self.on_certificate(now, Verified::vouch(certificate), out);
     }
 
-    /// Blocks that `from` calls final wait until enough others do.
+    /// Handles a fetched extent. Unless it is known to be final, keeps it and asks the participants
+    /// to confirm it.
     pub(crate) fn hold_extent(
         &mut self,
         now: Time,
@@ -194,7 +205,8 @@ impl Consortium {
 
     fn release(&mut self, now: Time, extent: Verified<Extent>, out: &mut Out) {
         let certificate = extent.certificate.clone();
-        // Its headers show before anything executes whether it follows what is agreed.
+        // Add the headers first, so that a conflict with the agreed chain is detected before
+        // anything executes.
         let headers = extent.blocks.iter().rev().map(|block| block.header.clone());
         self.gate_mut().tally.link(block_of(&certificate), headers);
         self.agree(now, &certificate, out);
@@ -204,7 +216,8 @@ impl Consortium {
         }
     }
 
-    /// A tick has passed for the extents that wait.
+    /// Counts a tick for the waiting extents. If one times out because the participants have pruned
+    /// its block, asks the driver to fetch a checkpoint.
     pub(super) fn age_extents(&mut self, out: &mut Out) {
         let gate = self.gate_mut();
         gate.fetched.values_mut().for_each(|held| held.ticks += 1);
@@ -218,7 +231,8 @@ impl Consortium {
         }
     }
 
-    /// What is final and has executed passes; a seat that executed another block halts.
+    /// Certifies the final blocks that we have executed, and halts if our header differs from a
+    /// final one.
     pub(super) fn certify_finals(&mut self, now: Time, out: &mut Out) {
         let applied = self.chain.ledger.height();
         let finals = &mut self.gate_mut().finals;
@@ -229,7 +243,7 @@ impl Consortium {
                 _ if self.chain.has_halted || height <= self.certified() => {}
                 Some((ours, _)) if *ours == digest => self.certify_up_to(now, certificate, out),
                 Some(_) => self.halt_at(now, height, Some(digest), out),
-                None => {} // Below the snapshot that we began with.
+                None => {} // The height is below the snapshot from which we started.
             }
         }
         let fork = self.witnessed.fork.as_ref();
@@ -238,8 +252,8 @@ impl Consortium {
         }
     }
 
-    /// Certificates that the engine passed over are saved too: an extent must end in one, and fit
-    /// a frame.
+    /// Certifies `last`, and also the earlier certificates that the engine skipped. They are needed
+    /// to serve extents, each of which must end at a certificate and fit in a frame.
     fn certify_up_to(&mut self, now: Time, last: Certificate, out: &mut Out) {
         let block = block_of(&last);
         let is_covered = |held: &&Certificate| {

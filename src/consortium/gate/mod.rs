@@ -1,13 +1,17 @@
-//! The gate: hosts a group engine that agrees with the others before it emits.
+//! The *gate* hosts a group engine, with which all members agree on each certified block before it
+//! counts as final.
 //!
-//! Source: `docs/internals/gate.md`. In: block certificates, frames of other hosts, extents.
-//! Out: certificates that are final, extents that may execute.
-//! Holds: what the head of `consensus` promises to engines; all that is submitted lies on one
-//! chain, and is noted durably first.
-//! Elsewhere: making and driving the engine (`engine`), when a block is final (`finality`), what
-//! hosts say (`talk`), engines that emit at once (`blocks::plugins`), two blocks (`forks`).
+//! The *participants* are the members that were listed when the view began. The gate submits block
+//! certificates to the engine, collects the participants' announcements of what it emitted, and
+//! lets a block pass once it is final and executed. `docs/internals/gate.md` describes the
+//! protocol.
 //!
-//! Inputs only note what they bring; [`Consortium::pass_gate`] draws the conclusions after each.
+//! An input only records its information and marks the gate as *stirred*. [`Consortium::pass_gate`]
+//! then takes all the steps that have become possible.
+//!
+//! Invariants:
+//! - The engine gets the guarantees that the `consensus` module documents.
+//! - All submitted certificates lie on one chain, and each is saved before it is submitted.
 
 mod engine;
 mod finality;
@@ -38,10 +42,11 @@ use crate::consensus::{Finality, JournalRecord, Participant};
 use crate::crypto::{Digest, Domain, Hasher, PublicKey};
 use crate::machine::{Time, To};
 
-/// Certificates that are looked at after an input, at most: the newest.
+/// How many of the newest certificates are examined after an input.
 const CANDIDATES_MAX: usize = 64;
 
-/// What the group engine of `view` is given for the chain: nothing signed counts in another view.
+/// Derives the chain ID that the group engine uses in `view`, so that its signatures are invalid in
+/// any other view.
 pub(crate) fn engine_chain(chain: &Digest, view: ViewId) -> Digest {
     let mut hasher = Hasher::new(Domain::Chain);
     hasher.update(b"group engine").update(chain.as_bytes());
@@ -49,7 +54,7 @@ pub(crate) fn engine_chain(chain: &Digest, view: ViewId) -> Digest {
     hasher.finish()
 }
 
-/// The gate of one view.
+/// The state of the gate in one view.
 pub(crate) struct Gate {
     participants: Vec<Participant>,
     pub(crate) engine: Hosted,
@@ -58,20 +63,19 @@ pub(crate) struct Gate {
     notes: Journal,
     tally: Tally,
     newest: Newest,
-    /// Final, and not executed yet.
+    /// The certificates of final blocks that have not been executed yet.
     finals: BTreeMap<Height, Certificate>,
-    /// Extents that are not known to be final, by who gave them.
+    /// The extents that are not known to be final yet, by sender.
     fetched: BTreeMap<MemberId, Fetched>,
     early: Early,
     ticks: Ticks,
-    /// Whether something came that no conclusion was drawn from yet.
+    /// Whether there is new information that [`Consortium::pass_gate`] has not processed.
     is_stirred: bool,
 }
 
 impl Gate {
-    /// The gate as the disk left it; none where the chain's engine does not agree.
-    ///
-    /// Errors: [`PlugError`] where the engine cannot be made.
+    /// Restores the gate from the recovered state. Returns `None` if the ledger's group engine
+    /// needs no gate, and fails if the engine cannot be created.
     pub(crate) fn restore(options: &Options, disk: &Restored) -> Result<Option<Self>, PlugError> {
         let participants = match disk.view.id() {
             ViewId(0) => participants(options.genesis.founders.iter().map(|one| one.identity)),
@@ -115,7 +119,7 @@ impl Gate {
         }
     }
 
-    /// Something may follow from what just came.
+    /// Marks that there is new information for [`Consortium::pass_gate`].
     pub(crate) fn stir(&mut self) {
         self.is_stirred = true;
     }
@@ -124,21 +128,21 @@ impl Gate {
         self.is_stirred
     }
 
-    /// The block of `header` executed here.
+    /// Records the header of a block that we have executed.
     pub(crate) fn executed(&mut self, header: &Header) {
         let block = (header.height, header.digest());
         self.tally.link(block, [header.clone()]);
         self.stir();
     }
 
-    /// The view is dead, also after a restart.
+    /// Saves the proof of a fork, so that the view stays halted after a restart.
     pub(crate) fn keep_fork(&mut self, fork: [Certificate; 2], out: &mut Out) {
         if !self.noted().any(|note| matches!(note, Note::Fork(_))) {
             self.note(&Note::Fork(fork), out);
         }
     }
 
-    /// Whatever a start needs is saved again.
+    /// Saves the gate's notes and the engine's journal again.
     pub(crate) fn save_again(&self, out: &mut Out) {
         let records = self.notes.records().chain(self.journal.records());
         records.for_each(|record| out.save(record));
@@ -163,15 +167,16 @@ impl Gate {
         found.is_ok()
     }
 
-    /// Of the participants.
+    /// Returns n, f and the quorum size for the participants.
     pub(crate) fn sizes(&self) -> Sizes {
         Sizes::of(self.participants.len())
     }
 
-    /// Whether `block` lies on one chain with what is agreed and what was submitted.
+    /// Returns whether `block` extends both the agreed block and our last submission.
     fn may_submit(&self, block: BlockId) -> bool {
         let (submitted, agreed) = (self.newest.submitted, self.newest.agreed);
-        // Headers below what is agreed may be gone, or never have come.
+        // If our last submission is below the agreed block, the headers that link to it may be
+        // unavailable, and then the link to the agreed block is enough.
         let follows_own = self.tally.extends(block, submitted);
         follows_own.unwrap_or(submitted.0 < agreed.0)
             && self.tally.extends(block, agreed) == Some(true)
@@ -179,7 +184,7 @@ impl Gate {
 }
 
 impl Consortium {
-    /// The gate goes on from its notes.
+    /// Restores the gate's progress from its notes, and starts the engine.
     pub(crate) fn start_gate(&mut self, now: Time, out: &mut Out) {
         for note in self.gate().noted() {
             match note {
@@ -201,7 +206,7 @@ impl Consortium {
         self.start_engine(now, out);
     }
 
-    /// A view has begun whose reconfiguration block lists these identity keys.
+    /// Replaces the gate for a new view, whose participants have the identity keys `listed`.
     pub(crate) fn enter_gate(&mut self, now: Time, listed: Vec<PublicKey>, out: &mut Out) {
         let Some(old) = self.gate.take() else { return };
         let base = (self.view.opening().height, self.view.opening().digest);
@@ -217,7 +222,7 @@ impl Consortium {
         }
     }
 
-    /// Does all that follows from what the gate has been told.
+    /// Takes every step that the gate's new information allows.
     pub(crate) fn pass_gate(&mut self, now: Time, out: &mut Out) {
         while self.gate.as_ref().is_some_and(Gate::is_stirred) {
             self.gate_mut().is_stirred = false;
@@ -232,7 +237,8 @@ impl Consortium {
         }
     }
 
-    /// Whether no leader could order anything before the gate lets a certificate pass.
+    /// Returns whether ordering is blocked until the gate lets a certificate pass, in which case
+    /// the leader is not to blame.
     pub(crate) fn waits_for_gate(&self) -> bool {
         let certified = self.certified();
         let most = certified.plus(self.options.genesis.parameters.ahead_max.into());
@@ -240,7 +246,8 @@ impl Consortium {
         self.gate.is_some() && is_full && self.witnessed.above(certified).next().is_some()
     }
 
-    /// Who halted for a fork still helps the others to choose; who halted alone does not.
+    /// Returns whether we have stopped participating. A member that halted because of a fork
+    /// continues, to help the others choose a branch.
     fn has_left_gate(&self) -> bool {
         self.chain.has_halted && self.witnessed.fork.is_none()
     }
@@ -253,7 +260,7 @@ impl Consortium {
         let above = gate.newest.submitted.max(gate.newest.certified);
         let newest = self.newest_above(above, |held| gate.may_submit(block_of(held)));
         let Some(certificate) = newest else { return };
-        // Seats make certificates themselves; the others have them from seats.
+        // Members without a seat do not see the votes, so seats send them the certificate.
         let is_seat = self.view.seat_of(&self.options.me).is_some();
         if is_seat && self.catchup.observers().next().is_some() {
             let offer = self.offer(&certificate);
@@ -276,29 +283,29 @@ impl Consortium {
     }
 }
 
-/// The newest block that has come so far.
+/// The newest block at each stage of the gate.
 #[derive(Clone, Copy, Debug)]
 struct Newest {
-    /// Given to the engine.
+    /// The newest block submitted to the engine.
     submitted: BlockId,
-    /// Emitted by the engine that runs here, or what that was made above.
+    /// The newest block that our engine has emitted, or the one from which it started.
     emitted: BlockId,
-    /// Emitted here or at another correct participant.
+    /// The newest block that some correct participant's engine has emitted.
     agreed: BlockId,
-    /// Final.
+    /// The newest final block.
     settled: BlockId,
-    /// Final and executed, and its certificate saved.
+    /// The newest block that is final and executed, and whose certificate is saved.
     certified: BlockId,
 }
 
-/// For how many turns of the gate's timer something has been so.
+/// Counters of the gate's timer ticks, which detect a lack of progress.
 #[derive(Debug, Default)]
 struct Ticks {
     is_armed: bool,
-    /// Nothing was certified.
+    /// Ticks in which a certificate was waiting and none passed.
     still: u64,
-    /// The engine stands below what is certified, and emits nothing.
+    /// Ticks in which our engine was behind the certified block and emitted nothing.
     outrun: u64,
-    /// Blocks are called final, and by too few.
+    /// Ticks in which some members, but too few, reported a block as final.
     doubtful: u64,
 }

@@ -1,8 +1,7 @@
-//! Hears other hosts, and says again what may have been lost.
+//! Handles messages from other members' gates, and retransmits while no block passes.
 //!
-//! In: frames, the gate's timer. Out: offers, questions, answers.
-//! Holds: the timer runs only while something is open; what is final is told in whichever view it
-//! is asked for; no answer is answered. Elsewhere: the bytes (`wire`), what follows (`finality`).
+//! The timer runs only while a certificate is waiting or the engine is behind. A request about a
+//! final block is served whichever view it comes from. A response never triggers another response.
 
 use std::collections::BTreeSet;
 
@@ -17,17 +16,19 @@ use crate::consortium::message::Message;
 use crate::consortium::replica::{Consortium, Out};
 use crate::machine::{Time, To};
 
-/// Frames of the next view that are kept for it, and their bytes; further ones are lost.
+/// The maximum number and total size of the frames that are buffered for the next view. Further
+/// ones are dropped.
 const EARLY_MAX: usize = 1024;
 const EARLY_BYTES_MAX: usize = 4 << 20;
-/// Ticks that an engine is given to emit what is certified already, before a new one is made.
+/// How many ticks an engine may lag behind the certified block before it is replaced.
 const OUTRUN_TICKS: u64 = 4;
-/// Ticks after which the same is done, once, to an engine whose emission does not become final.
+/// How many ticks an engine's emission may wait to become final before the engine is replaced,
+/// once.
 const ALONE_TICKS: u64 = 16;
-/// Pauses between repetitions double up to so many ticks.
+/// The interval between retransmissions doubles up to this many ticks.
 const PAUSE_TICKS_MAX: u64 = 8;
 
-/// What those say who entered the next view a moment before us.
+/// Buffered frames from members that entered the next view shortly before us.
 #[derive(Debug, Default)]
 pub(super) struct Early {
     pub(super) frames: Vec<(MemberId, Bytes)>,
@@ -44,7 +45,7 @@ impl Early {
 }
 
 impl Consortium {
-    /// Another host says something.
+    /// Handles a frame from another member's gate.
     pub(crate) fn on_gate_frame(
         &mut self,
         now: Time,
@@ -59,12 +60,13 @@ impl Consortium {
         match say {
             Say::Final(block) => self.hear_final(from, block),
             Say::Ask(height) => self.on_ask(now, from, (view, height), out),
-            _ if view < self.view.id() => {} // Who needs an answer asks.
+            _ if view < self.view.id() => {} // If the sender needs a response, it will ask.
             _ if view == self.view.id().next() && self.handover.has_last() => {
                 self.gate_mut().early.keep(from, frame);
             }
             _ if view > self.view.id() => self.on_elsewhere(now, from, view, out),
-            // The journal of a member that lags would grow with all that it has not executed.
+            // Ignore engine messages while we lag, because the journal would grow with every block
+            // that we have not executed.
             Say::Engine(bytes) if takes_part && !self.is_lagging() => {
                 self.drive_engine(now, EngineInput::Message { from, bytes }, out);
             }
@@ -83,7 +85,8 @@ impl Consortium {
         }
     }
 
-    /// `from` calls a block final: in so many words, or by sending its certificate or an extent.
+    /// Records that `from` considers a block final. It says so explicitly, or by sending the
+    /// block's certificate or an extent.
     pub(crate) fn hear_final(&mut self, from: MemberId, block: BlockId) {
         if let Some(gate) = &mut self.gate {
             gate.tally.hear_final(from, block);
@@ -91,14 +94,15 @@ impl Consortium {
         }
     }
 
-    /// `from` has no blocks below `first`, and cannot say which were final.
+    /// Records that `from` has pruned the blocks below `first`, and so cannot confirm them.
     pub(crate) fn hear_pruned(&mut self, from: MemberId, first: Height) {
         if let Some(gate) = &mut self.gate {
             gate.tally.pruned.insert(from, first);
         }
     }
 
-    /// The gate's timer ran out.
+    /// Handles the gate's timer: replaces a stuck engine, retransmits, and ages the waiting
+    /// extents.
     pub(crate) fn on_gate_tick(&mut self, now: Time, out: &mut Out) {
         let Some(gate) = &self.gate else { return };
         let is_vouched = |held: &Certificate| !gate.tally.vouchers(block_of(held)).is_empty();
@@ -111,12 +115,13 @@ impl Consortium {
         gate.ticks.outrun += u64::from(is_outrun);
         gate.ticks.doubtful += u64::from(vouched.is_some());
         let (still, outrun) = (gate.ticks.still, gate.ticks.outrun);
-        // The others may have been made anew below what ours emitted, and wait for it there.
+        // The others may have restarted their engines below our emission, and need ours to agree on
+        // it again.
         let is_alone = is_open && still == ALONE_TICKS && gate.newest.emitted > gate.newest.settled;
         if (outrun >= OUTRUN_TICKS || is_alone) && !self.is_lagging() {
             self.renew_engine(now, out);
         }
-        // The first tick may come just after a block has passed.
+        // Skip the first tick, which may come just after a block has passed.
         if still > 1 && (still.is_power_of_two() || still.is_multiple_of(PAUSE_TICKS_MAX)) {
             self.repeat_to_hosts(vouched.as_ref(), out);
         }
@@ -130,7 +135,7 @@ impl Consortium {
         }
     }
 
-    /// `certificate` with the headers that link it to what is final.
+    /// Builds an offer of `certificate`, with the headers that link it to the last certified block.
     pub(super) fn offer(&self, certificate: &Certificate) -> Message {
         let headers = self.gate().tally.below(block_of(certificate));
         let open = headers.take_while(|header| header.height > self.certified());
@@ -153,7 +158,7 @@ impl Consortium {
         gate.engine.is_running() && gate.newest.emitted.0 < gate.newest.certified.0
     }
 
-    /// Nothing passes: offers what is open here, and asks what became of it.
+    /// Offers our waiting certificates again, and asks which blocks are final at their heights.
     fn repeat_to_hosts(&self, vouched: Option<&Certificate>, out: &mut Out) {
         let gate = self.gate();
         let own = BTreeSet::from([gate.newest.agreed, gate.newest.submitted]);

@@ -1,8 +1,7 @@
-//! What members say is agreed or final, and the headers that tell which block lies below which.
+//! Records which blocks each member has announced as agreed or final.
 //!
-//! In: words of members, headers. Out: who stands behind a block.
-//! Holds: a word counts for a lower block only where headers link the two; little is kept of each
-//! member. Elsewhere: how many it takes (`finality`).
+//! An announcement that a block is agreed also supports its ancestors, so the tally stores headers
+//! to prove ancestry. `finality` defines the thresholds.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::iter::successors;
@@ -11,24 +10,27 @@ use crate::blocks::Header;
 use crate::committee::{Height, MemberId};
 use crate::consortium::forks::BlockId;
 
-/// Headers that are kept, at most; the lowest give way. All of them fit a frame.
+/// The maximum number of stored headers, chosen so that they all fit in one frame. The lowest is
+/// evicted first.
 pub(crate) const HEADERS_MAX: usize = 2 << 10;
-/// Blocks that one member called final, at most; the oldest word gives way.
+/// How many reports of final blocks are kept per member. The oldest is evicted first.
 const FINALS_MAX: usize = 32;
 
-/// Of one view; bounded by those to whom links may stand.
+/// The announcements in one view. Only peers that may connect can appear here, which bounds the
+/// maps.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     headers: BTreeMap<BlockId, Header>,
-    /// The highest block that each participant called agreed.
+    /// The highest block that each participant has announced as agreed.
     pub(super) agreed: BTreeMap<MemberId, BlockId>,
     finals: BTreeMap<MemberId, VecDeque<BlockId>>,
-    /// The lowest height that each member still has.
+    /// The lowest height that each member still has, if it has reported pruning.
     pub(super) pruned: BTreeMap<MemberId, Height>,
 }
 
 impl Tally {
-    /// Keeps `headers` as far as they lead down from `top`.
+    /// Stores `headers`, which are in descending order, for as long as they form a hash chain down
+    /// from `top`.
     pub(super) fn link(&mut self, mut top: BlockId, headers: impl IntoIterator<Item = Header>) {
         for header in headers {
             if (header.height, header.digest()) != top {
@@ -47,12 +49,13 @@ impl Tally {
         self.headers.retain(|(at, _), _| *at > height);
     }
 
-    /// The headers from `top` downwards, as far as they are here.
+    /// Returns the stored headers from `top` downwards, until one is missing.
     pub(super) fn below(&self, top: BlockId) -> impl Iterator<Item = &Header> {
         successors(self.headers.get(&top), |one| self.headers.get(&parent(one)))
     }
 
-    /// Whether `top` is `block` or follows it; none where it is lower or headers are missing.
+    /// Returns whether `top` is `block` or a descendant of it. Returns `None` if `top` is lower, or
+    /// if headers are missing.
     pub(super) fn extends(&self, top: BlockId, block: BlockId) -> Option<bool> {
         let mut chain = [top].into_iter().chain(self.below(top).map(parent));
         let there = chain.find(|(height, _)| *height <= block.0)?;
@@ -71,7 +74,8 @@ impl Tally {
         said.truncate(FINALS_MAX);
     }
 
-    /// Whether `who` has not come as far as `block`, or called another one final there.
+    /// Returns whether `who` contradicts `block`: it has reported a different block as final at
+    /// that height, or its agreed block shows that it has not reached `block`.
     pub(super) fn denies(&self, who: &MemberId, block: BlockId) -> bool {
         let mut finals = self.finals.get(who).into_iter().flatten();
         match finals.find(|said| said.0 == block.0) {
@@ -83,13 +87,14 @@ impl Tally {
         }
     }
 
-    /// Who called `block` final.
+    /// Returns the members that have reported `block` as final.
     pub(super) fn vouchers(&self, block: BlockId) -> BTreeSet<MemberId> {
         let all = self.finals.iter().filter(|(_, said)| said.contains(&block));
         all.map(|(who, _)| *who).collect()
     }
 
-    /// Who called `block` final or agreed, or one that follows it agreed.
+    /// Returns the members that have reported `block` as final, or have announced it or a
+    /// descendant as agreed.
     pub(super) fn supporters(&self, block: BlockId) -> BTreeSet<MemberId> {
         let all = self.agreed.iter();
         let behind = all.filter(|(_, top)| self.extends(**top, block) == Some(true));

@@ -1,7 +1,7 @@
-//! What hosts of a group engine say to each other, and what each notes for its next start.
+//! The messages between gates, which travel in [`Message::Engine`], and the notes that a gate saves
+//! for a restart.
 //!
-//! Source: `docs/reference/formats.md`. In and out: the bytes of [`Message::Engine`].
-//! Holds: a frame names its view. Elsewhere: what is believed (`tally`).
+//! The encodings are in `docs/reference/formats.md`.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -11,40 +11,40 @@ use crate::committee::{Certificate, Height, ViewId};
 use crate::consortium::forks::BlockId;
 use crate::consortium::message::{Message, VOTES_BYTES_MAX};
 
-/// What one host says to another. Only the link vouches for it.
+/// A message between gates. It is not signed, so only the connection authenticates it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Say {
-    /// From engine to engine.
+    /// An opaque message of the group engine.
     Engine(Bytes),
-    /// A certificate that may not be final, and the headers from its block downwards.
+    /// A certificate that may not be final yet, with the headers from its block downwards.
     Offer(Certificate, Vec<Header>),
-    /// The newest block that the sender durably knows to be emitted.
+    /// The newest block that the sender has durably recorded as agreed.
     Agreed(BlockId),
-    /// Which block is final at this height?
+    /// Asks which block is final at this height.
     Ask(Height),
-    /// This one.
+    /// Responds to [`Say::Ask`] with the final block.
     Final(BlockId),
 }
 
 impl Say {
-    /// As it is said in `view`.
+    /// Encodes the message together with the `view` that it belongs to.
     pub(crate) fn in_view(self, view: ViewId) -> Message {
         Message::Engine(codec::encode(&(view, self)).into())
     }
 
-    /// None for bytes that no correct member sends.
+    /// Decodes a message and its view. Returns `None` if it is malformed.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<(ViewId, Self)> {
         codec::decode(bytes, VOTES_BYTES_MAX).ok()
     }
 }
 
-/// What a host must not forget.
+/// A record that the gate must remember across a restart.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Note {
-    /// It gave this to its engine.
+    /// We submitted this certificate to the engine.
     Submitted(Certificate),
-    /// It says [`Say::Agreed`] of this.
+    /// We announced this certificate's block with [`Say::Agreed`].
     Agreed(Certificate),
-    /// The view is dead.
+    /// These conflicting certificates prove a fork.
     Fork([Certificate; 2]),
 }

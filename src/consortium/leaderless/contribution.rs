@@ -1,9 +1,10 @@
-//! What each seat wants in the next block, and the block that follows from n − f such wishes.
+//! Derives a block from the contributions of n − f seats, in a leaderless committee.
 //!
-//! In: the contributions that the committee agreed on. Out: a body and a time.
-//! Holds: every seat computes the same, so all that stands here is a rule of the ledger; f liars
-//! bring in no batch that nobody has, no time outside of what correct seats said, and keep out
-//! nothing that all correct seats name. Elsewhere: agreeing on them (`leaderless`).
+//! Every seat must compute the same block, so these functions are part of the ledger's rules and
+//! must not change. Up to f faulty contributions cannot:
+//! - include a batch that no correct seat has,
+//! - move the timestamp outside the range of the correct seats' clocks, or
+//! - exclude a batch that all correct seats name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,39 +14,40 @@ use crate::blocks::body::BLOCK_BATCHES_MAX;
 use crate::blocks::{BatchRef, Body, codec};
 use crate::crypto::Digest;
 
-/// Bytes of a contribution, at most.
+/// The maximum size of an encoded contribution.
 pub(super) const BYTES_MAX: usize = 63 << 10;
-/// Batches that one seat names, at most; further ones wait.
+/// The maximum number of batches in a contribution. Others wait for a later block.
 pub(super) const BATCHES_MAX: usize = 2 * BLOCK_BATCHES_MAX;
-/// Once a block has so many bytes of batches, the others wait.
+/// The total size of batches after which no further one is added to a block.
 const BLOCK_BYTES: u64 = 2 << 20;
 
-/// One seat's wish for a height.
+/// One seat's input for a height.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Contribution {
-    /// Its clock.
+    /// The seat's wall clock.
     pub(super) timestamp_us: u64,
-    /// Batches that are durable there, each with its bytes, the most urgent first.
+    /// The digests and sizes of batches that the seat has stored, in order of priority.
     pub(super) batches: Vec<(Digest, u64)>,
-    /// The control body that is due, where it has what that takes.
+    /// The control body that is due, if the seat can build it.
     pub(super) control: Option<Body>,
 }
 
 impl Contribution {
-    /// Bytes that are no contribution wish for nothing.
+    /// Decodes a contribution. Malformed bytes count as an empty contribution.
     pub(super) fn read(bytes: &[u8]) -> Self {
         codec::decode(bytes, BYTES_MAX).unwrap_or_default()
     }
 }
 
-/// The median of the clocks.
+/// Returns the median of the contributions' timestamps.
 pub(super) fn timestamp_us(all: &[Contribution]) -> u64 {
     let mut times: Vec<u64> = all.iter().map(|one| one.timestamp_us).collect();
     times.sort_unstable();
     times.get(times.len() / 2).copied().unwrap_or_default()
 }
 
-/// The batches that more than `faults` seats name, by the urgency that as many give them.
+/// Selects the batches that more than `faults` seats name. They are ordered by their (`faults` +
+/// 1)-th best rank, which faulty seats alone cannot improve.
 pub(super) fn batches(all: &[Contribution], faults: usize) -> Vec<BatchRef> {
     let mut ranks: BTreeMap<(Digest, u64), Vec<usize>> = BTreeMap::new();
     for one in all {

@@ -1,11 +1,14 @@
-//! A committee without a leader: `honeybadger` agrees on what the seats want in the next block.
+//! Orders blocks without a leader, using HoneyBadger.
 //!
-//! In: batches that are held, control bodies that are due, the engine's messages.
-//! Out: decided proposals, which are executed and certified like any other.
-//! Holds: no timer decides anything; a seat contributes to a height once the one below is certified
-//! here, so whoever lags behind the engine can fetch a certified block.
-//! Elsewhere: the block that follows from contributions (`contribution`), the agreement
-//! (`consensus::honeybadger`), roles and the question at a start (`fsm`).
+//! For each height, every seat submits a contribution, and the engine agrees on n − f of them.
+//! `contribution` turns that set into a proposal, which is then executed and certified like any
+//! other. The ordering machines in `fsm` still track the member's role and check for a rolled-back
+//! log.
+//!
+//! Invariants:
+//! - No decision depends on a timer.
+//! - A seat contributes to a height only after the previous one is certified, so a member that
+//!   falls behind the engine can always fetch a certified block.
 
 mod contribution;
 
@@ -31,12 +34,12 @@ use crate::consensus::{
 use crate::crypto::{Digest, Domain, Hasher, PublicKey};
 use crate::machine::{Time, To};
 
-/// An engine that agrees on sets of contributions.
+/// An engine that agrees on a subset of the seats' contributions.
 #[derive(Clone, Copy)]
 struct Subsets {
     name: &'static str,
     make: fn(EngineSetup) -> Result<Box<dyn Engine>, MakeError>,
-    /// The height that a message of it works on.
+    /// Returns the height that one of the engine's messages is about.
     height_of: fn(&[u8]) -> Option<u64>,
 }
 
@@ -49,27 +52,29 @@ const ENGINES: &[Subsets] = &[
     },
 ];
 
-/// The committee's engine, and how far it is in the present view.
+/// The committee's engine, and its progress in the current view.
 pub(crate) struct Leaderless {
     subsets: Subsets,
-    /// With their identity keys: only the voter uses the key of a seat.
+    /// The seats with their identity keys. The engine signs with those, because only the voter may
+    /// use a consensus key.
     seats: Vec<Participant>,
     pub(crate) engine: Hosted,
     pub(crate) journal: Journal,
-    /// The last height that the engine emitted, or was made above; none before it is made.
+    /// The last height that the engine emitted or started from, or `None` if there is no engine.
     emitted: Option<Height>,
-    /// Its newest emission, until the block below has executed. Older ones are certified somewhere.
+    /// The engine's newest emission, until the previous block has executed. Older emissions can be
+    /// dropped, because some member has their certified blocks.
     agreed: Option<Item>,
-    /// The last height that we contributed to.
+    /// The last height to which we contributed.
     contributed: Height,
-    /// The last height that another seat began.
+    /// The last height on which another seat has started to work.
     begun: Height,
 }
 
 impl Leaderless {
-    /// None where the ledger's committee has a leader.
-    ///
-    /// Errors: the engine is unknown, or its journal does not read back.
+    /// Restores the state for a leaderless committee, or returns `None` if the committee has a
+    /// leader. Fails if the engine is unknown, there are too many founders, or the journal is
+    /// invalid.
     pub(crate) fn restore(
         options: &Options,
         restored: &Restored,
@@ -100,7 +105,7 @@ impl Leaderless {
         Ok(Some(restored))
     }
 
-    /// The next view has another engine.
+    /// Discards the engine and its journal at the start of a new view.
     pub(crate) fn enter(&mut self, view: &View, listed: &[PublicKey]) {
         self.seats = seats(view, listed.iter().copied());
         self.engine.replace(None);
@@ -149,7 +154,8 @@ fn choice(options: &Options) -> Result<EngineChoice<'_>, PlugError> {
 }
 
 impl Consortium {
-    /// What every input may have made possible: an engine above what is certified, a contribution.
+    /// Does whatever the last input has made possible: restarts the engine if it is behind the
+    /// certified height, contributes, and applies an agreed block.
     pub(crate) fn order_without_leader(&mut self, now: Time, out: &mut Out) {
         let certified = self.certified();
         let Some(leaderless) = &mut self.leaderless else {
@@ -175,7 +181,7 @@ impl Consortium {
         self.apply(now, out);
     }
 
-    /// Another seat's engine says something.
+    /// Handles a message from another seat's engine.
     pub(crate) fn hear_committee(
         &mut self,
         now: Time,
@@ -194,7 +200,7 @@ impl Consortium {
         self.drive_committee(now, EngineInput::Message { from, bytes }, out);
     }
 
-    /// Hands one input to the engine.
+    /// Passes one input to the engine and executes its outputs.
     pub(crate) fn drive_committee(&mut self, now: Time, input: EngineInput, out: &mut Out) {
         if let Some(leaderless) = &mut self.leaderless {
             let outputs = leaderless.engine.handle(now, input);
@@ -202,7 +208,7 @@ impl Consortium {
         }
     }
 
-    /// Carries out what the engine wants.
+    /// Executes the engine's outputs.
     pub(crate) fn obey_committee(&mut self, now: Time, outputs: Vec<EngineOutput>, out: &mut Out) {
         for output in outputs {
             match output {
@@ -252,7 +258,7 @@ impl Consortium {
             control,
         };
         if height > self.chain.reach() {
-            // The pool keeps what an open proposal names.
+            // Mark the batches as proposed, so that the pool keeps them.
             let digests: Vec<Digest> = contribution.batches.iter().map(|one| one.0).collect();
             self.pool.mark_proposed(height, &digests);
         }
@@ -267,8 +273,8 @@ impl Consortium {
         self.drive_committee(now, EngineInput::Submit(item), out);
     }
 
-    /// Makes the next block, where its contributions are agreed: control bodies are judged by the
-    /// ledger just below it.
+    /// Builds the next block from its agreed contributions. This waits until the previous block is
+    /// applied, because control bodies are checked against the ledger's state.
     fn decide(&mut self, out: &mut Out) {
         let height = self.chain.ledger.height().next();
         let Some(item) = self
@@ -279,13 +285,13 @@ impl Consortium {
             return;
         };
         if item.place < height.0 || self.chain.reach() >= height || self.handover.has_last() {
-            return; // It came certified, or is void.
+            return; // We have already fetched the block, or the view has ended.
         }
         let all: Result<Vec<(MemberId, Bytes)>, _> =
             codec::decode(&item.payload, ENCODED_BYTES_MAX);
         let all = all.expect("the contributions of all seats fit");
         let all: Vec<_> = all.iter().map(|(_, one)| Contribution::read(one)).collect();
-        // Several may have an effect, so each seat is the first in turn.
+        // Several control bodies may be valid, so rotate which seat's comes first.
         let in_turn = all
             .iter()
             .cycle()
@@ -314,7 +320,8 @@ impl Consortium {
             .insert(height, Source::Decided(Box::new(proposal)));
     }
 
-    /// Whether `body` is a control body that holds and is due: any other would cost a block.
+    /// Returns whether `body` is a valid control body that would take effect. Any other would waste
+    /// a block.
     fn has_effect(&self, body: &Body, height: Height) -> bool {
         let holds = |checks: Vec<_>| self.options.verifier.all_valid(&checks);
         body.is_control()
@@ -323,8 +330,8 @@ impl Consortium {
             && self.chain.ledger.effective(body.clone()).is_control()
     }
 
-    /// A block is empty though a quorum says that it holds a batch: some of them may have lied, and
-    /// empty blocks would follow each other for ever.
+    /// Sends our ready batches again after an empty block. Some of their acknowledgements may have
+    /// been false, and then too few seats would name them and empty blocks would continue forever.
     fn spread_passed(&self, out: &mut Out) {
         for digest in named(&Body::Transactions(self.pool.pick(FETCH_BYTES, usize::MAX))) {
             if let Some(batch) = self.pool.get(&digest) {

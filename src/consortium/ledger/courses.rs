@@ -1,8 +1,8 @@
-//! Sorts what executes in a block: for the application, settled already, or for the register.
+//! Routes each executing transaction to the application or to the ledger's own register.
 //!
-//! In: the transactions that execute. Out: the application's operations with their signers, and
-//! where each transaction's outcome comes from. Holds: the ledger is not changed.
-//! Elsewhere: the rules (`membership::register`), putting outcomes together (`finish`).
+//! The rules are in `membership::register`. Some of the ledger's own operations are evaluated at
+//! once, on a draft of the register, and the rest when the block is finished. The ledger itself
+//! does not change here.
 
 use std::sync::Arc;
 
@@ -14,17 +14,18 @@ use crate::blocks::{Outcome, Signers};
 use crate::committee::Height;
 use crate::membership::register::{Course, Draft, Drafted};
 
-/// What the ledger itself answers of a block.
+/// The transactions of a block that the ledger handles itself.
 #[derive(Clone, Debug)]
 pub(super) struct Own {
-    /// Places among those that execute, ascending, with the outcome where it is settled; the
-    /// register carries the others out.
+    /// Their indexes among the executing transactions, in ascending order. Each has its outcome if
+    /// that is already known. The register executes the others when the block is finished.
     pub(super) places: Vec<(usize, Option<Outcome>)>,
-    /// What those that are settled changed.
+    /// The changes to the register made by the transactions whose outcome is known.
     pub(super) drafted: Option<Drafted>,
 }
 
-/// Sorts `fresh`, the transactions that execute at `height`, the block after the ledger's tip.
+/// Splits `fresh`, the transactions that execute at `height`, into the application's operations
+/// with their signers, and the ledger's own.
 pub(super) fn sort(ledger: &Ledger, height: Height, fresh: &[Fresh]) -> (Vec<Bytes>, Signers, Own) {
     let mut draft = Draft::new(&ledger.register, height, &ledger.verifier);
     let mut operations = Vec::with_capacity(fresh.len());

@@ -1,9 +1,8 @@
-//! The digest by which members compare their ledgers.
+//! The digest of the ledger's state, by which members can compare their ledgers.
 //!
-//! Source: `docs/reference/formats.md`. In: a ledger. Out: one digest of all of it.
-//! Holds: two members that applied the same prefix have the same one; it is written field
-//! by field, never by a codec. Elsewhere: the digest that a checkpoint names, which adds the
-//! application's (`consortium::checkpoints::snapshot`).
+//! Members that have applied the same blocks have the same digest. The state is hashed field by
+//! field, as `docs/reference/formats.md` specifies, so that it does not depend on a serialisation
+//! library. `checkpoints::snapshot` uses the same functions for a checkpoint's state digest.
 
 use super::{Ledger, Name, Parts};
 use crate::consortium::contract::Executed;
@@ -11,8 +10,9 @@ use crate::crypto::{Digest, Domain, Hasher};
 use crate::membership::register::Register;
 
 impl Ledger {
-    /// The digest of everything here: the parts, the register, then each entry by expiry, client
-    /// and sequence. Walks the whole memory.
+    /// Returns the digest of the parts, the register and all remembered transactions, ordered by
+    /// expiry, client and sequence number. This visits every remembered transaction, so it can be
+    /// slow.
     pub fn digest(&self) -> Digest {
         let mut hasher = Hasher::new(Domain::State);
         hash_base(&self.parts, &self.register, &mut hasher);
@@ -23,7 +23,7 @@ impl Ledger {
     }
 }
 
-/// Adds the parts and the register.
+/// Hashes the parts and the register.
 pub(in crate::consortium) fn hash_base(parts: &Parts, register: &Register, hasher: &mut Hasher) {
     hasher.update(parts.tip.digest().as_bytes());
     for link in [&parts.checkpoint, &parts.reconfiguration] {
@@ -42,7 +42,7 @@ pub(in crate::consortium) fn hash_base(parts: &Parts, register: &Register, hashe
     register.hash_into(hasher);
 }
 
-/// Adds one remembered transaction.
+/// Hashes one remembered transaction.
 pub(in crate::consortium) fn hash_entry(
     (client, sequence): &Name,
     executed: &Executed,

@@ -1,8 +1,12 @@
-//! The memory of executed transactions: by name for answers, by expiry for forgetting.
+//! The table of remembered transactions, which makes each transaction execute at most once.
 //!
-//! In: answers with an expiry. Out: answers, forgotten names.
-//! Holds: each name counts under its present expiry; the order in which names came shows nowhere.
-//! Elsewhere: what is remembered and for how long (`ledger`).
+//! A transaction is looked up by its [`Name`] when it is submitted again, and forgotten after its
+//! expiry height. The table can be large, so entries are packed into a slab, with a hash index by
+//! name and a linked list per expiry height.
+//!
+//! Invariants:
+//! - Each entry is counted under its current expiry height.
+//! - No result depends on the order in which entries were inserted.
 
 mod by_place;
 mod entry;
@@ -26,7 +30,7 @@ use crate::committee::Height;
 use crate::consortium::contract::Executed;
 use crate::consortium::lookup::Finder;
 
-/// Executed transactions by name, in about 90 bytes each.
+/// The remembered transactions, which take about 90 bytes each.
 #[derive(Clone, Debug, Default)]
 pub struct Memory {
     entries: Slab<Entry>,
@@ -36,18 +40,19 @@ pub struct Memory {
     lent: Lent,
 }
 
-/// Names that end at one height.
+/// The entries that expire at one height.
 #[derive(Clone, Copy, Debug, Default)]
 struct Ending {
-    /// How many.
+    /// The number of entries that currently have this expiry.
     count: usize,
-    /// The first of a list through [`Entry::next`]. A name that is lengthened stays in the list of
-    /// its expiry before until that has passed, so that nobody searches the list for it.
+    /// The head of a list that is linked through [`Entry::next`]. An entry whose expiry is extended
+    /// stays in its old list until that height has passed, which avoids searching the list.
     first: Option<Number>,
 }
 
 impl Memory {
-    /// Adds what `name` gave. Of a name that is in it the later expiry counts, as for a repeat.
+    /// Remembers a transaction. If `name` is already present, only extends its expiry, as a repeat
+    /// does.
     pub fn put(&mut self, name: &Name, executed: &Executed) {
         match self.get(name) {
             Some(_) => self.extend(name, executed.expiry),
@@ -55,49 +60,50 @@ impl Memory {
         }
     }
 
-    /// How many names.
+    /// Returns the number of remembered transactions.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether no transaction is remembered.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// How many of them have an expiry at or above `height`.
+    /// Returns the number of entries whose expiry is at or above `height`.
     pub(super) fn len_from(&self, height: Height) -> usize {
         let ended = self.by_expiry.range(..height);
         self.len() - ended.map(|(_, ending)| ending.count).sum::<usize>()
     }
 
-    /// What is remembered of `name`.
+    /// Returns the entry for `name`.
     pub(super) fn get(&self, name: &Name) -> Option<&Entry> {
         self.number(name).map(|number| &self.entries[number])
     }
 
-    /// What the transaction of an entry gave.
+    /// Unpacks an entry.
     pub(super) fn executed(&self, entry: &Entry) -> Executed {
         self.common.executed(entry)
     }
 
-    /// Everything by expiry, client and sequence.
+    /// Returns all entries, ordered by expiry, client and sequence number.
     pub(super) fn iter(&self) -> impl Iterator<Item = (Name, Executed)> {
         let entries = self.by_expiry().into_iter().map(|at| &self.entries[at]);
         entries.map(|entry| (self.common.name(entry), self.executed(entry)))
     }
 
-    /// What `name` gave, by reference: a copy that stays until the next change.
+    /// Returns a reference to the unpacked entry for `name`. The unpacked copy is cached until the
+    /// table changes.
     pub(super) fn lend(&self, name: &Name) -> Option<&Executed> {
         self.number(name).map(|number| self.lend_at(number).1)
     }
 
-    /// The same as [`Memory::iter`], each by reference as [`Memory::lend`] gives it.
+    /// Like [`Memory::iter`], but returns references to cached copies, as [`Memory::lend`] does.
     pub(super) fn lend_all(&self) -> impl Iterator<Item = (Name, &Executed)> {
         self.by_expiry().into_iter().map(|at| self.lend_at(at))
     }
 
-    /// Adds a name that is not in it.
+    /// Adds a transaction, whose name must not be present yet.
     pub(super) fn remember(&mut self, name: &Name, executed: &Executed) {
         assert!(
             self.number(name).is_none(),
@@ -111,7 +117,7 @@ impl Memory {
         self.entries[number].next = ending.first.replace(number);
     }
 
-    /// Lengthens the memory of a name that is in it; a shorter one changes nothing.
+    /// Raises the expiry of `name`, which must be present. An earlier `expiry` is ignored.
     pub(super) fn extend(&mut self, name: &Name, expiry: Height) {
         let number = self.number(name);
         let entry = &mut self.entries[number.expect("only what is remembered is lengthened")];
@@ -129,7 +135,8 @@ impl Memory {
         }
     }
 
-    /// Drops every name with an expiry below `height` and gives them in order.
+    /// Removes the entries whose expiry is below `height`. Returns their names, ordered by expiry
+    /// and name.
     pub(super) fn forget_below(&mut self, height: Height) -> Vec<Name> {
         self.lent.clear();
         let mut forgotten = Vec::new();
@@ -191,7 +198,8 @@ impl Memory {
     }
 }
 
-/// What each name gave, by client and sequence. The copies stay until the next change.
+/// Iterates in order of client and sequence number. The unpacked copies are cached until the table
+/// changes.
 impl<'a> IntoIterator for &'a Memory {
     type Item = (Name, &'a Executed);
     type IntoIter = vec::IntoIter<Self::Item>;
@@ -202,12 +210,15 @@ impl<'a> IntoIterator for &'a Memory {
     }
 }
 
-/// What a ledger can be restored from: entries in any order, or a memory of them, which it takes
-/// over as it is.
+/// A source of remembered transactions for restoring a ledger: an iterator in any order, or a
+/// [`Memory`], which is used without copying.
 pub trait Entries {
-    /// The memory of them all, `most` at most.
+    /// Converts the entries to a [`Memory`].
     ///
-    /// Errors: the name of one that does not `belong`, that is there twice, or that is too many.
+    /// # Errors
+    ///
+    /// Returns the name of an entry that `belongs` rejects, that is a duplicate, or that exceeds
+    /// the limit of `most` entries.
     fn into_memory(self, most: usize, belongs: impl Fn(&Executed) -> bool) -> Result<Memory, Name>;
 }
 

@@ -1,13 +1,17 @@
-//! The ledger: everything that follows from the decided prefix.
+//! The ledger: all replicated state apart from the application's, as a function of the decided
+//! blocks.
 //!
-//! In: decided bodies with their groups, in height order, and the application's results.
-//! Out: what executes, then the header, the receipts and an answer per transaction.
-//! Holds: operations of the ledger itself never reach the application, but what a ballot carries
-//! for it does; heights follow each other without a gap; while a (client, sequence) is remembered
-//! it never executes again; state changes only in [`Ledger::finish`]; two members that applied
-//! the same prefix have the same [`Ledger::digest`].
-//! Elsewhere: what an operation does (`application`), where entries are kept (`storage`), which
-//! bodies are decided (`fsm`).
+//! A block is applied in two steps. [`Ledger::begin`] filters out repeated, conflicting and expired
+//! transactions, and returns the operations for the application. [`Ledger::finish`] takes their
+//! results, and produces the header, the receipts and a verdict for each transaction.
+//!
+//! Invariants:
+//! - Blocks are applied in height order, without gaps.
+//! - The state changes only in [`Ledger::finish`].
+//! - A client's sequence number does not execute again while it is remembered.
+//! - The ledger's own operations never reach the application, although a ballot can carry an
+//!   operation for it.
+//! - Members that have applied the same blocks have the same [`Ledger::digest`].
 
 mod courses;
 pub(crate) mod digest;
@@ -42,41 +46,43 @@ use crate::committee::{Height, ViewId};
 use crate::crypto::{Digest, PublicKey, Verifier};
 use crate::membership::register::{self, Register, ThresholdKey};
 
-/// What names a transaction: its client and the client's sequence.
+/// Identifies a transaction by its client and the sequence number that the client chose.
 pub type Name = (PublicKey, u64);
 
-/// The largest timestamp that a block gets by a proposal, so that there is always a later one.
+/// The cap on proposed timestamps, which ensures that a later timestamp always exists.
 pub const TIMESTAMP_US_MAX: u64 = i64::MAX as u64;
 
-/// Whether the block at `height` is sealed, that is, gets PERSIST votes and the application's root:
-/// every k-th, every control block, and any whose proposal asks for it.
+/// Returns whether a block is sealed, which means that it includes the state root and gets PERSIST
+/// votes. That applies at every `seal_every`-th height, to control blocks, and if the proposal asks
+/// for it.
 pub fn is_sealed(height: Height, body: &Body, is_asked: bool, parameters: &Parameters) -> bool {
     let every = u64::from(parameters.seal_every.max(1));
     is_asked || body.is_control() || height.0.is_multiple_of(every)
 }
 
-/// A decided body, with its batches resolved.
+/// A decided proposal with the contents of its batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decided {
-    /// Its height.
+    /// The height that was decided.
     pub height: Height,
     /// The view that ordered it.
     pub view: ViewId,
-    /// The timestamp that its proposal names, in microseconds since the Unix epoch.
+    /// The proposed timestamp in microseconds since the Unix epoch.
     pub proposed_us: u64,
-    /// Whether its proposal asks for a seal.
+    /// Whether the proposal asks for the block to be sealed.
     pub is_sealed: bool,
-    /// What was ordered.
+    /// The proposed body.
     pub body: Body,
-    /// The groups of its batches, in order; none for a control body.
+    /// The groups in the body's batches, in order. A control body has none.
     pub groups: Vec<Group>,
 }
 
 impl Decided {
-    /// A block of the archive to be applied again; its header stands for the proposal.
+    /// Reconstructs the decision from a stored or fetched block, so that it can be executed again.
     ///
-    /// A seal that the proposal asked for shows in the header as the application's root; where the
-    /// application keeps none the header does not depend on it.
+    /// The header does not record whether the proposal asked for a seal, so that is inferred from
+    /// the presence of a state root. If the application has no state root, the flag does not affect
+    /// the header.
     pub fn replay(block: Block, groups: Vec<Group>) -> Self {
         Self {
             height: block.header.height,
@@ -97,34 +103,35 @@ struct UnderWay {
     timestamp_us: u64,
     is_sealed: bool,
     body: Body,
-    /// Bytes of its operations.
+    /// The block's weight in the snapshot schedule.
     bytes: u64,
     judgement: Judgement,
     own: courses::Own,
 }
 
-/// The state that follows from the decided prefix.
+/// The replicated state that follows from the decided blocks, apart from the application's.
 #[derive(Clone, Debug)]
 pub struct Ledger {
     parameters: Parameters,
     verifier: Verifier,
     register: Arc<Register>,
-    /// The names of the members who have a vote.
+    /// The names of the members that can vote on ballots.
     voters: Arc<BTreeSet<Arc<str>>>,
     parts: Parts,
     tip_digest: Digest,
     memory: Memory,
     under_way: Option<UnderWay>,
-    /// What the next block should have.
+    /// The control body that is due in the next block, if any.
     due: Option<Due>,
-    /// What the generation of the next committee's threshold key came to.
+    /// The next committee's threshold key, once its generation has succeeded.
     made: Option<Arc<ThresholdKey>>,
-    /// Names that a predecessor remembered; up to these heights they execute nothing.
+    /// The transactions that a predecessor ledger remembered, each with the height up to which it
+    /// must not execute here.
     inherited: Arc<BTreeMap<Name, Height>>,
 }
 
 impl Ledger {
-    /// The ledger of a new chain, at height 0.
+    /// Creates the ledger of a new chain, at height 0.
     pub fn genesis(genesis: &Genesis) -> Self {
         let register = Register::genesis(genesis);
         Self::new(genesis, Parts::genesis(genesis), register)
@@ -149,17 +156,19 @@ impl Ledger {
         ledger
     }
 
-    /// The same ledger, which checks the signatures in its own operations under `verifier`;
-    /// ed25519 where nothing is said.
+    /// Sets the scheme that verifies the signatures in the ledger's own operations. The default is
+    /// Ed25519.
     pub fn with_verifier(mut self, verifier: Verifier) -> Self {
         self.verifier = verifier;
         self
     }
 
-    /// The ledger that [`Ledger::parts`], [`Ledger::register`] and [`Ledger::entries`] were taken
-    /// from, entries in any order or as a whole memory; without a register, the one of genesis.
+    /// Restores a ledger from its saved [`Ledger::parts`], [`Ledger::register`] and
+    /// [`Ledger::entries`]. If `register` is `None`, the genesis register is used.
     ///
-    /// Errors: [`RestoreError`] where they contradict each other.
+    /// # Errors
+    ///
+    /// Returns [`RestoreError`] if the arguments are inconsistent with each other.
     pub fn restore(
         genesis: &Genesis,
         parts: Parts,
@@ -196,80 +205,83 @@ impl Ledger {
         })
     }
 
-    /// Where it stands; together with [`Ledger::entries`] all that is to be kept.
+    /// Returns the state apart from the register and the remembered transactions.
     pub fn parts(&self) -> &Parts {
         &self.parts
     }
 
-    /// What it remembers, by expiry, client and sequence.
+    /// Returns the remembered transactions, ordered by expiry, client and sequence number.
     pub fn all_executed(&self) -> impl Iterator<Item = (Name, Executed)> {
         self.memory.iter()
     }
 
-    /// The same as [`Ledger::all_executed`] by reference, which takes far more memory: the ledger
-    /// keeps a copy of each until the next block.
+    /// Like [`Ledger::all_executed`], but returns references. This uses far more memory, because
+    /// the ledger caches a copy of each entry until the next block.
     pub fn entries(&self) -> impl Iterator<Item = (Name, &Executed)> {
         self.memory.lend_all()
     }
 
-    /// The last applied header.
+    /// Returns the header of the last applied block.
     pub fn tip(&self) -> &Header {
         &self.parts.tip
     }
 
-    /// The digest of the last applied header.
+    /// Returns the digest of the last applied header.
     pub fn tip_digest(&self) -> Digest {
         self.tip_digest
     }
 
-    /// The last applied height.
+    /// Returns the last applied height.
     pub fn height(&self) -> Height {
         self.parts.tip.height
     }
 
-    /// What is settled at genesis.
+    /// Returns the parameters from the genesis file.
     pub fn parameters(&self) -> &Parameters {
         &self.parameters
     }
 
-    /// Transactions that are remembered.
+    /// Returns the number of remembered transactions.
     pub fn remembered(&self) -> usize {
         self.memory.len()
     }
 
-    /// Whether a block waits for its results.
+    /// Returns whether a block has begun and waits for its results.
     pub fn is_under_way(&self) -> bool {
         self.under_way.is_some()
     }
 
-    /// What a remembered transaction gave.
+    /// Returns the position and result of a transaction, if it is remembered.
     pub fn executed(&self, client: &PublicKey, sequence: u64) -> Option<Executed> {
         let entry = self.memory.get(&(*client, sequence))?;
         Some(self.memory.executed(entry))
     }
 
-    /// The same as [`Ledger::executed`] by reference, for which the ledger keeps a copy until the
-    /// next block.
+    /// Like [`Ledger::executed`], but returns a reference to a copy that is cached until the next
+    /// block.
     pub fn answer(&self, client: &PublicKey, sequence: u64) -> Option<&Executed> {
         self.memory.lend(&(*client, sequence))
     }
 
-    /// The members, and what else is changed by operations of the ledger itself.
+    /// Returns the register, which contains the members, ballots and clients.
     pub fn register(&self) -> &Arc<Register> {
         &self.register
     }
 
-    /// Whether `client` may submit this operation: a listed client any, an identity key that the
-    /// register knows those of the ledger itself.
+    /// Returns whether `client` may submit `operation`. A permitted client may submit anything, and
+    /// an identity key that the register knows may submit the ledger's own operations.
     pub fn may_submit(&self, client: &PublicKey, operation: &[u8]) -> bool {
         let register = &self.register;
         register.is_client(client) || register::is_own(operation) && register.knows(client)
     }
 
-    /// Whether `group` may still execute in the next block, as far as anybody can tell before it is
+    /// Checks that `group` could execute in the next block, as far as is known before it is
     /// ordered.
     ///
-    /// Errors: [`Denied::NotListed`] and [`Denied::Expired`].
+    /// # Errors
+    ///
+    /// Returns [`Denied::NotListed`] if the client may not submit it, and [`Denied::Expired`] if an
+    /// expiry height is out of range.
     pub fn admits(&self, group: &Group) -> Result<(), Denied> {
         let may = |t: &Transaction| self.may_submit(&group.client, &t.operation);
         if !group.transactions.iter().all(may) {
@@ -289,10 +301,13 @@ impl Ledger {
         }
     }
 
-    /// Takes the next decided body and says what executes. Nothing is changed until
-    /// [`Ledger::finish`] has the results.
+    /// Begins the next block and returns the operations to execute. The state does not change until
+    /// [`Ledger::finish`] is called.
     ///
-    /// The caller applies heights in order and one at a time, and no view goes back.
+    /// # Panics
+    ///
+    /// Panics if another block has begun, or if `decided` does not have the next height and the
+    /// current view.
     pub fn begin(&mut self, decided: Decided) -> Execute {
         let tip = &self.parts.tip;
         assert!(self.under_way.is_none(), "one block at a time");
@@ -342,8 +357,9 @@ impl Ledger {
 }
 
 impl Applied {
-    /// The entries that this block set in the memory of transactions, to be kept after those in
-    /// `forgotten` are deleted; a name that repeats stands in it more than once, alike.
+    /// Returns the remembered transactions that this block added or updated. A store must write
+    /// them after it has deleted those in `forgotten`. A repeated transaction can appear more than
+    /// once, with the same value.
     pub fn entries(&self) -> impl Iterator<Item = (Name, Executed)> {
         self.answers.iter().filter_map(|answer| {
             let name = (answer.client, answer.sequence);
@@ -357,15 +373,16 @@ impl Applied {
     }
 }
 
-/// The timestamp of the block after one at `previous_us`.
+/// Returns the timestamp for a block, which is always later than its parent's.
 fn timestamp(previous_us: u64, proposed_us: u64) -> u64 {
-    // A leader far in the future must not use up the timestamps of those after it.
+    // The cap prevents a leader from proposing a time so late that no later one exists.
     previous_us
         .saturating_add(1)
         .max(proposed_us.min(TIMESTAMP_US_MAX))
 }
 
-/// What is remembered of an answer: its result is cut to [`OUTCOME_BYTES_MAX`], its digest is not.
+/// Returns the form in which `executed` is remembered. The result is truncated to
+/// [`OUTCOME_BYTES_MAX`], but its digest still covers all of it.
 pub fn remembered(executed: &Executed) -> Executed {
     let Outcome { code, bytes } = &executed.outcome;
     Executed {
@@ -382,7 +399,7 @@ pub fn remembered(executed: &Executed) -> Executed {
     }
 }
 
-/// Every byte, to lend.
+/// Every byte value, so that one-byte results need no allocation.
 static BYTES: [u8; 256] = {
     let (mut bytes, mut at) = ([0; 256], 0);
     while at < 256 {
@@ -392,7 +409,8 @@ static BYTES: [u8; 256] = {
     bytes
 };
 
-/// A result that holds on to no buffer from which it was cut. Most have one byte, which is lent.
+/// Copies a result, so that it does not keep a larger buffer alive. Most results have one byte, and
+/// borrow it from [`BYTES`].
 fn result_bytes(result: &[u8]) -> Bytes {
     match result {
         [byte] => Bytes::from_static(std::slice::from_ref(&BYTES[usize::from(*byte)])),

@@ -1,8 +1,5 @@
-//! What is kept of the ledger beside its memory and its register.
-//!
-//! In: applied blocks. Out: what the next header is derived from.
-//! Holds: it follows from the decided prefix alone.
-//! Elsewhere: who keeps it (`node`), what it is checked against (`ledger`).
+//! The small part of the ledger's state, which excludes the register and the remembered
+//! transactions.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,27 +10,27 @@ use crate::blocks::{Genesis, Header, Link};
 use crate::crypto::{Digest, PublicKey};
 use crate::membership::register::Marks;
 
-/// Where the ledger stands, aside from the transactions that it remembers.
+/// The state from which the ledger derives the next header and the control bodies that are due.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Parts {
     /// The last applied header.
     pub tip: Header,
-    /// What the next header names as last checkpoint.
+    /// The latest checkpoint block, to which the next header will link.
     pub checkpoint: Link,
-    /// What the next header names as last reconfiguration.
+    /// The latest reconfiguration block, to which the next header will link.
     pub reconfiguration: Link,
-    /// The right edge of the receipt log.
+    /// The right edge of the receipt log's Merkle tree.
     pub frontier: Frontier,
-    /// Recent blocks, which a newcomer names to show that it has caught up.
+    /// Recent blocks, one of which a newcomer cites to show that it has caught up.
     pub marks: Marks,
-    /// Which view orders, and what is announced of the next.
+    /// The current view, and the progress towards the next one.
     pub views: Views,
-    /// When the next snapshot is due, and which one is open.
+    /// The snapshot schedule.
     pub snapshots: Snapshots,
 }
 
 impl Parts {
-    /// Where a new chain stands, at height 0.
+    /// Returns the state of a new chain, at height 0.
     pub fn genesis(genesis: &Genesis) -> Self {
         let tip = genesis.header();
         let link = Link {
@@ -52,39 +49,40 @@ impl Parts {
     }
 }
 
-/// Why kept parts make no ledger. Whoever kept them is at fault; nothing is made.
+/// The stored state is inconsistent, so no ledger can be restored from it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
-    /// The tip is of another chain.
+    /// The last header belongs to a different chain.
     #[error("the kept tip is of chain {got}, not {want}")]
     OtherChain {
-        /// Its chain.
+        /// The header's chain ID.
         got: Digest,
-        /// Ours.
+        /// The chain ID of the genesis file.
         want: Digest,
     },
-    /// The frontier and the tip name different receipts.
+    /// The receipt log's size or root differs from that in the last header.
     #[error("the kept receipt log has {have} receipts or another root, the tip names {want}")]
     Receipts {
-        /// Leaves of the frontier.
+        /// The size of the stored receipt log.
         have: u64,
-        /// What the tip says.
+        /// The size in the header.
         want: u64,
     },
-    /// The register is of another chain.
+    /// The register belongs to a different chain.
     #[error("the kept register is of chain {got}, not {want}")]
     OtherRegister {
-        /// Its chain.
+        /// The register's chain ID.
         got: Digest,
-        /// Ours.
+        /// The chain ID of the genesis file.
         want: Digest,
     },
-    /// An entry is not what the prefix up to the tip leaves behind.
+    /// A remembered transaction has expired, is newer than the last header, is a duplicate, or
+    /// exceeds the limit.
     #[error("the kept transaction {sequence} of {client} does not belong to this tip")]
     Entry {
-        /// Its client.
+        /// The transaction's client.
         client: PublicKey,
-        /// Its sequence.
+        /// The transaction's sequence number.
         sequence: u64,
     },
 }

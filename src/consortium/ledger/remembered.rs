@@ -1,9 +1,7 @@
-//! What the ledger says of a group without ordering it.
+//! Responds to resubmitted groups from the remembered transactions, without ordering them again.
 //!
-//! In: groups that are asked for again. Out: answers, or that a block is needed.
-//! Holds: an answer from memory is the one that a repeat in a block would get; where a transaction
-//! could execute later, were it not ordered now, there is none.
-//! Elsewhere: judging a block (`ledger::verdicts`), who asks (`consortium`).
+//! A verdict is given here only if ordering the transaction would produce the same verdict and
+//! change nothing.
 
 use super::Ledger;
 use super::memory::Entry;
@@ -13,8 +11,11 @@ use crate::crypto::PublicKey;
 use crate::mutants::{self, Mutant};
 
 impl Ledger {
-    /// What each transaction of `group` came to; nothing where one of them may still execute, or is
-    /// to be remembered for longer than it is, or where nothing but its expiry speaks against all.
+    /// Returns the verdict for each transaction in `group`, if none of them needs to be ordered.
+    ///
+    /// Returns `None` if a transaction could still execute, or would extend its remembered expiry.
+    /// Also returns `None` if the whole group has simply expired, because [`Ledger::admits`]
+    /// reports that in more detail.
     pub fn recall(&self, group: &Group) -> Option<Vec<Answer>> {
         let client = group.client;
         let recalled = group.transactions.iter().map(|transaction| {
@@ -50,11 +51,11 @@ impl Ledger {
         is_taken.then_some(Verdict::Conflict)
     }
 
-    /// Whether a block would do nothing with `group`: nothing in it would execute, nor be
-    /// remembered for longer.
+    /// Returns whether ordering `group` would have no effect: no transaction would execute or
+    /// extend its remembered expiry.
     pub(in crate::consortium) fn has_ended(&self, group: &Group) -> bool {
         let height = self.height();
-        // What is remembered no longer than up to now stands in the way of nothing.
+        // An entry that expires at the current height no longer conflicts in the next block.
         let settles = |before: &Entry, transaction: &Transaction| {
             let is_taken = || before.expiry > height && before.operation != transaction.digest();
             transaction.expiry <= before.expiry || is_taken()
@@ -66,8 +67,9 @@ impl Ledger {
         group.transactions.iter().all(is_over) && !mutants::is(Mutant::TakenAgain)
     }
 
-    /// The same of a batch. One that reached the log behind the block that named it looks open
-    /// there, and nobody else takes it again.
+    /// Returns whether ordering `batch` would have no effect. A restart needs this too, because a
+    /// batch that was logged after its block looks uncommitted, and no other member would accept it
+    /// again.
     pub(in crate::consortium) fn has_settled(&self, batch: &CheckedBatch) -> bool {
         batch.groups.iter().all(|group| self.has_ended(group))
     }

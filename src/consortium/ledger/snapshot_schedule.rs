@@ -1,10 +1,9 @@
-//! When a snapshot is due: a function of the decided prefix.
+//! Determines the heights at which all members take a snapshot.
 //!
-//! In: applied blocks. Out: the height after which a snapshot is taken, and which one
-//! may still become a checkpoint. Holds: it counts blocks and bytes of operations, never
-//! time; a try is over with the next one, and with its view; a checkpoint body that names
-//! another snapshot than the open one is an empty block.
-//! Elsewhere: taking it (`node`, `sim`), votes for it (`consortium::checkpoints`).
+//! A snapshot is due after a number of blocks or bytes, or on a member's request. Time plays no
+//! part, so all members choose the same heights. The latest snapshot is *open*, meaning that it can
+//! become a checkpoint, until it does, the next one is due or the view ends. A checkpoint body for
+//! any other snapshot is treated as an empty block.
 
 use std::sync::Arc;
 
@@ -17,35 +16,38 @@ use crate::committee::Height;
 use crate::crypto::Hasher;
 use crate::membership::register::Register;
 
-/// Blocks between two snapshots that are asked for: nobody makes them follow each other at will.
+/// The minimum number of blocks before a requested snapshot, so that a member cannot force one
+/// after every block.
 const ASKED_BLOCKS_MIN: u64 = 8;
 
-/// Blocks that a snapshot has to become a checkpoint before one that is asked for takes its place.
+/// How many blocks an open snapshot has to become a checkpoint before a requested one may replace
+/// it.
 const TRY_BLOCKS: u64 = 1024;
 
-/// Where snapshots stand.
+/// The state of the snapshot schedule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshots {
-    /// The height of the last one that was due; genesis before the first.
+    /// The height of the last snapshot that was due, or 0 before the first.
     pub last: Height,
-    /// Bytes of operations since then.
+    /// The bytes of operations ordered since then, including a fixed overhead for each.
     pub bytes: u64,
-    /// A member asks for the next one.
+    /// Whether a member has requested a snapshot.
     pub is_asked: bool,
-    /// The one that may still become a checkpoint, with the header there.
+    /// The block of the snapshot that can still become a checkpoint.
     pub open: Option<Link>,
 }
 
-/// What a snapshot holds of the ledger, beside the transactions that it remembers.
+/// The ledger's part of a snapshot, apart from the remembered transactions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Base {
-    /// Where it stands.
+    /// The last header and the state derived from the chain.
     pub parts: Parts,
-    /// The members.
+    /// The members, ballots and clients.
     pub register: Arc<Register>,
 }
 
-/// What a group counts: the bytes of its operations, and a little for each.
+/// Returns how many bytes `group` counts towards the next snapshot: its operations plus a fixed
+/// overhead for each.
 pub(super) fn weigh(group: &Group) -> u64 {
     let bytes = group
         .transactions
@@ -55,7 +57,7 @@ pub(super) fn weigh(group: &Group) -> u64 {
 }
 
 impl Snapshots {
-    /// Takes the block at `link`, with so many bytes of operations.
+    /// Advances the schedule past the block at `link`, whose groups weigh `bytes`.
     pub(super) fn apply(&mut self, link: Link, body: &Body, bytes: u64, rules: &CheckpointRules) {
         if matches!(body, Body::Checkpoint(_) | Body::Reconfiguration(_)) {
             self.open = None;
@@ -74,17 +76,17 @@ impl Snapshots {
         }
     }
 
-    /// Blocks between the last one and the next that is asked for.
+    /// Returns the minimum number of blocks between the last snapshot and a requested one.
     fn spacing(&self) -> u64 {
         match (self.last, self.open) {
             (Height(0), _) => 1,
-            // One that is being taken is not put off.
+            // Give the open snapshot time to become a checkpoint first.
             (_, Some(_)) => TRY_BLOCKS,
             (_, None) => ASKED_BLOCKS_MIN,
         }
     }
 
-    /// Whether `body` makes the open snapshot a checkpoint.
+    /// Returns whether `body` refers to the open snapshot.
     pub(super) fn takes(&self, body: &Checkpoint) -> bool {
         let named = Link {
             height: body.height,
@@ -93,9 +95,9 @@ impl Snapshots {
         self.open == Some(named)
     }
 
-    /// Behind which block the next one is due at the latest, and after how many bytes more; nothing
-    /// where neither blocks nor bytes alone make one due. One that is asked for comes sooner once
-    /// the open one is a checkpoint.
+    /// Returns the height at which the next snapshot is due at the latest, and the number of
+    /// further bytes after which it is due. Either is `None` if that trigger is inactive. A
+    /// requested snapshot can come earlier, once the open one has become a checkpoint.
     pub fn due(&self, rules: &CheckpointRules) -> (Option<Height>, Option<u64>) {
         let count = u64::from(rules.every_blocks);
         let by_count = (count > 0).then(|| self.last.plus(count));
@@ -105,7 +107,7 @@ impl Snapshots {
         (height, (rules.every_bytes > 0).then_some(left))
     }
 
-    /// Adds everything here to a digest by which members compare their states.
+    /// Adds the schedule to the ledger's state digest.
     pub(super) fn hash_into(&self, hasher: &mut Hasher) {
         let open = self.open.unwrap_or_default();
         for number in [
@@ -122,7 +124,7 @@ impl Snapshots {
 }
 
 impl Ledger {
-    /// What a snapshot is taken of, where one is due behind the last block.
+    /// Returns the state to snapshot, if a snapshot is due at the current height.
     pub fn base(&self) -> Option<Base> {
         let open = self.parts.snapshots.open?;
         (open.height == self.height()).then(|| Base {
@@ -131,12 +133,12 @@ impl Ledger {
         })
     }
 
-    /// Where snapshots stand.
+    /// Returns the state of the snapshot schedule.
     pub fn snapshots(&self) -> Snapshots {
         self.parts.snapshots
     }
 
-    /// The snapshot that may still become a checkpoint.
+    /// Returns the block of the snapshot that can still become a checkpoint.
     pub fn open_snapshot(&self) -> Option<Link> {
         self.parts.snapshots.open
     }

@@ -1,8 +1,7 @@
-//! Decides for each transaction of a block whether it executes.
+//! Decides which transactions of a block execute, and which are repeats or are rejected.
 //!
-//! In: groups in order, the memory of the ledger. Out: one fate per transaction, and those that
-//! execute. Holds: the judgement depends on the decided prefix alone and changes nothing; a name
-//! executes at most once in it. Elsewhere: carrying it out (`ledger`).
+//! The decision depends only on the decided blocks, and does not change the ledger. A client's
+//! sequence number executes at most once, even if it appears several times in the same block.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,14 +17,14 @@ use crate::committee::Height;
 use crate::crypto::Digest;
 use crate::mutants::{self, Mutant};
 
-/// What becomes of one transaction.
+/// The decision for one transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// It is the next of [`Judgement::fresh`].
+    /// It executes, and is the next entry of [`Judgement::fresh`].
     Executes,
-    /// Its name is remembered, or executes earlier in this block, with the same operation.
+    /// The same transaction is remembered, or executes earlier in this block.
     Repeats,
-    /// It does not execute.
+    /// It is rejected with this verdict.
     Refused(Verdict),
 }
 
@@ -35,37 +34,37 @@ pub(super) struct Fresh {
     pub(super) name: Name,
     /// The digest of its group.
     pub(super) group: Digest,
-    /// Its place in the group.
+    /// Its index in the group.
     pub(super) index: u32,
     /// The digest of its operation.
     pub(super) digest: Digest,
-    /// The last height at which it is remembered.
+    /// The last height at which it will be remembered.
     pub(super) expiry: Height,
-    /// What the application is to do.
+    /// The encoded operation.
     pub(super) operation: Bytes,
 }
 
-/// What becomes of a block's transactions.
+/// The decisions for all transactions of a block.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Judgement {
-    /// One per transaction, in order.
+    /// The decision for each transaction, in order.
     pub(super) fates: Vec<(Name, Fate)>,
-    /// Those that execute, in order.
+    /// The transactions that execute, in order.
     pub(super) fresh: Vec<Fresh>,
-    /// Names remembered before, whose memory a repeat lengthens.
+    /// The remembered transactions that a repeat gives a later expiry.
     pub(super) extended: Vec<(Name, Height)>,
 }
 
 impl Ledger {
-    /// The same ledger, in which these names of a predecessor execute nothing up to their heights:
-    /// they were used there.
+    /// Sets the transactions that a predecessor ledger has executed. Each is rejected as expired up
+    /// to its given height, so that it cannot execute a second time here.
     pub fn inheriting(mut self, names: Arc<BTreeMap<Name, Height>>) -> Self {
         self.inherited = names;
         self
     }
 
-    /// Every name that executes nothing any more, with the last height of that: those that it
-    /// remembers, and those of a predecessor.
+    /// Returns every transaction that must not execute again, with the last height for which that
+    /// applies. This includes those inherited from a predecessor.
     pub fn used(&self) -> BTreeMap<Name, Height> {
         let height = self.height();
         let mut used: BTreeMap<Name, Height> = (*self.inherited).clone();
@@ -78,7 +77,7 @@ impl Ledger {
     }
 }
 
-/// Judges `groups` as the block at `height`, the one after the ledger's tip.
+/// Decides the fate of each transaction in `groups`, for the next block at `height`.
 pub(super) fn judge(ledger: &Ledger, height: Height, groups: Vec<Group>) -> Judgement {
     let mut bench = Bench {
         ledger,
@@ -106,11 +105,11 @@ pub(super) fn judge(ledger: &Ledger, height: Height, groups: Vec<Group>) -> Judg
 struct Bench<'a> {
     ledger: &'a Ledger,
     height: Height,
-    /// The largest expiry.
+    /// The highest allowed expiry.
     most: Height,
-    /// Names that are remembered after this block, so far.
+    /// The number of transactions that will be remembered after this block, so far.
     held: usize,
-    /// Names that execute in this block and their places in it.
+    /// The index in [`Judgement::fresh`] of each transaction that executes in this block.
     places: Lookup<Name, usize>,
     judgement: Judgement,
 }
@@ -139,7 +138,7 @@ impl Bench<'_> {
             if before.operation != digest {
                 return Fate::Refused(Verdict::Conflict);
             }
-            // A later copy could execute once its earlier one is forgotten: remember the longer.
+            // Extend the expiry. Otherwise this copy could execute after the first is forgotten.
             if expiry > before.expiry {
                 self.judgement.extended.push((name, expiry));
             }
@@ -161,7 +160,7 @@ impl Bench<'_> {
         Fate::Executes
     }
 
-    /// What the ledger remembers of `name`, aside from what ends before this block.
+    /// Returns the entry for `name`, unless it expires before this block.
     fn remembered(&self, name: &Name) -> Option<&Entry> {
         let entry = self.ledger.memory.get(name);
         entry.filter(|entry| entry.expiry >= self.height)

@@ -1,12 +1,16 @@
-//! Views as the decided prefix tells them: when a committee is due, who is named, what ends a view.
+//! Determines from the decided blocks which step of a view change is due, and which control bodies
+//! take effect.
 //!
-//! In: control bodies in height order, the list of members. Out: the control body that is due, the
-//! reconfiguration that answers one, what a body effects.
-//! Holds: the reconfiguration of a view is the first body in its prefix that answers the newest
-//! assemble block with the list and the committee that it named; any other control body is an empty
-//! block, and its header binds an empty body: a certified header over a reconfiguration is thereby
-//! the one that ended its view. Countdowns are heights.
-//! Elsewhere: keys (`fsm::view`), what bytes alone tell of a body (`blocks`).
+//! The steps are freeze, assemble and reconfiguration, as `docs/internals/protocol.md` describes.
+//! Members vote on a control body without the ledger's state, so a faulty leader can get one
+//! decided that is not due. The ledger replaces such a body with an empty one. Deadlines are
+//! counted in blocks, so that all members agree on them.
+//!
+//! Invariants:
+//! - A view ends with the first reconfiguration that matches the latest assemble block, including
+//!   its membership list and committee.
+//! - A header commits to a control body only if the body took effect. A certified reconfiguration
+//!   header therefore proves that its view has ended.
 
 use std::sync::Arc;
 
@@ -21,9 +25,11 @@ use crate::crypto::{Digest, Domain, Hasher, threshold};
 use crate::membership::register::{Footing, Register, Stage, ThresholdKey};
 use crate::mutants::{self, Mutant};
 
-/// The seats that a sampled committee keeps: those of the members who may still be drawn. Where
-/// more than f went, all sit who may be drawn, if they have room; without any of it the present
-/// view goes on.
+/// Returns the next committee if a sample is needed but no beacon is available to draw it.
+///
+/// The current seats that are still eligible keep their places. If more than f are no longer
+/// eligible, all eligible members are seated instead. Returns `None` if those are too many, and the
+/// current view then continues.
 fn kept(register: &Register, footing: &Footing) -> Option<Vec<MemberId>> {
     let seats = register.seats().iter().map(|seat| seat.member);
     let sizes = Sizes::of(seats.len());
@@ -37,52 +43,52 @@ fn kept(register: &Register, footing: &Footing) -> Option<Vec<MemberId>> {
     (footing.members.len() <= SEATS_MAX).then(|| all.collect())
 }
 
-/// What a control body effected.
+/// The effect of a control body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// The list that the next committee is drawn from is fixed.
+    /// The membership list from which the next committee will be drawn is fixed.
     Frozen,
-    /// The next committee is named: its members make keys.
+    /// The next committee is named, and its members must create keys.
     Assembled,
     /// The view has ended with this block.
     Reconfigured,
-    /// A snapshot became a checkpoint: what stands before it is superfluous.
+    /// A snapshot has become a checkpoint, so the blocks before it can be pruned.
     Checkpointed,
 }
 
-/// What the next block should have.
+/// The control body that the next block should contain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Due {
-    /// This body.
+    /// Exactly this body.
     Body(Body),
-    /// The committee that the beacon over this freeze block draws.
+    /// An assemble body with the committee drawn by the beacon for this freeze block.
     Draw(Link),
 }
 
-/// A committee that was named.
+/// The next committee, as named by an assemble block.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announced {
     /// The assemble block.
     pub at: Link,
-    /// Who is named, by seat.
+    /// The members in seat order.
     pub committee: Vec<MemberId>,
 }
 
-/// Where views stand.
+/// The current view, and the progress towards the next one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Views {
     /// The view that orders the next block.
     pub present: ViewId,
-    /// The block that opened it.
+    /// The block that opened the view.
     pub opening: Link,
-    /// The newest assemble block of it that named a committee.
+    /// The committee named by the view's latest assemble block.
     pub announced: Option<Announced>,
-    /// The freeze block behind that, from which the next committee is to be drawn.
+    /// The freeze block that is waiting for its draw, if any.
     pub frozen: Option<Link>,
 }
 
 impl Views {
-    /// View 0, opened by the genesis block.
+    /// Returns the state for view 0, which the genesis block opens.
     pub(super) fn genesis(opening: Link) -> Self {
         Self {
             present: ViewId(0),
@@ -92,7 +98,7 @@ impl Views {
         }
     }
 
-    /// Adds everything here to a digest by which members compare their states.
+    /// Adds this state to the ledger's state digest.
     pub(super) fn hash_into(&self, hasher: &mut Hasher) {
         let announced = self.announced.as_ref().map(|announced| announced.at);
         hasher.update(&self.present.0.to_le_bytes());
@@ -103,7 +109,8 @@ impl Views {
         }
     }
 
-    /// Whether the block at `height` should announce a committee, or fix what it is drawn from.
+    /// Returns whether the block at `height` should start a view change, or restart one whose
+    /// committee has not responded in time.
     fn is_due(&self, height: Height, register: &Register) -> bool {
         let rules = register.present_rules();
         match &self.announced {
@@ -115,11 +122,11 @@ impl Views {
         }
     }
 
-    /// The control body that is due at `height`; the same for everybody who stands there.
+    /// Returns the control body that is due at `height`.
     ///
-    /// A sample is drawn by a beacon over a freeze block: with a seed that the chain alone gives,
-    /// whoever orders blocks could choose it. Where the present committee has no threshold key, or
-    /// its beacon stays away, a sampled committee keeps its seats, less those who go.
+    /// A sampled committee is drawn with a random beacon, because the leader could manipulate a
+    /// seed that came from the chain alone. If the committee has no threshold key, or the beacon
+    /// does not arrive in time, [`kept`] selects the committee instead.
     pub(super) fn due(&self, height: Height, register: &Register) -> Option<Due> {
         if let Some(frozen) = self.frozen
             && height <= frozen.height.plus(register.beacon_blocks())
@@ -153,8 +160,9 @@ impl Views {
         }
     }
 
-    /// The committee that `signature`, the beacon over the freeze block, draws; nothing where it
-    /// does not hold. Costs a pairing and a draw.
+    /// Verifies the beacon `signature` for the freeze block, and draws the committee from it.
+    /// Returns `None` if the signature is invalid. This is expensive, because it computes a
+    /// pairing.
     fn drawn(&self, signature: &Bytes, register: &Register) -> Option<Assemble> {
         let (freeze, key) = (self.frozen?, register.threshold()?);
         let statement = Beacon::statement(register.chain(), self.present, &freeze);
@@ -168,7 +176,8 @@ impl Views {
         Some(self.assemble(Some(beacon), seed, committee))
     }
 
-    /// What orders the seats: with all members seated nobody gains by knowing it before.
+    /// Returns the seed that orders the seats when there is no draw. It may be predictable, because
+    /// it does not decide who gets a seat.
     fn seed(&self) -> Digest {
         let before = self.announced.as_ref().map(|announced| announced.at.digest);
         let mut hasher = Hasher::new(Domain::Ring);
@@ -178,8 +187,8 @@ impl Views {
         hasher.finish()
     }
 
-    /// The reconfiguration that answers the newest assemble block with these seats, the list that
-    /// was fixed by it, and the threshold key that was made, if enough of the seats hold it.
+    /// Builds the reconfiguration for the latest assemble block from `seats` and the frozen
+    /// membership list. Includes the threshold key `made` if enough of the seats hold shares of it.
     fn reconfiguration(
         &self,
         seats: Vec<NextSeat>,
@@ -197,14 +206,14 @@ impl Views {
         })
     }
 
-    /// Whether `seats` are those of the committee that was named.
+    /// Returns whether `seats` matches the announced committee.
     fn is_named(&self, seats: &[NextSeat]) -> bool {
         let seats = seats.iter().map(|seat| &seat.member);
         let announced = self.announced.as_ref();
         announced.is_some_and(|announced| seats.eq(&announced.committee))
     }
 
-    /// Takes the control body of the block at `link`, which has an effect if it is there.
+    /// Applies the body of the block at `link`, which must have passed [`Ledger::effective`].
     pub(super) fn apply(&mut self, link: Link, body: &Body) -> Option<Effect> {
         match body {
             Body::Freeze(_) => {
@@ -233,21 +242,21 @@ impl Views {
 }
 
 impl Ledger {
-    /// What the next block should have; the same for everybody who stands here.
+    /// Returns the freeze or assemble body that is due in the next block.
     pub fn due(&self) -> Option<&Due> {
         self.due.as_ref()
     }
 
-    /// The assemble body that `signature`, a beacon over the freeze block, makes due.
+    /// Returns the assemble body that results from the beacon `signature`, or `None` if the
+    /// signature is invalid.
     pub fn drawn(&self, signature: &Bytes) -> Option<Assemble> {
         self.parts.views.drawn(signature, &self.register)
     }
 
-    /// The body that counts: an empty one in place of a freeze, assemble or reconfiguration body
-    /// without effect.
+    /// Returns `body`, or an empty body if it is a control body that cannot take effect.
     ///
-    /// Such a body is judged by its bytes alone when it is voted, and they may name any committee.
-    /// If the header bound it, its certificate would look like one that ends the view.
+    /// Such a body was voted on without the ledger's state, and could name any committee. If the
+    /// header committed to it, its certificate would look like proof that the view had ended.
     pub(crate) fn effective(&self, body: Body) -> Body {
         let (views, register) = (&self.parts.views, &self.register);
         let has_effect = match (&body, &self.due) {
@@ -268,28 +277,28 @@ impl Ledger {
         }
     }
 
-    /// Looks what is due: what that depends on may have changed.
+    /// Recomputes what is due in the next block, after the state has changed.
     pub(super) fn look_ahead(&mut self) {
         let next = self.height().next();
         self.due = self.parts.views.due(next, &self.register);
         let generation = self.register.generation();
         match generation.filter(|generation| generation.stage(next) == Stage::Over) {
-            // Nothing changes it any more.
+            // The key cannot change once its generation is over.
             Some(_) if self.made.is_some() => {}
             Some(generation) => self.made = generation.key(next).map(Arc::new),
             None => self.made = None,
         }
     }
 
-    /// Whether the next block may end the view: a committee is named, the list was not fixed anew
-    /// since then, and its threshold key is not under way any more.
+    /// Returns whether the next block may end the view. That requires an announced committee, no
+    /// later freeze, and no threshold key generation in progress.
     pub fn may_reconfigure(&self) -> bool {
         let views = &self.parts.views;
         let is_open = views.announced.is_some() && views.frozen.is_none();
         is_open && !self.register.is_generating(self.height().next())
     }
 
-    /// The reconfiguration body that ends the view with these seats, if it may end now.
+    /// Returns the reconfiguration that ends the view with these seats, if the view may end now.
     pub fn reconfiguration(&self, seats: Vec<NextSeat>) -> Option<Reconfiguration> {
         let (views, made) = (&self.parts.views, self.made.as_deref());
         if !self.may_reconfigure() || !views.is_named(&seats) {
@@ -298,8 +307,8 @@ impl Ledger {
         views.reconfiguration(seats, &self.register, made)
     }
 
-    /// Whether `body` ends the view: it answers the newest assemble block with the list and the
-    /// committee that it named.
+    /// Returns whether `body` ends the view, because it matches the latest assemble block with its
+    /// membership list and committee.
     fn ends_view(&self, body: &Reconfiguration) -> bool {
         let Some(mut answer) = self.reconfiguration(body.seats.clone()) else {
             return false;
@@ -313,7 +322,7 @@ impl Ledger {
         answer == *body
     }
 
-    /// Which view orders, and what is announced of the next.
+    /// Returns the current view and the progress towards the next one.
     pub fn views(&self) -> &Views {
         &self.parts.views
     }

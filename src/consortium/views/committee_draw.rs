@@ -1,11 +1,13 @@
-//! The draw of the next committee: a beacon that nobody knew before the list was fixed.
+//! Produces the random beacon from which the next committee is drawn.
 //!
-//! In: the freeze block, its certificate, shares of the present committee. Out: our share, the
-//! assemble body that the whole signature makes due. Holds: a share leaves after the save of the
-//! certificate that makes the freeze block final, so a view can give one beacon only over one list;
-//! one share per seat is held, and none of a seat whose share did not hold.
-//! Elsewhere: the key (`membership::register`), the arithmetic (`crypto::threshold`), what becomes
-//! of a beacon that stays away (`ledger`).
+//! The beacon is the current committee's threshold signature over the freeze block, so no member
+//! can know it before the membership list is fixed. Seats exchange signature shares until they can
+//! combine them. `ledger::views` defines the fallback if that takes too long.
+//!
+//! Invariants:
+//! - We send our share only after the freeze block's certificate is saved, so a beacon can only
+//!   exist for a list that is final.
+//! - We keep at most one share per seat, and ignore a seat after it has sent an invalid one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,18 +22,18 @@ use crate::consortium::replica::{Consortium, Out};
 use crate::crypto::{Digest, threshold};
 use crate::machine::To;
 
-/// Shares of a beacon.
+/// The state of the draw for one freeze block.
 #[derive(Debug)]
 pub(crate) struct Draw {
     freeze: Link,
-    /// Shares by seat; ours too.
+    /// The signature shares by seat, including our own.
     shares: BTreeMap<u16, Bytes>,
     own: Option<Bytes>,
-    /// Whether we looked for it.
+    /// Whether we have already tried to create our share.
     was_sought: bool,
-    /// Seats whose share did not hold.
+    /// The seats that sent an invalid share or signature.
     liars: BTreeSet<u16>,
-    /// What the beacon makes due.
+    /// The resulting assemble body, once the beacon is complete.
     drawn: Option<Assemble>,
 }
 
@@ -49,7 +51,7 @@ impl Draw {
 }
 
 impl Consortium {
-    /// A list may be fixed: the beacon over it is due.
+    /// Starts to collect shares, if the ledger is waiting for a draw.
     pub(crate) fn begin_draw(&mut self, out: &mut Out) {
         let Some(Due::Draw(freeze)) = self.chain.ledger.due() else {
             return;
@@ -59,13 +61,13 @@ impl Consortium {
         self.arm_keys(out);
     }
 
-    /// The assemble body that the beacon made due.
+    /// Returns the assemble body for `freeze`, if its beacon is complete.
     pub(crate) fn drawn(&self, freeze: &Link) -> Option<&Assemble> {
         let draw = self.draw.as_ref().filter(|draw| draw.freeze == *freeze)?;
         draw.drawn.as_ref()
     }
 
-    /// Signs the freeze block, once its certificate is behind us.
+    /// Creates and sends our share, once the freeze block is certified.
     pub(crate) fn give_share(&mut self, out: &mut Out) {
         let (certified, view) = (self.certified(), self.view.id());
         let Some(draw) = self.draw.as_mut().filter(|draw| !draw.was_sought) else {
@@ -81,7 +83,7 @@ impl Consortium {
         draw.was_sought = true;
         let statement = Beacon::statement(register.chain(), view, &draw.freeze);
         let Some(signed) = key.share(voter, &statement) else {
-            return; // Our seat has none.
+            return; // Our seat has no share of the threshold key.
         };
         draw.own = Some(signed.clone());
         draw.shares.insert(voter.seat().0, signed);
@@ -89,8 +91,9 @@ impl Consortium {
         self.try_draw();
     }
 
-    /// Sends our share, or the whole once we have it: what was sent may be lost, and a share may
-    /// have come to us alone.
+    /// Sends our share, or the combined signature if we have it. Others may be unable to combine it
+    /// themselves, because messages can be lost and a faulty seat may have sent its share only to
+    /// us.
     pub(crate) fn share_again(&self, out: &mut Out) {
         let Some(draw) = &self.draw else { return };
         let beacon = draw.drawn.as_ref().and_then(|drawn| drawn.beacon.as_ref());
@@ -102,7 +105,7 @@ impl Consortium {
         out.send(To::Committee, Message::Beacon(draw.freeze.digest, part));
     }
 
-    /// A seat's share, of which the first counts, or the whole.
+    /// Handles a seat's share or combined signature. Only a seat's first share counts.
     pub(crate) fn on_beacon(&mut self, from: &MemberId, freeze: &Digest, part: BeaconPart) {
         let Some(seat) = self.view.seat_of(from) else {
             return;
@@ -119,7 +122,7 @@ impl Consortium {
             BeaconPart::Whole(signature) => {
                 draw.drawn = self.chain.ledger.drawn(&signature);
                 if draw.drawn.is_none() {
-                    draw.liars.insert(seat.0); // It costs us pairings once.
+                    draw.liars.insert(seat.0); // A seat can waste our pairings only once.
                 }
             }
         }

@@ -1,9 +1,9 @@
-//! Members that speak in another view: one that lags is helped, one that is ahead is asked.
+//! Responds to messages from members that are in a different view.
 //!
-//! In: who spoke in which view. Out: what ended a view, requests for blocks, word of a lost seat.
-//! Holds: an answer names a view too and may be answered, so a member that stays where it is gets
-//! ever fewer, and no exchange outlasts the pause; a few of those ahead are asked at a time.
-//! Elsewhere: the step to the next view (`views`), asking in turns (`catchup`).
+//! A member that lags is sent the certificate that ended its view, and a member that is ahead is
+//! asked for blocks. Our response also belongs to a view, so it could trigger a response in turn.
+//! Responses therefore back off exponentially for as long as the other member stays in the same
+//! view.
 
 use std::collections::BTreeMap;
 
@@ -14,37 +14,42 @@ use crate::consortium::message::Message;
 use crate::consortium::replica::{Consortium, Out};
 use crate::machine::{Span, Time, To};
 
-/// The pause behind the first answer to a member, which says much in a short while.
+/// The initial pause between responses to one member, which typically sends many messages in a
+/// short time.
 const PAUSE_LEAST: Span = Span::from_ms(250);
-/// It doubles up to this.
+/// The pause doubles up to this limit.
 const PAUSE_MOST: Span = Span::from_ms(8_000);
-/// Members ahead of us that are asked in one least pause: each answers with the same blocks.
+/// How many members are asked for blocks per [`PAUSE_LEAST`]. It is low because they all send the
+/// same blocks.
 const ASKED_MAX: usize = 4;
 
-/// The last answer to one member.
+/// Our last response to one member.
 #[derive(Debug)]
 struct Answered {
-    /// The highest view that it was answered for.
+    /// The highest view in which we have seen the member.
     view: ViewId,
     at: Time,
     pause: Span,
 }
 
-/// Whom we answered in the present view; bounded by whom the network lets in.
+/// The rate limits for our responses in the current view. Only peers that may connect can appear
+/// here, which bounds the map.
 #[derive(Debug, Default)]
 pub(crate) struct Elsewhere {
     answered: BTreeMap<MemberId, Answered>,
-    /// When members ahead were asked lately.
+    /// The times of our recent requests for blocks.
     asked: Vec<Time>,
 }
 
 impl Elsewhere {
-    /// A link stands anew: what was answered may be lost.
+    /// Resets the backoff for a member that has reconnected, because our response may have been
+    /// lost.
     pub(crate) fn forget(&mut self, member: &MemberId) {
         self.answered.remove(member);
     }
 
-    /// Whether `member`, which spoke in `view`, is answered now.
+    /// Returns whether we may respond now to `member`, which is in `view`, and if so records the
+    /// response.
     fn answers(&mut self, now: Time, member: MemberId, view: ViewId) -> bool {
         let (view, pause) = match self.answered.get(&member) {
             Some(last) if now - last.at < PAUSE_LEAST => return false,
@@ -57,7 +62,8 @@ impl Elsewhere {
         true
     }
 
-    /// Whether `member`, which spoke in a later `view`, is asked now.
+    /// Returns whether we may request blocks now from `member`, which is in the later `view`, and
+    /// if so records the request.
     fn asks(&mut self, now: Time, member: MemberId, view: ViewId) -> bool {
         self.asked.retain(|at| now - *at < PAUSE_LEAST);
         let asks = self.asked.len() < ASKED_MAX && self.answers(now, member, view);
@@ -67,8 +73,8 @@ impl Elsewhere {
 }
 
 impl Consortium {
-    /// A member speaks in another view. One that lags is given what ended its view; one ahead of us
-    /// is asked for blocks, or told that we take none any more.
+    /// Handles a message from a member in another view. If we have halted, a member that is ahead
+    /// is told so instead of being asked for blocks.
     pub(crate) fn on_elsewhere(&mut self, now: Time, from: MemberId, view: ViewId, out: &mut Out) {
         let is_ahead = view > self.view.id();
         if is_ahead {
@@ -82,7 +88,7 @@ impl Consortium {
             }
         } else if self.chain.has_halted {
             if elsewhere.answers(now, from, view) {
-                // Our seat there, if we have one, is as good as lost.
+                // If we have a seat in that view, we will never vote with it.
                 out.send(To::One(from), Message::Vacant(view));
             }
         } else if is_ahead && elsewhere.asks(now, from, view) {

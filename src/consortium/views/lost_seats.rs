@@ -1,13 +1,12 @@
-//! Seats that nobody votes for any more, and whether those that are left can order.
+//! Tracks which seats can no longer vote, so that operators can tell whether the view still has a
+//! quorum.
 //!
-//! In: the view, what the chain certifies of its members, what members say of their own seats.
-//! Out: seats that are lost and those that are reachable. Holds: a member speaks for its own seat
-//! alone; its vote takes back what it said; what is known is of one view.
-//! Elsewhere: what follows for operators (`node`), how members come back (`membership::register`).
+//! A seat is *lost* if the view has no key for it, if its member has rejoined with a different key,
+//! or if its member declares it vacant, as a halted member does. The loss of a key cannot be
+//! proved, so this information is only reported and never affects the protocol.
 //!
-//! Nobody can prove that a key is gone, so this decides nothing: it is told to people. A seat is
-//! lost where the view has no key for it, where its member rejoined since with another one, or
-//! where its member says so, as one that halted does. A liar that says so is one of the f.
+//! A member can declare only its own seat vacant, so a false declaration counts as one of the f
+//! faults. A later vote from that seat cancels the declaration, and so does a new view.
 
 use std::collections::BTreeMap;
 
@@ -17,43 +16,44 @@ use crate::consortium::replica::{Consortium, Out};
 use crate::fsm::NormalState;
 use crate::machine::To;
 
-/// Where the seats of a view stand, as far as this member knows.
+/// The availability of the view's seats, as far as this member knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LostSeats {
-    /// Members whose seat has no key any more, by seat.
+    /// The members whose seats can no longer vote, in seat order.
     pub lost: Vec<MemberId>,
-    /// Seats with a key that are connected, our own counted.
+    /// The number of other seats that are connected and not lost, plus our own unless it is lost.
     pub reachable: usize,
-    /// Whether we have a seat and no key for it.
+    /// Whether we have a seat but cannot vote with it.
     pub is_vacant: bool,
 }
 
 impl LostSeats {
-    /// Whether so many seats of `sizes` are lost that no quorum is left: the view never orders
-    /// again.
+    /// Returns whether too few seats remain for a quorum, in which case the view can never order
+    /// another block.
     pub fn is_dead(&self, sizes: &Sizes) -> bool {
         sizes.n - self.lost.len() < sizes.q
     }
 }
 
-/// What members said of their own seats in the present view; at most one word of each seat.
+/// The declarations of vacancy in the current view, at most one per seat.
 #[derive(Debug, Default)]
 pub(crate) struct Vacancies {
-    /// Who said that its seat has no key, and whether the link fell since.
+    /// The members that declared their seat vacant, each with whether it has disconnected since.
     declared: BTreeMap<MemberId, bool>,
-    /// What follows, so that a look costs nothing.
+    /// The cached result of [`Consortium::count_losses`].
     losses: LostSeats,
 }
 
 impl Vacancies {
-    /// What is known now.
+    /// Returns the current availability of the seats.
     pub(crate) fn losses(&self) -> &LostSeats {
         &self.losses
     }
 }
 
 impl Consortium {
-    /// Whether nobody signs for our seat here. Between two views the old key is gone and no loss.
+    /// Returns whether we have a seat but cannot vote with it. Erasing the old key between two
+    /// views does not count.
     fn is_vacant(&self) -> bool {
         let is_seated = self.view.seat_of(&self.options.me).is_some();
         let is_wiped = matches!(self.ordering.normal_state(), NormalState::Wiped {});
@@ -61,14 +61,14 @@ impl Consortium {
         is_seated && !signs && !self.handover.is_between()
     }
 
-    /// Tells `to` that nobody votes for our seat.
+    /// Declares our seat vacant to `to`, if it is.
     pub(crate) fn tell_vacancy(&mut self, to: To<MemberId>, out: &mut Out) {
         if self.is_vacant() {
             out.send(to, Message::Vacant(self.view.id()));
         }
     }
 
-    /// A member says that its seat in the present view has no key.
+    /// Records a member's declaration that its seat is vacant.
     pub(crate) fn on_vacant(&mut self, from: MemberId, view: ViewId) {
         let is_its_seat = view == self.view.id() && self.view.seat_of(&from).is_some();
         if is_its_seat && self.vacancies.declared.insert(from, false).is_none() {
@@ -76,35 +76,36 @@ impl Consortium {
         }
     }
 
-    /// A member signed with the key of its seat: what it said before holds no more.
+    /// Cancels a member's declaration, because it has voted.
     pub(crate) fn on_alive(&mut self, from: &MemberId) {
         if self.vacancies.declared.remove(from).is_some() {
             self.count_losses();
         }
     }
 
-    /// The links to a member fell: what it said holds until it is back.
+    /// Notes that a member has disconnected. Its declaration remains valid until it reconnects.
     pub(crate) fn doubt_vacancy(&mut self, of: &MemberId) {
         if let Some(has_fallen) = self.vacancies.declared.get_mut(of) {
             *has_fallen = true;
         }
     }
 
-    /// A link to a member stands anew: it says again what still holds, and may have done so before
-    /// we heard of the link.
+    /// Discards a reconnected member's old declaration, which it will repeat if it is still true. A
+    /// declaration made since the disconnection is kept, because it can arrive before we learn of
+    /// the new connection.
     pub(crate) fn forget_vacancy(&mut self, of: &MemberId) {
         if self.vacancies.declared.get(of) == Some(&true) {
             self.vacancies.declared.remove(of);
         }
     }
 
-    /// A view begins: what was said of another one means nothing.
+    /// Discards all declarations at the start of a view.
     pub(crate) fn forget_vacancies(&mut self) {
         self.vacancies.declared.clear();
         self.count_losses();
     }
 
-    /// Something that seats are judged by changed.
+    /// Recomputes which seats are lost and which are reachable.
     pub(crate) fn count_losses(&mut self) {
         let register = self.chain.ledger.register();
         let me = self.options.me;
@@ -113,7 +114,7 @@ impl Consortium {
         let (mut lost, mut reachable) = (Vec::new(), 0);
         for seat in self.view.seats() {
             let member = seat.member;
-            // The register is of the view that is applied, which may be ahead of ours.
+            // The register may already belong to the next view, whose keys differ anyway.
             let rejoined = register.view() == self.view.id()
                 && register
                     .get(&member)

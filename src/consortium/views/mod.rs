@@ -1,11 +1,14 @@
-//! Hand-over: control bodies that are due, keys for the next view, and the step from view to view.
+//! The replica's part of a view change: ordering the control bodies, exchanging keys and entering
+//! the next view.
 //!
-//! In: what applied blocks effected, fresh keys, the certificate of a reconfiguration.
-//! Out: control proposals, our own key, the next view.
-//! Holds: nobody votes in a view before the certificate that opened it is durable here; nothing
-//! above a reconfiguration block is voted, applied or persisted in its view; what was ordered
-//! there returns to the pool. Elsewhere: when a committee is due (`ledger`), which keys count
-//! (`fsm::view`), secrets (the driver).
+//! The ledger determines which control body is due, and `fsm::view` collects the keys. Deadlines
+//! are counted in blocks, so an idle leader proposes empty blocks while one is running. Members
+//! complain about a leader that keeps omitting a due control body.
+//!
+//! Invariants:
+//! - We do not vote in a view before the certificate that opened it is durable.
+//! - Nothing above the reconfiguration block is voted on, applied or certified in the old view.
+//!   Batches that were ordered there return to the pool.
 
 pub(super) mod committee_draw;
 mod elsewhere;
@@ -28,51 +31,53 @@ use crate::fsm::{self, Assembly, Ordering, Resumed};
 use crate::machine::{Span, Time, To};
 use crate::mutants::{self, Mutant};
 
-/// How often keys are sent again at most, and how fast a leader lets heights pass while they are
-/// waited for.
+/// The tick of a view change. It is the shortest interval between retransmissions of our key, and
+/// the pace of empty blocks while keys are awaited.
 const KEYS_EVERY: Span = Span::from_ms(250);
 
-/// So many such spans pass without a block before a countdown stands still: its leader is gone.
+/// How many ticks may pass without a block before the leader is considered to owe one.
 const WAITS_MAX: u32 = 8;
-/// Blocks without excuse that may pass over a control body.
+/// How many blocks may omit a due control body, beyond the first window, before we complain.
 const OWED_MAX: u64 = 8;
 
-/// How far the leader of this regency passed over control bodies.
+/// Counts the blocks in which the current leader has omitted a due control body.
 #[derive(Debug, Default)]
 struct Passed {
-    /// Blocks since one is due.
+    /// The number of consecutive blocks during which one has been due.
     run: u64,
-    /// Blocks that have no excuse: what was proposed before it was due has one.
+    /// The total number of such blocks in this regency. The first window of each run is excluded,
+    /// because it may have been proposed before the body was due.
     owed: u64,
     since: Option<Time>,
 }
 
-/// What a replica knows of the next view.
+/// The state of the change to the next view.
 #[derive(Debug, Default)]
 pub(crate) struct Handover {
-    /// Our key for the view that is called.
+    /// Our key for the announced view.
     own: Option<NextKey>,
-    /// The height at which we proposed a control body that is not applied yet, and whether it ends
-    /// the view.
+    /// The height of a control body that we proposed and that is not applied yet, and whether it
+    /// ends the view.
     proposed: Option<(Height, bool)>,
     passed: Passed,
-    /// Spans of [`KEYS_EVERY`] since the last block.
+    /// The number of [`KEYS_EVERY`] ticks since the last block.
     waits: u32,
-    /// A height may pass though nothing is there to be ordered.
+    /// Whether the leader may propose an empty block to advance a deadline.
     lets_pass: bool,
     is_armed: bool,
-    /// The last block of the view, once it is applied, and what it holds.
+    /// The view's reconfiguration block, once it is applied.
     last: Option<(Opening, Box<Reconfiguration>)>,
-    /// The view that follows, while the driver has not answered.
+    /// The next view, while we wait for the driver's response to [`Event::View`].
     next: Option<Box<View>>,
-    /// What opened the present view; for those who are behind it.
+    /// The certificate that opened the current view, for members that lag.
     opened: Option<Certificate>,
-    /// Members in other views.
+    /// The rate limits for responses to members in other views.
     pub(super) elsewhere: Elsewhere,
 }
 
 impl Handover {
-    /// A replica whose view was opened by this certificate, and may have its last block.
+    /// Creates the state for a view that `opened` started. `last` is the view's reconfiguration
+    /// block, if it is already applied.
     pub(crate) fn new(
         opened: Option<Certificate>,
         last: Option<(Opening, Box<Reconfiguration>)>,
@@ -84,30 +89,31 @@ impl Handover {
         }
     }
 
-    /// What opened the present view.
+    /// Returns the certificate that opened the current view.
     pub(crate) fn opened(&self) -> Option<&Certificate> {
         self.opened.as_ref()
     }
 
-    /// Whether one view is over and the next has not begun.
+    /// Returns whether the old view has ended and the next has not begun yet.
     pub(crate) fn is_between(&self) -> bool {
         self.next.is_some()
     }
 
-    /// Whether the last block of the view is applied.
+    /// Returns whether the view's reconfiguration block is applied.
     pub(crate) fn has_last(&self) -> bool {
         self.last.is_some()
     }
 
-    /// Whether the view has its last block, or we proposed it: nothing is proposed above.
+    /// Returns whether the reconfiguration block is applied or we have proposed it, so that nothing
+    /// more should be proposed.
     pub(crate) fn is_ending(&self) -> bool {
         self.last.is_some() || self.proposed.is_some_and(|(_, ends)| ends)
     }
 }
 
 impl Consortium {
-    /// The control body that a leader has to order next: an assemble body that is due, or the
-    /// reconfiguration once the keys are there.
+    /// Returns the control body to propose next. A freeze or assemble body comes first, then a
+    /// checkpoint, and then the reconfiguration if its keys have arrived.
     pub(crate) fn control_due(&self) -> Option<Body> {
         let is_busy = self.handover.last.is_some() || self.handover.proposed.is_some();
         if is_busy || !self.options.makes_keys {
@@ -125,12 +131,14 @@ impl Consortium {
         })
     }
 
-    /// Whether the leader, whoever it is, owes a control body.
+    /// Returns whether the leader owes a control body, or an empty block for a deadline. If so, the
+    /// progress timer must run.
     pub(crate) fn is_control_due(&self) -> bool {
         self.handover.proposed.is_some() || self.is_control_owed() || self.is_stalled()
     }
 
-    /// Whether a control body could be ordered now: [`Consortium::control_due`] without making it.
+    /// Returns whether [`Consortium::control_due`] would return a body, without building the
+    /// reconfiguration.
     fn is_control_owed(&self) -> bool {
         let is_busy = self.handover.last.is_some() || self.handover.proposed.is_some();
         if is_busy || !self.options.makes_keys {
@@ -145,15 +153,16 @@ impl Consortium {
         }
     }
 
-    /// Whether a control body is to wait until all below `height` is applied: a block on the way
-    /// may change the list that it follows from, and it would be an empty one then.
+    /// Returns whether `control` must wait until all blocks below `height` are applied. A freeze or
+    /// assemble body depends on the membership list, and would have no effect if one of those
+    /// blocks changed the list.
     pub(crate) fn is_early(&self, control: Option<&Body>, height: Height) -> bool {
         let is_of_list = matches!(control, Some(Body::Freeze(_) | Body::Assemble(_)));
         is_of_list && height != self.chain.ledger.height().next()
     }
 
-    /// Whether something is waited for and no block passes that would end it: without anything
-    /// else to order nobody would miss a leader that is gone.
+    /// Returns whether a deadline is running but no blocks are advancing it. On an idle ledger,
+    /// nothing else would reveal that the leader has failed.
     fn is_stalled(&self) -> bool {
         let (ledger, assembly) = (&self.chain.ledger, self.ordering.assembly());
         let height = ledger.height();
@@ -163,7 +172,7 @@ impl Consortium {
         counts_down && self.handover.waits > WAITS_MAX && !self.handover.is_ending()
     }
 
-    /// Ordering begins, and what was under way between two views before a restart goes on.
+    /// Starts ordering, and resumes any view change that a restart interrupted.
     pub(crate) fn begin_view(&mut self, now: Time, out: &mut Out) {
         self.tell(now, fsm::Command::Start, out);
         match &self.handover.last {
@@ -178,12 +187,12 @@ impl Consortium {
         }
     }
 
-    /// Whether a leader may close a height that holds nothing, so that a countdown goes on.
+    /// Returns whether the leader may propose an empty block to advance a deadline.
     pub(crate) fn may_pass(&self) -> bool {
         self.handover.lets_pass && !self.handover.is_ending()
     }
 
-    /// We proposed at `height`.
+    /// Records our proposal at `height`. `ends` says that it is a reconfiguration.
     pub(crate) fn on_proposed(&mut self, height: Height, is_control: bool, ends: bool) {
         self.handover.lets_pass = false;
         if is_control {
@@ -191,26 +200,27 @@ impl Consortium {
         }
     }
 
-    /// What a leader proposed may never be decided: it is due again.
+    /// Resets the state for a new leader. A control body that we proposed may never be decided, so
+    /// it is due again.
     pub(crate) fn unpropose_control(&mut self) {
         self.handover.passed = Passed::default();
         self.handover.proposed = None;
     }
 
-    /// A block was applied that was ordered before our eyes: whether its leader passes over a
-    /// control body, as one would that is about to be excluded.
+    /// Counts a decided block, and returns whether to complain that the leader keeps omitting a
+    /// control body. A leader might do that to postpone its own removal.
     ///
-    /// A reconfiguration counts behind its countdown: before, the leader may lack a key that is
-    /// here.
+    /// A reconfiguration counts only after its deadline, because until then the leader may be
+    /// waiting for a key that we already have.
     pub(crate) fn passes_over_control(&mut self, now: Time) -> bool {
         let height = self.chain.ledger.height();
         let assembly = self.ordering.assembly();
         let is_over = assembly.is_none_or(|assembly| height >= assembly.patience);
         let is_due = self.is_control_owed() && (self.chain.ledger.due().is_some() || is_over);
-        // What it needs may come to the leader later than to us, by as much as it is sent again.
+        // The leader may receive what it needs one retransmission later than we did.
         let patience = self.ordering.timeout().max(KEYS_EVERY);
-        // What is owed adds up: a leader that names one committee after the other and lets none
-        // begin owes a little each time.
+        // The count accumulates over the regency, to catch a leader that announces one committee
+        // after another and never lets any of them start.
         let passed = &mut self.handover.passed;
         passed.run = if is_due { passed.run + 1 } else { 0 };
         if passed.run <= u64::from(self.options.genesis.parameters.window) {
@@ -221,7 +231,7 @@ impl Consortium {
         passed.owed > OWED_MAX && now - since > patience
     }
 
-    /// A block was applied: what it means for the views.
+    /// Advances the view change and the checkpoints for an applied block.
     pub(crate) fn on_effect(&mut self, now: Time, applied: &Applied, out: &mut Out) {
         let height = applied.block.header.height;
         self.handover.waits = 0;
@@ -255,7 +265,8 @@ impl Consortium {
         }
     }
 
-    /// A committee is announced: its members make keys, and everybody collects them.
+    /// Starts to collect keys for the announced committee, if there is one. If we are on it, asks
+    /// the driver to create ours.
     pub(crate) fn call(&mut self, now: Time, out: &mut Out) {
         let ledger = &self.chain.ledger;
         let next = ledger.views().present.next();
@@ -269,7 +280,7 @@ impl Consortium {
         };
         self.handover.own = None;
         if !self.options.makes_keys {
-            return; // Nobody's key would come.
+            return; // No keys would ever arrive.
         }
         if committee.contains(&self.options.me) {
             out.emit(Event::MakeKey(call));
@@ -290,7 +301,7 @@ impl Consortium {
         }
     }
 
-    /// Our own key is durable.
+    /// Sends our new key to the committee, now that it is durable.
     pub(crate) fn on_own_key(&mut self, now: Time, key: NextKey, out: &mut Out) {
         let is_asked = self.ordering.assembly().is_some_and(|a| a.call == key.call);
         if is_asked && !self.handover.is_ending() {
@@ -300,8 +311,8 @@ impl Consortium {
         }
     }
 
-    /// A member's key: fresh is what nobody has. A leader that took another one would propose what
-    /// nobody may vote for.
+    /// Handles a member's key for the next view. A key that is already in use is ignored, because a
+    /// reconfiguration that contained it would be invalid.
     pub(crate) fn on_key(&mut self, now: Time, key: &NextKey, out: &mut Out) {
         if self.chain.ledger.register().uses(&key.proof.key) {
             return;
@@ -309,7 +320,8 @@ impl Consortium {
         self.tell(now, fsm::Command::Key(*key), out);
     }
 
-    /// Keys that were sent may be lost, and a countdown in blocks needs blocks.
+    /// Handles a tick of the view change: retransmits our key and beacon share, and allows an empty
+    /// block.
     pub(crate) fn keys_again(&mut self, out: &mut Out) {
         self.handover.is_armed = false;
         let is_awaited = self.ordering.assembly().is_some() || self.draw.is_some();
@@ -319,7 +331,7 @@ impl Consortium {
         self.handover.lets_pass = true;
         let waits = self.handover.waits.saturating_add(1);
         self.handover.waits = waits;
-        // Everybody sends to everybody, so while no block passes that happens ever more seldom.
+        // Every member sends to every other, so back off while no blocks are applied.
         if waits.is_power_of_two() || waits.is_multiple_of(16) {
             self.share_again(out);
             if let Some(key) = self.handover.own {
@@ -329,7 +341,7 @@ impl Consortium {
         self.arm_keys(out);
     }
 
-    /// A certificate is durable. That of the view's last block opens the next one.
+    /// Ends the view if `certificate`, which has just been saved, is for its reconfiguration block.
     pub(crate) fn open_next(&mut self, certificate: &Certificate, out: &mut Out) {
         let Some((opening, body)) = &self.handover.last else {
             return;
@@ -338,7 +350,7 @@ impl Consortium {
             return;
         }
         let view = body.view(self.view.chain(), *opening);
-        // The ledger took it as a view's end, so its bytes were checked when it was voted on.
+        // This cannot fail, because the body was validated when it was voted on.
         let view = Box::new(view.expect("a certified reconfiguration makes a view"));
         if !mutants::is(Mutant::EndIgnored) {
             self.ordering.retire();
@@ -348,7 +360,7 @@ impl Consortium {
         out.emit(Event::View(view));
     }
 
-    /// The driver has erased what had to be erased: the next view begins.
+    /// Enters the next view, after the driver has erased the old key if required.
     pub(crate) fn enter(
         &mut self,
         now: Time,
@@ -362,7 +374,7 @@ impl Consortium {
         let (regency, _) = self.ordering.regency();
         out.cancel(Timer::Order(fsm::Timer::Progress(regency)));
         out.cancel(Timer::Order(fsm::Timer::Resend));
-        // Who contradicts the ledger has a seat there without a key, and says so.
+        // A halted member does not use its key, and declares its seat vacant.
         let secret = secret.filter(|_| !self.chain.has_halted);
         let resumed = Resumed {
             voter: secret.and_then(|secret| Voter::new(&view, *secret)),

@@ -1,7 +1,7 @@
-//! Remembered transactions by their place in the receipt log, as snapshots have them.
+//! Sorts remembered transactions by their index in the receipt log, which is their order in a
+//! snapshot.
 //!
-//! In: names with what they gave, mostly in order. Out: all of them in order.
-//! Elsewhere: what belongs to a snapshot (`node::store::index`).
+//! Insertion is fastest if the input is nearly sorted.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -10,20 +10,20 @@ use super::entry::{Common, Entry};
 use crate::consortium::contract::Executed;
 use crate::consortium::ledger::Name;
 
-/// Places of one run.
+/// The number of consecutive receipt indexes that share one vector.
 const RUN: u64 = 64;
 
-/// Remembered transactions by place in the receipt log.
+/// Remembered transactions in packed form, ordered by receipt index.
 #[derive(Debug, Default)]
 pub(crate) struct ByPlace {
-    /// Sorted by place, each with the entries of [`RUN`] places: a map of them one by one has room
-    /// for twice as many.
+    /// Sorted runs that each cover [`RUN`] indexes. A `BTreeMap` of single entries would need about
+    /// twice the memory.
     runs: BTreeMap<u64, Vec<Entry>>,
     common: Common,
 }
 
 impl ByPlace {
-    /// Sets what stands at a place, whatever stood there.
+    /// Inserts a transaction, replacing any with the same receipt index.
     pub(crate) fn put(&mut self, name: &Name, executed: &Executed) {
         let entry = self.common.entry(name, executed);
         let run = self.runs.entry(entry.place / RUN).or_default();
@@ -33,7 +33,7 @@ impl ByPlace {
         }
     }
 
-    /// Everything in order; what was given takes no memory any more.
+    /// Returns the transactions in order, and frees each run once it is consumed.
     pub(crate) fn into_values(self) -> impl Iterator<Item = (Name, Executed)> {
         let common = self.common;
         let tell = move |entry: Entry| (common.name(&entry), common.executed(&entry));

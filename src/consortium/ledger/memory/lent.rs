@@ -1,23 +1,23 @@
-//! Answers by reference, for callers that ask for one.
+//! A cache of unpacked entries, for the methods that return `&Executed`.
 //!
-//! In: numbers. Out: whole answers, each made when it is first asked for.
-//! Holds: a copy says what the name says, since all of them go before a name changes.
-//! Elsewhere: the same answers by value, which leave nothing behind (`entry`).
+//! Entries are stored packed, so a reference needs an unpacked copy to point to. Each copy is made
+//! on first use. The cache is cleared whenever the table changes, so it is never stale.
 
 use std::sync::OnceLock;
 
 use super::slab::{Number, PAGE};
 use crate::consortium::contract::Executed;
 
-/// Cells that are filled once, made when one of them is first asked for.
+/// A lazily allocated array of write-once cells.
 type Cells<T> = OnceLock<Box<[OnceLock<T>]>>;
 
-/// Copies by page and place.
+/// The unpacked copies, indexed by slab page and slot.
 #[derive(Debug, Default)]
 pub(super) struct Lent(Cells<Box<[OnceLock<Box<Executed>>]>>);
 
 impl Lent {
-    /// The copy under `number`, of one on so many pages.
+    /// Returns the copy of the entry `number`, calling `make` if it is not cached. `pages` is the
+    /// slab's page count.
     pub(super) fn get(
         &self,
         number: Number,
@@ -29,13 +29,13 @@ impl Lent {
         cell(copies, PAGE, place).get_or_init(|| Box::new(make()))
     }
 
-    /// Drops every copy.
+    /// Drops all copies.
     pub(super) fn clear(&mut self) {
         self.0.take();
     }
 }
 
-/// A copy of the memory lends anew.
+/// A clone starts with an empty cache.
 impl Clone for Lent {
     fn clone(&self) -> Self {
         Self::default()

@@ -1,18 +1,18 @@
-//! Things by number, on pages.
+//! A paged slab allocator, which identifies each value by a 32-bit number.
 //!
-//! In: things. Out: their numbers, and what stands under a number.
-//! Holds: a number names the same thing until it is taken out; a page without things has no memory.
-//! Elsewhere: finding a number by a key (`consortium::lookup`).
+//! A number stays valid until its value is removed. A page releases its memory when it becomes
+//! empty.
 
 use std::collections::BTreeSet;
 use std::mem;
 use std::num::NonZeroU32;
 use std::ops::{Index, IndexMut};
 
-/// Places of a page. One list of everything would copy itself whenever it grows.
+/// The number of slots per page. Pages avoid copying all values whenever the slab grows.
 pub(super) const PAGE: usize = 4096;
 
-/// Names a thing of a [`Slab`]. Never zero, so that one may be absent without taking more room.
+/// The handle of a value in a [`Slab`]. It is never zero, so `Option<Number>` also takes four
+/// bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Number(NonZeroU32);
 
@@ -23,18 +23,18 @@ impl Number {
         Self(number.expect("a slab has fewer than 2^32 places"))
     }
 
-    /// Its page, and its place there.
+    /// Returns the page index and the slot within that page.
     pub(super) fn split(self) -> (usize, usize) {
         let number = self.0.get() as usize - 1;
         (number / PAGE, number % PAGE)
     }
 }
 
-/// Things by number.
+/// A collection of values that are addressed by [`Number`].
 #[derive(Clone, Debug)]
 pub(super) struct Slab<T> {
     pages: Vec<Page<T>>,
-    /// Pages with room.
+    /// The pages that have a free slot.
     open: BTreeSet<usize>,
     len: usize,
 }
@@ -43,14 +43,14 @@ pub(super) struct Slab<T> {
 struct Page<T> {
     places: Vec<Place<T>>,
     held: usize,
-    /// The first free one of `places`.
+    /// The head of the page's free list.
     free: Option<Number>,
 }
 
 #[derive(Clone, Debug)]
 enum Place<T> {
     Held(T),
-    /// Names the next free one.
+    /// A free slot, with the next one in the free list.
     Free(Option<Number>),
 }
 
@@ -75,17 +75,17 @@ impl<T> Default for Page<T> {
 }
 
 impl<T> Slab<T> {
-    /// How many things.
+    /// Returns the number of values.
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
-    /// How many pages, those without things included.
+    /// Returns the number of pages, including empty ones.
     pub(super) fn pages(&self) -> usize {
         self.pages.len()
     }
 
-    /// Every number, in ascending order.
+    /// Returns the numbers of all values, in ascending order.
     pub(super) fn numbers(&self) -> impl Iterator<Item = Number> {
         let pages = self.pages.iter().enumerate();
         pages.flat_map(|(at, page)| {
@@ -95,9 +95,9 @@ impl<T> Slab<T> {
         })
     }
 
-    /// Puts a thing in and gives its number.
+    /// Inserts a value and returns its number.
     pub(super) fn put(&mut self, thing: T) -> Number {
-        // The lowest page with room: so the others empty themselves after a rush.
+        // Fill the lowest page first, so that the higher ones become empty after a burst.
         let at = self.open.first().copied().unwrap_or(self.pages.len());
         if at == self.pages.len() {
             self.pages.push(Page::default());
@@ -115,7 +115,7 @@ impl<T> Slab<T> {
             }
             None => {
                 if at > 0 && page.places.is_empty() {
-                    page.places.reserve_exact(PAGE); // only a small slab grows step by step
+                    page.places.reserve_exact(PAGE); // Only the first page grows gradually.
                 }
                 page.places.push(Place::Held(thing));
             }
@@ -128,7 +128,7 @@ impl<T> Slab<T> {
         number
     }
 
-    /// Takes a thing out.
+    /// Removes and returns a value.
     pub(super) fn take(&mut self, number: Number) -> T {
         let (at, place) = number.split();
         let page = &mut self.pages[at];
