@@ -1,9 +1,7 @@
-//! Codes of results in JSON, each with its word beside it.
+//! Serialises a result as JSON, adding a `code_name` next to its numeric code.
 //!
-//! Source: `src/api/openapi.json`, `KvCode` and `LedgerCode`. In: a result. Out: its fields.
-//! Holds: the code stays a number; where it is not known which application it is of there is no
-//! word. It is here since the HTTP server knows neither applications nor the register.
-//! Elsewhere: what the codes mean (`application::kv`, `membership::register`).
+//! The name is omitted if the code is unknown or ambiguous. This is implemented here because `api`
+//! may not depend on the applications or on the register, which define the codes.
 
 use serde::{Serialize, Serializer};
 
@@ -11,7 +9,7 @@ use crate::api::{Encoding, Outcome};
 use crate::application;
 use crate::membership::register::{ClientRefusal, Refusal};
 
-/// The word for a code.
+/// The name of a result code.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Word {

@@ -1,7 +1,6 @@
-//! Why a member does not start or ends.
+//! The errors that prevent a member from starting, or that stop it.
 //!
-//! In: errors of every part. Out: one sentence that names the file and what to do.
-//! Holds: nothing was voted in any of these cases. Elsewhere: exit codes (`cli`).
+//! A start that fails has not sent any vote. `cli` adds advice and maps the errors to exit codes.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,97 +18,97 @@ use crate::crypto::Digest;
 use crate::net::NetError;
 use crate::storage::{LogError, PackError, SealedError, StoreError, StoreId, TableError};
 
-/// What a build without threshold keys says of a ledger that needs them.
+/// The error of a build without threshold cryptography on a ledger that needs it.
 pub(crate) const UNFIT: &str = "this ledger draws its committees by lot, \
      and this program was built without the feature `threshold`; start one that has it";
 
-/// Why a member does not start, or ends.
+/// The reason why a member did not start or has stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// The settings are wrong; the operator's fault.
+    /// The settings are invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The genesis document or the settings name a plug-in that is not there.
+    /// The genesis file or the settings name a plug-in that is not available.
     #[error(transparent)]
     Plug(crate::consortium::PlugError),
-    /// A key file is wrong; the operator's fault.
+    /// A key file is missing or invalid.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// The genesis document is missing or wrong.
+    /// The genesis file is missing or invalid.
     #[error(transparent)]
     Genesis(#[from] GenesisFile),
-    /// The state that a successor ledger starts from is missing or another one.
+    /// The initial state of a successor ledger is missing or does not match the genesis file.
     #[error(transparent)]
     Carried(#[from] PredecessorStateError),
-    /// The data directory belongs to another member, key or chain, or lost its log.
+    /// The data directory belongs to another member, key or chain, or has lost its log.
     #[error(transparent)]
     Unusable(#[from] Unusable),
     /// The data directory is in use or damaged.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The log failed or is damaged.
+    /// The log is damaged, or could not be read or written.
     #[error(transparent)]
     Log(LogError),
-    /// The tables failed, or another engine made them.
+    /// The local database failed, or was created by another storage engine.
     #[error(transparent)]
     Tables(#[from] TableError),
-    /// The log cannot be read back into a ledger.
+    /// The ledger cannot be rebuilt from the log.
     #[error(transparent)]
     Replay(#[from] ReplayError),
-    /// No application has the name in the genesis document.
+    /// The application that the genesis file names is not available.
     #[error(transparent)]
     Application(#[from] RegistryError),
     /// The network did not start.
     #[error(transparent)]
     Net(#[from] NetError),
-    /// The system gave no thread, or took an address away.
+    /// An operating system call failed, for example to open a file or start a thread.
     #[error("{what}: {source}")]
     System {
-        /// What was tried.
+        /// The operation that failed.
         what: String,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// Something failed while it ran.
+    /// The member failed while it was running.
     #[error("{reason}")]
     Failed {
-        /// What, as it was first told.
+        /// The first error that was reported.
         reason: String,
     },
-    /// It was told to end before it took part; nobody's fault.
+    /// The member was asked to stop while it was still starting. This is not a fault.
     #[error("ended before it took part")]
     Ended,
-    /// The chain cannot be told from another one; people must say which is true.
+    /// There are two conflicting chains, and the operator must choose one.
     #[error(transparent)]
     Root(#[from] RootError),
-    /// A snapshot of ours, or the folder that holds it, is damaged.
+    /// One of our snapshots, or their directory, is damaged.
     #[error("this member's snapshots are damaged: {reason}")]
     Snapshot {
-        /// What is wrong.
+        /// A description of the damage.
         reason: String,
     },
 }
 
-/// Why the root of trust does not settle which chain is the ledger's; nothing was changed.
+/// A conflict between chains that the root of trust does not resolve. No data was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RootError {
-    /// A quorum of one view signed two blocks that make the next: more members are faulty than the
-    /// ledger bears, or old keys are in wrong hands.
+    /// A quorum of one view certified two different blocks that start the next view. Either more
+    /// than f members are faulty, or someone has obtained old keys.
     #[error(
         "two blocks are certified that make view {view}, {ours} and {theirs}: more members are \
          faulty than the ledger bears, or old keys are in wrong hands. People must tell which one \
          is true: pin = \"{view}:{ours}\" or pin = \"{view}:{theirs}\" in member.toml"
     )]
     Forked {
-        /// The view that both make.
+        /// The view that both blocks start.
         view: ViewId,
-        /// The block that makes it here.
+        /// The digest of the block that this member has followed.
         ours: Digest,
-        /// The other one.
+        /// The digest of the conflicting block.
         theirs: Digest,
     },
-    /// The own log follows another chain than the pinned one; the operator's fault, or that of
-    /// whoever made the other chain.
+    /// This member's log follows a different chain than the pin. Either the pin is wrong, or the
+    /// member has followed a forged chain.
     #[error(
         "pin names another block for view {view} than the one that this member's own log follows"
     )]
@@ -119,64 +118,65 @@ pub enum RootError {
     },
 }
 
-/// Why the genesis document is not usable; nothing was changed.
+/// The reason why the genesis file cannot be used. No data was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum GenesisFile {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("{path}: {source}")]
     Read {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// It is wrong.
+    /// The file is not a valid genesis file.
     #[error("{path}: {source}")]
     Wrong {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What is wrong.
+        /// The reason why it is invalid.
         source: GenesisError,
     },
 }
 
-/// Why this directory cannot be run; nothing was changed in it.
+/// The reason why a member cannot run from this directory. Nothing in it was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum Unusable {
-    /// The identity key is of nobody on the list: another member's directory, or another chain's.
+    /// The identity key is not a founder's, and `observer` is not set. The directory may belong to
+    /// another chain.
     #[error(
         "{dir} is of member {member}, who is not a founder of chain {chain}; a member without a \
          seat says 'observer = true'"
     )]
     Stranger {
-        /// The directory.
+        /// The member's directory.
         dir: PathBuf,
-        /// Who the identity key is.
+        /// The member that the identity key belongs to.
         member: MemberId,
-        /// The chain of the genesis document.
+        /// The chain id of the genesis file.
         chain: Digest,
     },
-    /// The settings say observer, and the identity key is a founder's.
+    /// `observer` is set, but the identity key is a founder's.
     #[error(
         "{dir} is of founder {member}, who has a seat; 'observer = true' is for members without one"
     )]
     Seated {
-        /// The directory.
+        /// The member's directory.
         dir: PathBuf,
-        /// Who the identity key is.
+        /// The member that the identity key belongs to.
         member: MemberId,
     },
-    /// The log holds another chain.
+    /// The log belongs to another chain.
     #[error("{dir} holds chain {found}; the genesis document is of chain {expected}")]
     OtherChain {
         /// The data directory.
         dir: PathBuf,
-        /// Its chain.
+        /// The chain id in the log.
         found: Digest,
-        /// The document's.
+        /// The chain id of the genesis file.
         expected: Digest,
     },
-    /// The consensus key voted in another log.
+    /// The consensus key was created for another data directory.
     #[error(
         "{dir} is store {found}, but the consensus key belongs to store {expected}; it must not \
          vote here"
@@ -184,12 +184,12 @@ pub enum Unusable {
     OtherStore {
         /// The data directory.
         dir: PathBuf,
-        /// Its store.
+        /// The store id of the data directory.
         found: StoreId,
-        /// The key's store.
+        /// The store id in the key file.
         expected: StoreId,
     },
-    /// The consensus key voted and its log is gone.
+    /// The consensus key may have voted, but the log of its votes is missing.
     #[error("{dir} lost the log of its votes; its consensus key must not vote again")]
     Wiped {
         /// The data directory.
@@ -197,49 +197,49 @@ pub enum Unusable {
     },
 }
 
-/// Why the log does not give the ledger back.
+/// The reason why the ledger cannot be rebuilt from the log.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplayError {
-    /// A record is damaged, or a newer program wrote it.
+    /// A record is damaged, or was written by a newer version.
     #[error("log: {reason}")]
     Record {
-        /// What is wrong, and where.
+        /// The record and what is wrong with it.
         reason: String,
     },
-    /// A block of the log names a batch that is not there.
+    /// A block in the log refers to a batch that is missing.
     #[error("block {height} names batch {batch}, which the log does not hold")]
     Batch {
-        /// The block.
+        /// The height of the block.
         height: Height,
-        /// The batch.
+        /// The digest of the batch.
         batch: Digest,
     },
-    /// A block is missing between others.
+    /// The log has a gap between two blocks.
     #[error("block {height} is missing from the log")]
     Block {
-        /// Its height.
+        /// The height of the missing block.
         height: Height,
     },
-    /// Executing the chain again gives another header: the disk, the memory or the program is
+    /// Re-executing a block produced a different header, so the disk, the memory or the program is
     /// faulty.
     #[error(
         "height {height} gives header {got} with state {state:?}, the log has {want}; this member \
          must not vote. Look for a failing disk or memory, or another version of the application"
     )]
     Differs {
-        /// Where.
+        /// The height of the block.
         height: Height,
-        /// What execution gives now.
+        /// The digest of the header that re-execution produced.
         got: Digest,
-        /// The root of the state that it gives.
+        /// The state root that re-execution produced.
         state: Option<Digest>,
-        /// What the log has.
+        /// The digest of the header in the log.
         want: Digest,
     },
-    /// The log begins above genesis, and no tables reach there.
+    /// The log has been pruned, and the local database does not reach its first block.
     #[error("the log begins at height {} and the tables do not reach there", .first.height)]
     Gap {
-        /// The first block of the log.
+        /// The first block in the log.
         first: Link,
     },
 }
@@ -286,7 +286,7 @@ impl From<SealedError> for NodeError {
     }
 }
 
-/// What the system would not do is no damage: the folder is as it was.
+/// Converts an I/O error, which does not mean that the data is damaged.
 fn of_system(path: &Path, source: io::Error) -> NodeError {
     let what = path.display().to_string();
     NodeError::System { what, source }

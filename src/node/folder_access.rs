@@ -1,8 +1,8 @@
-//! Whether this process may use the folder of a member: whose it is, and how its disk is mounted.
+//! Checks that this process has the permissions that a member's directory needs.
 //!
-//! Source: access(2). In: a member's folder and settings. Out: the first thing that cannot be used.
-//! Holds: nothing is changed; what cannot be reached is never taken for absent or damaged.
-//! Elsewhere: what is damaged (`storage`), who else may read keys (`keys`), what to do (`cli`).
+//! The checks run before any data is read, so that an inaccessible file is never mistaken for a
+//! missing or damaged one. They use `access(2)`, which also detects a read-only mount, and they
+//! change nothing.
 
 use std::fs;
 use std::io;
@@ -17,23 +17,22 @@ use super::keys;
 use super::store::snapshot_store::{SNAPSHOTS, VIEWS};
 use super::sync::state_sync;
 
-/// Folders of a data directory.
+/// The subdirectories of a data directory.
 pub(crate) const FOLDERS: [&str; 5] = ["log", TABLES, SNAPSHOTS, VIEWS, state_sync::FOLDER];
-/// The one whose files change in place.
+/// The only subdirectory whose existing files are modified in place.
 const TABLES: &str = "tables";
 
-/// What a process wants of a member's data.
+/// What the process is going to do with a member's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// To read all of it, as `verify` does.
+    /// Read all of it, as `verify` does.
     Read,
-    /// To run the member.
+    /// Run the member.
     Run,
 }
 
-/// Refuses a folder in which the keys of the next view could not be made, nor the old ones erased.
-///
-/// Errors: [`NodeError::System`], with the file or folder.
+/// Checks that the next view's keys can be created in `dir`, and that the old ones can be erased.
+/// The error names the inaccessible path.
 pub(crate) fn check_keys(dir: &Path) -> Result<(), NodeError> {
     may(dir, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK)?;
     for name in [keys::CONSENSUS_FILE, keys::NEXT_FILE] {
@@ -42,9 +41,7 @@ pub(crate) fn check_keys(dir: &Path) -> Result<(), NodeError> {
     may(&dir.join(keys::IDENTITY_FILE), Access::READ_OK)
 }
 
-/// Refuses data that this process could not use for `purpose`, before any of it is judged.
-///
-/// Errors: [`NodeError::System`], with the file or folder.
+/// Checks that the data directory can be used for `purpose`. The error names the inaccessible path.
 pub(crate) fn check_data(dir: &Path, config: &Config, purpose: Purpose) -> Result<(), NodeError> {
     let data = dir.join(&config.data);
     let entered = match purpose {
@@ -54,7 +51,7 @@ pub(crate) fn check_data(dir: &Path, config: &Config, purpose: Purpose) -> Resul
     if let Err(error) = fs::metadata(&data)
         && error.kind() == io::ErrorKind::NotFound
     {
-        // It is made at the first start.
+        // The first start creates the data directory, so its parent must be writable.
         return match data.parent() {
             Some(beside) if purpose == Purpose::Run => may(beside, entered),
             Some(_) | None => Ok(()),
@@ -65,7 +62,7 @@ pub(crate) fn check_data(dir: &Path, config: &Config, purpose: Purpose) -> Resul
         may(&data.join(file), Access::READ_OK)?;
     }
     FOLDERS.iter().try_for_each(|name| {
-        // Older log files and packs are only read again.
+        // Older log files and snapshot packs are only read.
         let file = match *name == TABLES && purpose == Purpose::Run {
             true => Access::READ_OK | Access::WRITE_OK,
             false => Access::READ_OK,
@@ -74,10 +71,10 @@ pub(crate) fn check_data(dir: &Path, config: &Config, purpose: Purpose) -> Resul
     })
 }
 
-/// Whether folders from `path` down can be entered with `entered`, and files used with `file`.
+/// Recursively checks that directories permit `entered` and that files permit `file`.
 fn check_below(path: &Path, entered: Access, file: Access) -> Result<(), NodeError> {
     let Ok(found) = fs::metadata(path) else {
-        return Ok(()); // It is not there, or went meanwhile: a member may run here.
+        return Ok(()); // The path may have just been deleted by a member that is running.
     };
     if !found.is_dir() {
         return may(path, file);
@@ -87,7 +84,7 @@ fn check_below(path: &Path, entered: Access, file: Access) -> Result<(), NodeErr
     entries.try_for_each(|entry| check_below(&entry.path(), entered, file))
 }
 
-/// Refuses `path` where it is there and this process has not the rights `wanted`.
+/// Fails if `path` exists and this process lacks the `wanted` access to it.
 fn may(path: &Path, wanted: Access) -> Result<(), NodeError> {
     let source: io::Error = match rustix::fs::access(path, wanted) {
         Ok(()) | Err(rustix::io::Errno::NOENT) => return Ok(()),

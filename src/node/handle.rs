@@ -1,8 +1,8 @@
-//! What others may ask of a running member.
+//! The in-process interface to a running member.
 //!
-//! In: submissions and questions from any thread. Out: answers. Holds: nothing here waits for the
-//! replica's thread but [`Handle::recall`] and the fate of a submission.
-//! Elsewhere: HTTP (`api`), how answers look there (`host`).
+//! A [`Handle`] can be used from any thread. Only submissions and [`Handle::recall`] wait for the
+//! replica's thread. Everything else reads shared state or the disk. `http` builds the HTTP API on
+//! top of it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -29,28 +29,28 @@ use crate::crypto::{PublicKey, SecretKey};
 use crate::net::{Net, Stats};
 use crate::storage::LogCounts;
 
-/// Who the member is.
+/// The member's identity and ledger.
 pub(crate) struct Who {
     pub(crate) genesis: Genesis,
     pub(crate) identity: SecretKey,
     pub(crate) me: MemberId,
     pub(crate) name: String,
-    /// Signs for callers, where the settings allow it.
+    /// The key that signs callers' operations, if `signs_operations` is set.
     pub(crate) client: Option<SecretKey>,
 }
 
-/// What is counted beside the replica.
+/// The counters that are kept outside the replica.
 #[derive(Debug)]
 pub(crate) struct Counts {
     pub(crate) log: Arc<LogCounts>,
-    /// Requests answered over HTTP, by the hundreds of their status.
+    /// The number of HTTP responses in each status class.
     pub(crate) answered: [AtomicU64; ANSWER_CLASSES],
-    /// What members wanted of the disk and found no room for.
+    /// The numbers of sync requests that were dropped because a queue was full.
     pub(crate) missed: Missed,
 }
 
 impl Counts {
-    /// Nothing answered yet.
+    /// Creates the counters with no HTTP responses counted yet.
     pub(crate) fn new(log: Arc<LogCounts>, missed: Missed) -> Self {
         Self {
             log,
@@ -60,10 +60,10 @@ impl Counts {
     }
 }
 
-/// Statuses 1xx to 5xx.
+/// The number of HTTP status classes, from 1xx to 5xx.
 pub(crate) const ANSWER_CLASSES: usize = 5;
 
-/// What a handle is made of.
+/// The state that all handles of a member share.
 pub(crate) struct Parts {
     pub(crate) who: Who,
     pub(crate) submission_queue: SubmissionQueue,
@@ -72,20 +72,20 @@ pub(crate) struct Parts {
     pub(crate) latest: Arc<Latest>,
     pub(crate) pending_replies: Arc<PendingReplies>,
     pub(crate) dropped: Arc<DroppedFrames>,
-    /// Weak, so that a handle that is kept does not keep the network alive.
+    /// A weak reference, so that a remaining handle does not keep the network alive.
     pub(crate) net: Weak<Net>,
     pub(crate) shared_status: Arc<SharedStatus>,
     pub(crate) application: Box<dyn Application>,
     pub(crate) held_states: HeldStates,
-    /// None where the application has no forgettable values.
+    /// `None` if the application has no forgettable values.
     pub(crate) forgettable: Option<Arc<Holdings>>,
     pub(crate) counts: Counts,
     pub(crate) overlay: Arc<Board>,
-    /// What the settings call their observers.
+    /// The names of the observers in the settings.
     pub(crate) observers: BTreeMap<MemberId, String>,
 }
 
-/// A running member, for anybody in the process. Clones are the same member.
+/// A handle to a running member. Clones refer to the same member.
 #[derive(Clone)]
 pub struct Handle {
     pub(crate) parts: Arc<Parts>,
@@ -98,19 +98,23 @@ impl Handle {
         }
     }
 
-    /// The genesis document.
+    /// Returns the contents of the genesis file.
     pub fn genesis(&self) -> &Genesis {
         &self.parts.who.genesis
     }
 
-    /// Who this is.
+    /// Returns this member's id.
     pub fn me(&self) -> MemberId {
         self.parts.who.me
     }
 
-    /// Submits a client's group and waits until each of its transactions is as far as `promise`.
+    /// Submits a client's group, and waits until each of its transactions has reached `promise`.
     ///
-    /// A future that is dropped leaves the submission under way. Errors: [`Refused`].
+    /// Dropping the future does not cancel the submission.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Refused`] if the group is invalid, or the member is busy or shutting down.
     pub async fn submit(
         &self,
         group: SignedGroup,
@@ -125,9 +129,12 @@ impl Handle {
         answer.await.unwrap_or(Err(Refused::Ending))
     }
 
-    /// What is remembered of a client's transaction; nothing when it is unknown or forgotten.
+    /// Returns the remembered result of a client's transaction, or `None` if it is unknown or has
+    /// been forgotten.
     ///
-    /// Errors: [`Refused::Ending`].
+    /// # Errors
+    ///
+    /// Fails if the member is busy or shutting down.
     pub async fn recall(
         &self,
         client: PublicKey,
@@ -140,39 +147,41 @@ impl Handle {
         answer.await.map_err(|_| Refused::Ending)
     }
 
-    /// Where the replica stands.
+    /// Returns a summary of the replica's state.
     pub fn overview(&self) -> Overview {
         self.parts.shared_status.overview().0
     }
 
-    /// The newest applied block.
+    /// Returns the newest applied block.
     pub fn tip(&self) -> Tip {
         self.parts.shared_status.tip()
     }
 
-    /// The newest certified block.
+    /// Returns the newest certified block.
     pub fn certified(&self) -> Option<Certified> {
         self.parts.shared_status.newest_certified()
     }
 
-    /// The application's state after the last executed block.
+    /// Returns the application's state after the last executed block.
     pub fn reader(&self) -> Arc<dyn Reader> {
         self.parts.latest.get()
     }
 
-    /// The block at `height`; reads the disk.
+    /// Reads the block at `height` from disk.
     ///
-    /// Errors: what the disk said.
+    /// # Errors
+    ///
+    /// Returns a description of the storage error.
     pub fn block(&self, height: Height) -> Result<Option<Block>, String> {
         self.parts.index.block_at(height).map_err(told)
     }
 
-    /// Executed transactions since genesis, to wait on.
+    /// Returns a channel for watching the number of transactions executed since genesis.
     pub fn executed(&self) -> watch::Receiver<u64> {
         self.parts.shared_status.executed()
     }
 
-    /// The counters of the network; nothing when it has ended.
+    /// Returns the network's counters, or `None` after shutdown.
     pub fn net_stats(&self) -> Option<Stats> {
         self.parts.net.upgrade().map(|net| net.stats())
     }

@@ -1,9 +1,8 @@
-//! The files of a member, checked: its genesis document, its keys, and the store they are bound to.
+//! Opens and checks a member's genesis file, keys and data directory.
 //!
-//! In: a member's directory and settings. Out: [`MemberFiles`], from which a member starts.
-//! Holds: no key is used with another store than the one it was made for, since a store that was
-//! swapped or emptied does not know what the key has signed.
-//! Elsewhere: what the store holds (`recovery`), access rights (`folder_access`).
+//! A consensus key is used only with the data directory (the *store*) for which it was created. A
+//! store that was swapped or emptied does not know what the key has signed, so the member could
+//! contradict its own votes.
 
 use std::fs;
 use std::path::Path;
@@ -26,9 +25,11 @@ use crate::consortium::Options as ReplicaOptions;
 use crate::crypto::{SecretKey, Verifier};
 use crate::storage::Store;
 
-/// Reads the genesis document that `config` names for the member in `dir`.
+/// Reads the genesis file that `config` specifies for the member in `dir`.
 ///
-/// Errors: [`GenesisFile`].
+/// # Errors
+///
+/// Fails if the file cannot be read or is invalid.
 pub fn read_genesis(dir: &Path, config: &Config) -> Result<Genesis, GenesisFile> {
     let path = dir.join(&config.genesis);
     let text = fs::read(&path).and_then(|bytes| Ok(saved_text(&bytes)?));
@@ -39,20 +40,20 @@ pub fn read_genesis(dir: &Path, config: &Config) -> Result<Genesis, GenesisFile>
     Genesis::from_json(&text).map_err(|source| GenesisFile::Wrong { path, source })
 }
 
-/// The checked files of a member.
+/// The checked files from which a member starts.
 pub(crate) struct MemberFiles {
     pub(crate) genesis: Genesis,
-    /// What the ledger starts from, where it is a successor.
+    /// The initial state, if the ledger is a successor.
     pub(super) carried: Option<PredecessorState>,
     view: View,
     pub(super) plugin: &'static Plugin,
     pub(crate) identity: SecretKey,
-    /// Signs for callers, where the settings allow it.
+    /// The key that signs callers' operations, if `signs_operations` is set.
     client: Option<SecretKey>,
     pub(crate) me: MemberId,
     pub(super) store: Store,
     pub(crate) keys: SeatKeys,
-    /// Whether a key of ours may have voted.
+    /// Whether one of our consensus keys may have voted.
     pub(super) has_voted: bool,
 }
 
@@ -81,7 +82,7 @@ impl MemberFiles {
             }
             .into());
         }
-        // What cannot be read would look like data that is gone.
+        // Check permissions first, because unreadable data would look like lost data.
         folder_access::check_data(dir, &options.config, Purpose::Run)?;
         if let Err(error) = folder_access::check_keys(dir) {
             tracing::warn!("this member can make no key for the next view: {error}");
@@ -93,7 +94,7 @@ impl MemberFiles {
         }
         let expected = match held.iter().flatten().next() {
             Some(key) => key.store,
-            // Who lost its seat has no key, and its log goes on.
+            // A member that has lost its seat has no consensus key, but keeps its log.
             None => Store::read_id(&data).or_else(|_| keys::consensus(dir).map(|key| key.store))?,
         };
         let store = Store::open(&data, expected)?;
@@ -120,7 +121,7 @@ impl MemberFiles {
         })
     }
 
-    /// What the replica is made of, with the seed of its chance and its first counter.
+    /// Returns the replica's options, with the given random seed and first overlay counter.
     pub(crate) fn replica(
         &self,
         config: &Config,
@@ -140,9 +141,7 @@ impl MemberFiles {
         }
     }
 
-    /// Brings tables and log to the last block of the log.
-    ///
-    /// Errors: [`NodeError`].
+    /// Opens the log and the local database, and replays the log up to its last block.
     pub(crate) fn recover(
         &self,
         config: &Config,
@@ -170,7 +169,7 @@ impl MemberFiles {
         Ok(recovered)
     }
 
-    /// Who the member is, for those who ask it.
+    /// Returns the identity that the member's handles use.
     pub(crate) fn who(&self, config: &Config) -> Who {
         Who {
             genesis: self.genesis.clone(),
@@ -182,7 +181,7 @@ impl MemberFiles {
     }
 }
 
-/// The name of `me` in the settings, or else in the genesis document.
+/// Returns the name in the settings, or else the name of `me` in the genesis file.
 pub(crate) fn name_of(genesis: &Genesis, me: &MemberId, config: &Config) -> String {
     let mut founders = genesis.founders.iter();
     let found = founders.find(|founder| MemberId::of(&founder.identity) == *me);

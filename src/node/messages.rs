@@ -1,29 +1,29 @@
-//! Every message between threads of a member, and the bound of each queue: the map of threads.
+//! The messages between a member's threads, and the capacity of each queue.
 //!
-//! Holds: a thread owns what it works on, and others reach it through its queue alone; no queue is
-//! without a bound. Elsewhere: starting the threads (`threads`), what each does (the file that has
-//! its name).
+//! Each thread owns its data, and other threads reach it only through its bounded queue. `threads`
+//! creates the queues and starts the threads.
 //!
-//! | thread | owns | is told | by | when the queue is full |
+//! | Thread | Owns | Receives | From | If the queue is full |
 //! |---|---|---|---|---|
-//! | `replica` | the replica | [`Inputs`] | `verify`, `prefetched` | they wait |
+//! | `replica` | the replica | [`Inputs`] | `verify-…`, `prefetched` | the sender waits |
 //! | | | | the network | `verify-votes` takes the frame |
-//! | | | [`ToReplica`] | every other thread | has room for each answer |
-//! | `verify-votes`, `-bulk` | | frames | the network | that member's frames wait |
-//! | `verify-client` | | [`Submission`] | HTTP, `notifier`, `keys` | refused as busy |
-//! | the log's | the log | groups of records | `replica` | `replica` takes nothing in |
+//! | | | [`ToReplica`] | all other threads | sized for every response |
+//! | `verify-votes`, `-bulk` | | frames | the network | that peer's frames wait |
+//! | `verify-client` | | [`Submission`] | HTTP, `notifier`, `keys` | rejected as busy |
+//! | log | the log | groups of records | `replica` | `replica` pauses its input |
 //! | `executor` | the application | [`ApplicationWork`] | `replica` | `replica` waits |
-//! | `engine` | a heavy engine, job by job | [`Job`] | `replica` | has room for each engine |
-//! | `notifier` | whom to tell | [`News`] | `replica` | `replica` waits |
-//! | `write-behind` | the tables | [`TableNote`] | `notifier`, `executor`, `checkpointer` | wait |
-//! | `checkpointer` | snapshots | [`CheckpointWork`] | `executor`, `notifier` | said again later |
-//! | `keys` | keys of seats | [`KeyWork`] | `replica`, `notifier` | `replica` waits |
-//! | `sync-members` | | [`SyncRequest`] | `replica` | dropped, counted, asked again |
-//! | `sync-newcomer` | | [`SyncRequest`] | `replica` | dropped, counted, asked again |
+//! | `engine` | a slow engine's job | [`Job`] | `replica` | sized for every engine |
+//! | `notifier` | waiting clients | [`News`] | `replica` | `replica` waits |
+//! | `write-behind` | the database | [`TableNote`] | `notifier`, `executor` | the sender waits |
+//! | | | | `checkpointer` | the sender waits |
+//! | `checkpointer` | snapshots | [`CheckpointWork`] | `executor`, `notifier` | sent again later |
+//! | `keys` | consensus keys | [`KeyWork`] | `replica`, `notifier` | `replica` waits |
+//! | `sync-members` | | [`SyncRequest`] | `replica` | dropped, and the peer retries |
+//! | `sync-newcomer` | | [`SyncRequest`] | `replica` | dropped, and the peer retries |
 //! | `prefetched` | fetched blocks | [`BlockRequest`] | `replica` | other members are asked |
-//! | `forgettable` | whom to ask | keys | `executor` | all keys are looked at |
-//! | | | frames | the network | dropped, asked again |
-//! | `overlay` | the overlay's files | bytes to keep | `replica` | the newest is offered again |
+//! | `forgettable` | pending fetches | keys | `executor` | all keys are rescanned |
+//! | | | frames | the network | dropped, and requested again |
+//! | `overlay` | the overlay's files | state to save | `replica` | the newest is sent again |
 
 use std::sync::Arc;
 
@@ -48,168 +48,177 @@ use crate::membership::register::Register;
 use crate::membership::{Notice, UserEvent};
 use crate::storage::{LogError, Position};
 
-/// What the replica's thread takes in.
+/// A batch of verified inputs for the replica.
 pub(crate) type Inputs = Vec<Input<Consortium>>;
 
-/// Vectors of inputs that wait for the replica; a full queue makes the threads that check wait.
+/// The capacity of the replica's inbox, in batches. If it is full, the verifier threads wait.
 pub(crate) const INBOX_MAX: usize = 256;
 
-/// What our own threads tell the replica's.
+/// A message to the replica's thread from another of our threads.
 pub(crate) enum ToReplica {
-    /// A group of records is durable, or failed.
+    /// A group of log records has become durable, or could not be written.
     Durable(u64, Result<Vec<Position>, LogError>),
-    /// An answer to an event, or a link that came or went.
+    /// The response to one of the replica's events, or a change in a peer's connection.
     Command(Command),
-    /// A heavy engine has computed.
+    /// The `engine` thread has finished a job.
     Computed(Job),
-    /// The tables do not need log files below this number any more.
+    /// The local database no longer needs the log files below this number.
     Prune(u64),
-    /// What the ledger remembers of a client's transaction is asked for.
+    /// Requests the remembered result of a client's transaction.
     Recall(PublicKey, u64, oneshot::Sender<Option<Executed>>),
-    /// Something for the overlay.
+    /// A notice for the overlay.
     Notice(Notice),
-    /// The operator has this member send a user event.
+    /// A user event that the operator wants to broadcast.
     UserEvent(UserEvent),
-    /// End after what was taken in.
+    /// Stop after processing the inputs that were already accepted.
     End,
 }
 
-/// Messages from our own threads that may wait: each answers an output, and outputs that want an
-/// answer are bounded by [`GROUPS_MAX`] and by the heights that may be executed ahead.
+/// The capacity of the [`ToReplica`] queue. Most messages respond to an output, and such outputs
+/// are limited by [`GROUPS_MAX`] and by how many heights may be executed ahead.
 pub(crate) const TO_REPLICA_MAX: usize = 8192 + GROUPS_MAX;
 
-/// Jobs that wait for the thread of engines: one of the group's and one of the committee's.
+/// The capacity of the `engine` thread's queue: one job for the group engine, and one for the
+/// committee engine.
 pub(crate) const JOBS_MAX: usize = 2;
 
-/// Frames that wait for one thread. The network's own bound per member is reached before; a full
-/// queue would make its threads wait.
+/// The capacity of a verifier thread's frame queue. A full queue would block the network's threads,
+/// so it is large enough that the network's limit per peer is reached first.
 pub(crate) const FRAMES_MAX: usize = 16_384;
 
-/// A client's group that waits to be checked.
+/// A client's group that is waiting to be verified.
 pub(crate) struct Submission {
-    /// The group.
+    /// The signed transactions.
     pub(crate) group: SignedGroup,
-    /// What the client waits for.
+    /// The stage that the client is waiting for.
     pub(crate) promise: Promise,
-    /// Where the answer goes.
+    /// The channel for the response.
     pub(crate) reply: oneshot::Sender<Result<Settlement, Refused>>,
 }
 
-/// Submissions that wait to be checked; beyond it they are refused as busy.
+/// The maximum number of submissions that wait for verification. Further ones are rejected as busy.
 pub(crate) const SUBMISSIONS_MAX: usize = 8192;
 
-/// Work for the application.
+/// Work for the `executor` thread.
 #[derive(Debug)]
 pub(crate) enum ApplicationWork {
     /// Execute a block.
     Block(Execute),
-    /// A snapshot is due of the state as it is now.
+    /// Take a snapshot of the current state.
     Snapshot(Box<Base>),
-    /// Roots below this certified height are not asked for any more.
+    /// This height is certified, so the state roots below it will not be requested again.
     Certified(Height),
 }
 
-/// Blocks that may wait for the application; the genesis document bounds them below that.
+/// The capacity of the `executor` queue. The genesis parameters allow fewer pending blocks than
+/// this.
 pub(crate) const APPLICATION_WORK_MAX: usize = 8192;
 
-/// What the replica's thread tells the notifier.
+/// A message from the replica's thread to the notifier.
 #[derive(Debug)]
 pub(crate) enum News {
-    /// A record stands there.
+    /// The named record is durable at this position in the log.
     Saved(Name, Position),
-    /// The replica says.
+    /// An event from the replica.
     Event(Event),
-    /// What became of the transactions of this group, from memory.
+    /// The remembered outcomes of the transactions in the group with this digest.
     Recalled(Digest, Vec<Answer>),
 }
 
-/// Vectors of news that may wait for the notifier; a full queue makes the replica wait.
+/// The capacity of the `notifier` queue, in batches. If it is full, the replica waits.
 pub(crate) const NEWS_MAX: usize = 4096;
 
-/// What is to be done with key files.
+/// Work for the `keys` thread.
 #[derive(Debug)]
 pub(crate) enum KeyWork {
     /// We have a seat in the announced committee. The register is the replica's own, because the
     /// copy in the shared status may not yet show that we have caught up.
     Answer(Call, Arc<Register>),
-    /// A view begins.
+    /// A view has started.
     Enter(Box<View>),
-    /// A threshold key is under way and may want our part: the newest register tells.
+    /// A threshold key is being generated. Check the newest register for whether we must
+    /// contribute.
     Generate,
 }
 
-/// Calls and views that may wait for the key files; each waits for an answer before the next.
+/// The capacity of the `keys` queue. It stays short, because each call or view is answered before
+/// the next one is sent.
 pub(crate) const KEY_WORK_MAX: usize = 64;
 
-/// Something that goes into the tables.
+/// An update for the local database.
 pub(crate) enum TableNote {
-    /// A record became durable.
+    /// A log record has become durable.
     Saved(Name, Position),
-    /// A block was applied; its record is durable.
+    /// A block has been applied, and its record is durable.
     Applied(Arc<Applied>, Arc<Vec<Kept>>),
-    /// What the application changed up to a sealed height.
+    /// The application's state changes up to a sealed height.
     Changes(Height, Vec<Change>),
-    /// Rows of blocks up to `floor` are not needed, nor are log files below `before`, once what
-    /// still counts in them is saved again.
+    /// Delete the rows of blocks up to `floor`. The log files below `before` can also be deleted,
+    /// once their live records have been saved again.
     Prune {
-        /// The last block that goes.
+        /// The last block to prune.
         floor: Height,
-        /// Receipts up to there.
+        /// The number of receipts up to that block.
         receipts: u64,
-        /// The first log file that was written since.
+        /// The number of the first log file to retain.
         before: u64,
     },
-    /// What stood in log files below this number is saved again, or in these batches.
+    /// The live records in the log files below this number have been saved again, including the
+    /// listed batches.
     Resaved(u64, Vec<Digest>),
-    /// What a start needs of log files below this number is saved again, aside from what the tables
-    /// hold.
+    /// The records that a start needs from the log files below this number have been saved again,
+    /// unless they are in the local database.
     Settled(u64),
 }
 
-/// Vectors of notes that wait; a full queue makes the notifier and the executor wait.
+/// The capacity of the `write-behind` queue, in batches. If it is full, the notifier and the
+/// executor wait.
 pub(crate) const TABLE_NOTES_MAX: usize = 1024;
 
-/// What the checkpointer is told.
+/// Work for the `checkpointer` thread.
 pub(crate) enum CheckpointWork {
-    /// A snapshot is due; this is the application's part.
+    /// Write a snapshot, which consists of the ledger's part and the application's part.
     Take(Box<Base>, application::Snapshot),
-    /// A checkpoint block is certified, or the block behind it, which names it to newcomers.
+    /// A checkpoint block has been certified, or the following block, through which new members
+    /// find it.
     Certified,
-    /// Everything that old log files hold and that still counts is durable once more.
+    /// The live records of old log files have been saved again and are durable.
     Resaved,
 }
 
-/// Work that may wait for the checkpointer: snapshots beyond it are not taken, and the next one is.
+/// The capacity of the `checkpointer` queue. If it is full, a snapshot is skipped, and the next one
+/// is taken as usual.
 pub(crate) const CHECKPOINT_WORK_MAX: usize = 16;
 
-/// What a member wants of our disk.
+/// A peer's request that has to be served from our disk.
 #[derive(Debug)]
 pub(crate) enum SyncRequest {
-    /// See [`Wanted`].
+    /// A request for stored data.
     Wanted(Wanted),
-    /// Our vote on where the chain stands, to be sent with the header that it names.
+    /// Our signed vote on the chain's current tip, which is to be sent together with that header.
     Anchor(Box<Standing>),
-    /// The newest certificate that a former member may have.
+    /// A request for the newest certificate that a former member may receive.
     LastCertificate,
 }
 
-/// Requests that may wait in one queue.
+/// The capacity of each sync queue.
 pub(crate) const SYNC_REQUESTS_MAX: usize = 512;
 
-/// Those of one member: the asks that a newcomer has open at one server, and what keeps its lease.
+/// One member's share of a sync queue: the segment requests that a new member may have open at one
+/// server, and a few more for maintaining its lease.
 pub(crate) const SYNC_REQUESTS_OF_ONE_MAX: usize = ASKS_MAX + 4;
 
-/// What the replica asks of whom.
+/// A request for blocks, and the members to which the replica addressed it.
 pub(crate) type BlockRequest = (Vec<MemberId>, Message);
 
-/// Questions that may wait; further ones go to the other members.
+/// The capacity of the `prefetched` queue. Further requests go to the other members.
 pub(crate) const BLOCK_REQUESTS_MAX: usize = 16;
 
-/// Keys of forgettable spaces that changed and wait to be settled.
+/// The maximum number of changed keys in forgettable spaces that wait to be processed.
 pub(crate) const FORGETTABLE_KEYS_MAX: usize = 65_536;
 
-/// Frames about forgettable values that one member may have waiting: its questions and its answers.
+/// The maximum number of queued requests and responses about forgettable values from one member.
 pub(crate) const FORGETTABLE_FRAMES_OF_ONE_MAX: usize = 48;
 
-/// What the overlay keeps and waits to be written: only the newest matters.
+/// The capacity of the `overlay` queue. Only the newest state needs to be saved.
 pub(crate) const KEPT_MAX: usize = 1;

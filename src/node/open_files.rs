@@ -1,9 +1,7 @@
-//! How many files and connections this process may have open at a time.
+//! Checks and raises the process's limit on open file descriptors.
 //!
-//! Source: getrlimit(2). In: how many members there are, the limits of the process.
-//! Out: a limit that is raised as far as the system allows, or word of what to raise.
-//! Holds: a member that starts has room for its own files and for every other member; where clients
-//! could use up the rest it says so. Elsewhere: how many clients are served at once (`api`).
+//! A member does not start unless the limit covers its own files and its connections to the other
+//! members. It warns if clients could exhaust the rest.
 
 use std::io;
 
@@ -12,20 +10,20 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::error::NodeError;
 
-/// Of a member itself: log files, tables, a snapshot that is read or made.
+/// The descriptors for a member's own log files, local database and snapshots.
 const OWN: u64 = 96;
-/// Of each other member: two lanes each way, and attempts to reach it.
+/// The descriptors for each peer: two lanes in each direction, and connection attempts.
 const PER_MEMBER: u64 = 8;
-/// Of clients: as many as are served at once.
+/// The descriptors for clients, which match the number of connections that are served at once.
 const CLIENTS: u64 = 256;
 
-/// What a limit means for a member.
+/// Whether a limit is high enough.
 #[derive(Debug, PartialEq, Eq)]
 enum Room {
     Enough,
-    /// Below this many, clients can use it up.
+    /// Clients could exhaust the limit. The value is the recommended limit.
     Tight(u64),
-    /// Below this many it cannot work.
+    /// The member cannot work. The value is the minimum limit.
     TooLittle(u64),
 }
 
@@ -38,16 +36,15 @@ fn judge(limit: u64, members: usize) -> Room {
     }
 }
 
-/// Raises the limit of this process where a ledger of `members` wants more than it has.
-///
-/// Errors: the system allows fewer than the member needs; they name how many.
+/// Raises the soft limit to what a ledger of `members` needs, as far as the hard limit allows.
+/// Fails if the result is too low to run.
 pub(crate) fn make_room(members: usize) -> Result<(), NodeError> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let mut limit = current.unwrap_or(u64::MAX);
     if let Room::Tight(wanted) | Room::TooLittle(wanted) = judge(limit, members) {
         let raised = maximum.map_or(wanted, |most| most.min(wanted));
         let current = Some(raised);
-        // Who may not raise it goes on with what there is.
+        // If raising fails, the current limit is checked below.
         if raised > limit && setrlimit(Resource::Nofile, Rlimit { current, maximum }).is_ok() {
             limit = raised;
         }

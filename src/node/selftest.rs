@@ -1,14 +1,12 @@
-//! A short self-test: whether the timeouts that are set can work on this disk and these links.
+//! Measures the disk and the network to check that the configured timeouts can work.
 //!
-//! In: a folder, addresses of members, the settings.
-//! Out: what was measured, a verdict. Holds: it ends within two seconds whatever answers; nothing
-//! but its own file is written, and that is removed.
-//! Elsewhere: settings that no machine could run (`config`), the real timeouts (`fsm`).
+//! The time for one decision is estimated as the batch delay plus one round trip and one sync. The
+//! test takes at most two seconds, and writes only a temporary file.
 //!
-//! `config check` judges by the slow samples (p99): that is when an operator chooses. A member that
-//! starts is refused by the fastest ones alone, what the machine cannot beat on its best day, and
-//! warned by the slow ones: a disk that is slow for a while must not keep a member out, and a
-//! timeout in use grows with what it measures.
+//! `config check` judges by the 99th percentile, because that is when an operator chooses the
+//! timeouts. A starting member is more lenient: it fails only if even the fastest samples are too
+//! slow, and otherwise warns. A temporarily slow disk should not keep a member down, and the
+//! timeout adapts at run time anyway.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
@@ -26,67 +24,68 @@ use crate::blocks::Genesis;
 use crate::committee::{MemberId, Sizes};
 use crate::consortium::GATHER;
 
-/// Syncs that are measured, at most.
+/// The maximum number of syncs to measure.
 const SYNCS_MAX: usize = 128;
-/// How long syncs are measured, at most; one more may be under way then.
+/// No further sync is started after this time.
 const SYNCS_TIME_MAX: Duration = Duration::from_millis(800);
-/// Fewer syncs refuse no start: one stall of the disk may have taken all the time.
+/// A start is never rejected on fewer syncs than this, because one disk stall may have used up all
+/// the time.
 const SYNCS_LEAST: usize = 4;
-/// Bytes that each sync finds.
+/// The number of bytes written before each sync.
 const WRITE_BYTES: usize = 4096;
-/// Members that are knocked at, at most.
+/// The maximum number of members to probe.
 const PEERS_MAX: usize = 16;
-/// Round trips to each of them.
+/// The number of round trips to each member.
 const KNOCKS: usize = 4;
-/// How long their answers are waited for.
+/// How long to wait for all probes.
 const KNOCKS_TIME_MAX: Duration = Duration::from_millis(600);
-/// A round trip that takes longer is no answer.
+/// The timeout of one round trip.
 const KNOCK_MAX: Duration = Duration::from_millis(250);
-/// A timeout below so many times what a decision takes cannot work.
+/// The progress timeout must be at least this multiple of the decision time.
 const TIMES_LEAST: u64 = 4;
-/// From so many times on it is calm.
+/// From this multiple of the decision time on, there is no warning.
 const TIMES_CALM: u64 = 8;
 
-/// Times of one kind, in microseconds.
+/// A summary of measured durations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Samples {
-    /// How many.
+    /// The number of samples.
     pub count: usize,
-    /// The shortest.
+    /// The shortest duration, in microseconds.
     pub fastest_us: u64,
-    /// As long as 99 of 100 at most.
+    /// The 99th percentile, in microseconds.
     pub p99_us: u64,
 }
 
-/// What a self-test measured.
+/// The measurements of a self-test.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Measured {
-    /// Syncs of a file in `place`.
+    /// The durations of syncing a file in `place`.
     pub sync: Samples,
-    /// Where: the member's data folder, or the member's folder while there is none.
+    /// The data directory, or its parent if it does not exist yet.
     pub place: PathBuf,
-    /// Round trips: of the slowest member that a quorum needs, as far as members answered.
+    /// The round-trip times to the slowest of the responding members that a quorum needs.
     pub round_trip: Samples,
-    /// Members that answered; none: the round trip is that of this machine with itself.
+    /// The number of members that responded. If it is 0, the round trips were measured on loopback.
     pub peers_answered: usize,
-    /// How long a batch gathers, in microseconds.
+    /// How long a batch collects transactions, in microseconds.
     pub batch_us: u64,
 }
 
-/// What a self-test says of a timeout.
+/// The assessment of the lowest progress timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// It leaves room.
+    /// The timeout has a comfortable margin.
     Calm,
-    /// It works, and a bad moment may cost a leader its place.
+    /// The timeout works, but a brief delay may replace a healthy leader.
     Tight,
-    /// It cannot work.
+    /// The timeout is too short to work.
     Deadly,
 }
 
 impl Samples {
-    /// Sums up `times`; nothing of nothing.
+    /// Summarises `times`, or returns `None` if there are none.
     pub fn of(mut times: Vec<Duration>) -> Option<Self> {
         times.sort_unstable();
         let count = times.len();
@@ -100,32 +99,32 @@ impl Samples {
 }
 
 impl Measured {
-    /// What one decision takes in microseconds by `pick` of each kind.
+    /// Returns the time of one decision in microseconds, using the statistic that `pick` selects.
     fn decision_us(&self, pick: impl Fn(&Samples) -> u64) -> u64 {
         self.batch_us + pick(&self.round_trip) + pick(&self.sync)
     }
 
-    /// The least timeout in milliseconds that works with the slow samples.
+    /// Returns the lowest timeout in milliseconds that works at the 99th percentile.
     pub fn works_ms(&self) -> u64 {
         (TIMES_LEAST * self.decision_us(|s| s.p99_us)).div_ceil(1_000)
     }
 
-    /// The least timeout in milliseconds that leaves room.
+    /// Returns the lowest timeout in milliseconds that has a comfortable margin.
     pub fn calm_ms(&self) -> u64 {
         (TIMES_CALM * self.decision_us(|s| s.p99_us)).div_ceil(1_000)
     }
 
-    /// The least timeout in milliseconds that could work if every sample were the fastest.
+    /// Returns the lowest timeout in milliseconds that could work if every sample were the fastest.
     pub fn floor_ms(&self) -> u64 {
         (TIMES_LEAST * self.decision_us(|s| s.fastest_us)).div_ceil(1_000)
     }
 
-    /// What an operator is told who asks before a start.
+    /// Assesses `timing` strictly, as `config check` does.
     pub fn judge(&self, timing: &Timing) -> Verdict {
         self.verdict(timing, self.works_ms())
     }
 
-    /// What a member that starts is told.
+    /// Assesses `timing` leniently, as a starting member does.
     pub fn judge_start(&self, timing: &Timing) -> Verdict {
         let is_telling = self.sync.count >= SYNCS_LEAST;
         self.verdict(timing, if is_telling { self.floor_ms() } else { 0 })
@@ -139,7 +138,8 @@ impl Measured {
         }
     }
 
-    /// Why `timing` is refused or tight: the key, its value, what was measured, what works.
+    /// Explains why `timing` is rejected or tight, with the measurements and the values that would
+    /// work.
     pub fn explain(&self, timing: &Timing, works_ms: u64) -> String {
         let (least, calm) = (timing.progress_timeout_least_ms, self.calm_ms());
         let ms = |us: u64| format!("{}.{:03} ms", us / 1_000, us % 1_000);
@@ -155,7 +155,7 @@ impl Measured {
         )
     }
 
-    /// With whom round trips were measured.
+    /// Describes the peers to which the round trips were measured.
     pub fn with(&self) -> String {
         match self.peers_answered {
             0 => "this machine itself (no member answered)".into(),
@@ -165,10 +165,12 @@ impl Measured {
     }
 }
 
-/// Measures syncs in `data`, or in its folder where it is not there yet, and round trips to
-/// `peers`, as `host:port`, of whom a quorum needs `needed`.
+/// Measures syncs in `data`, or in its parent if it does not exist, and round trips to `peers`. The
+/// peers are given as `host:port`, and a quorum needs `needed` of them.
 ///
-/// Errors: the folder takes no file.
+/// # Errors
+///
+/// Fails if the temporary file cannot be written.
 pub fn measure(data: &Path, peers: &[String], needed: usize) -> io::Result<Measured> {
     let parent = data.parent().unwrap_or(data);
     let place = if data.is_dir() { data } else { parent };
@@ -182,7 +184,7 @@ pub fn measure(data: &Path, peers: &[String], needed: usize) -> io::Result<Measu
     })
 }
 
-/// Refuses timeouts that this machine cannot keep on its best day, and warns of tight ones.
+/// Runs the self-test at startup. Fails if the timeouts cannot work, and warns if they are tight.
 pub(crate) fn try_timing(
     dir: &Path,
     config: &Config,
@@ -207,9 +209,11 @@ pub(crate) fn try_timing(
     Ok(())
 }
 
-/// As [`measure`], for the member `me` with these settings.
+/// Calls [`measure`] with the data directory of member `me` and the other founders' addresses.
 ///
-/// Errors: the folder takes no file.
+/// # Errors
+///
+/// Fails if the temporary file cannot be written.
 pub fn run(dir: &Path, config: &Config, genesis: &Genesis, me: &MemberId) -> io::Result<Measured> {
     let founders = genesis.founders.iter().map(|founder| {
         let id = MemberId::of(&founder.identity);
@@ -237,7 +241,7 @@ fn syncs(place: &Path) -> io::Result<Samples> {
     Samples::of(times).ok_or_else(|| io::Error::other("no sync was measured"))
 }
 
-/// The log's own pattern: a file that was filled before, written from its start, synced each time.
+/// Times syncs with the same pattern as the log, which overwrites a preallocated file sequentially.
 fn time_syncs(file: &mut File) -> io::Result<Vec<Duration>> {
     file.write_all(&vec![0; SYNCS_MAX * WRITE_BYTES])?;
     file.sync_all()?;
@@ -252,12 +256,14 @@ fn time_syncs(file: &mut File) -> io::Result<Vec<Duration>> {
     Ok(times)
 }
 
-/// Round trips to the slowest of the `needed` fastest members that answer, and how many did.
+/// Returns the round trips to the slowest of the `needed` fastest peers, and the number of peers
+/// that responded.
 fn round_trips(peers: &[String], needed: usize) -> io::Result<(Samples, usize)> {
     let (tell, told) = sync_channel(PEERS_MAX);
     for peer in peers.iter().filter(|peer| !peer.is_empty()).take(PEERS_MAX) {
         let (tell, peer) = (tell.clone(), peer.clone());
-        // A name may take long to resolve: the thread is left to itself then, and ends with it.
+        // Resolving a name can take long, so the thread is detached and we wait only until a
+        // deadline.
         let time_connects = move || tell.send(Samples::of(time_connects(&peer)));
         thread::Builder::new()
             .name("knock".into())
@@ -283,13 +289,13 @@ fn loopback() -> io::Result<Samples> {
     Samples::of(times).ok_or_else(|| io::Error::other("this machine does not reach itself"))
 }
 
-/// Times of connections that are opened and closed, at the first of its addresses that answers.
+/// Times TCP connections to the first address of `name` that responds.
 fn time_connects(name: &str) -> Vec<Duration> {
     let found = name.to_socket_addrs().into_iter().flatten();
     time_connects_to(found)
 }
 
-/// As [`time_connects`], where the addresses are known.
+/// Times TCP connections to the first of the `found` addresses that responds.
 pub(crate) fn time_connects_to(found: impl Iterator<Item = SocketAddr>) -> Vec<Duration> {
     let mut timed = found.map(time_connects_at);
     let answered = timed.find(|times| !times.is_empty());

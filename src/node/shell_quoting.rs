@@ -1,15 +1,12 @@
-//! Quotes paths in commands that people are told to type.
-//!
-//! Source: POSIX, shell command language, 2.2 quoting. In: a path. Out: one word of a shell.
-//! Elsewhere: what they are told (`error`, `cli`).
+//! Quotes paths for the commands that messages tell the operator to run.
 
 use std::path::Path;
 
-/// `path` as a shell reads it back: in quotes where it holds spaces or signs of the shell's own.
+/// Returns `path` as one POSIX shell word, quoting it if it contains spaces or special characters.
 pub(crate) fn word(path: &Path) -> String {
     let text = path.display().to_string();
     let quoted = shlex::try_quote(&text).map(|quoted| quoted.into_owned());
-    // Only a zero byte cannot be quoted, and no path holds one.
+    // Only a NUL byte cannot be quoted, and a path cannot contain one.
     quoted.unwrap_or(text)
 }
 

@@ -1,8 +1,4 @@
-//! Starts threads whose failure ends the process.
-//!
-//! In: a name and its work. Out: handles to join.
-//! Holds: a thread that panics or fails tells why before it is gone.
-//! Elsewhere: which threads a member has (`threads`).
+//! Starts a member's threads, so that a panic in any of them is reported and stops the member.
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -10,17 +6,18 @@ use std::thread::{self, JoinHandle};
 use super::error::NodeError;
 use super::status::SharedStatus;
 
-/// How far a thread steps back: on a busy processor it gets a tenth of what another one gets.
+/// The nice value of background threads. On a busy processor, they get about a tenth of a normal
+/// thread's share.
 const NICE: i32 = 10;
 
-/// The threads that were started.
+/// The threads that have been started.
 pub(super) struct Spawner {
     shared_status: Arc<SharedStatus>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Spawner {
-    /// No thread yet; failures are told to `shared_status`.
+    /// Creates a spawner whose threads report panics to `shared_status`.
     pub(super) fn new(shared_status: Arc<SharedStatus>) -> Self {
         Self {
             shared_status,
@@ -28,9 +25,7 @@ impl Spawner {
         }
     }
 
-    /// Starts a thread that does `work`.
-    ///
-    /// Errors: the system gives no thread.
+    /// Starts a thread that runs `work`.
     pub(super) fn start(
         &mut self,
         name: &'static str,
@@ -48,8 +43,7 @@ impl Spawner {
         Ok(())
     }
 
-    /// As [`Spawner::start`], for work that consensus does not wait for: it gets what the processor
-    /// has left.
+    /// Starts a thread with low priority, for work that consensus does not wait for.
     pub(super) fn start_below(
         &mut self,
         name: &'static str,
@@ -61,14 +55,14 @@ impl Spawner {
         })
     }
 
-    /// The threads, to be joined.
+    /// Returns the threads' join handles.
     pub(super) fn threads(self) -> Vec<JoinHandle<()>> {
         self.threads
     }
 }
 
-/// Lets the threads of consensus go first. Linux keeps this for each thread, others for the whole
-/// process, where it would change nothing between them.
+/// Lowers the priority of the calling thread. This is done only on Linux, because on other systems
+/// the nice value applies to the whole process.
 fn step_back(name: &str) {
     let is_of_a_thread = cfg!(target_os = "linux");
     if is_of_a_thread && let Err(error) = rustix::process::setpriority_process(None, NICE) {
@@ -76,7 +70,7 @@ fn step_back(name: &str) {
     }
 }
 
-/// Tells of a thread that panics.
+/// A guard that stops the member if its thread panics.
 struct Alarm {
     shared_status: Arc<SharedStatus>,
     name: &'static str,
@@ -91,7 +85,7 @@ impl Drop for Alarm {
     }
 }
 
-/// The system gave no thread.
+/// Converts the error from starting a thread.
 pub(crate) fn no_thread(source: std::io::Error) -> NodeError {
     let what = "the system gives no thread".into();
     NodeError::System { what, source }

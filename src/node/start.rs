@@ -1,10 +1,11 @@
-//! Puts a member together, runs it, and takes it apart.
+//! Starts a member from its directory, and shuts it down.
 //!
-//! In: a member's directory. Out: [`Node`].
-//! Holds: no vote leaves before the consensus key is bound to its log, and whatever speaks against
-//! a start is found before the first thread begins.
-//! Elsewhere: its files (`member_files`), its threads (`threads`), signals and the door (`launch`),
-//! exit codes (`cli`), the HTTP server (`api`).
+//! A start checks the member's files and timeouts, fetches a checkpoint if necessary, recovers the
+//! state from disk, and then starts the threads.
+//!
+//! Invariants:
+//! - No vote is sent before the consensus key is bound to its log.
+//! - The data is fully checked before the first of the member's threads starts.
 
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
@@ -41,24 +42,27 @@ use crate::crypto::threshold;
 use crate::net::{self, Net};
 use crate::storage::Store;
 
-/// How long the network waits for the overlay's last word.
+/// How long shutdown waits for the overlay to announce that this member is leaving.
 const FAREWELL_MAX: Duration = Duration::from_secs(2);
 
-/// What a node is started with.
+/// The options for starting a [`Node`].
 #[derive(Debug)]
 pub struct Options {
     /// The member's directory.
     pub dir: PathBuf,
-    /// Its settings.
+    /// The member's settings.
     pub config: Config,
-    /// A socket for members that is bound already; else the address in the settings is bound.
+    /// An already bound socket for connections from members. If it is `None`, `listen_p2p` is
+    /// bound.
     pub p2p: Option<TcpListener>,
 }
 
 impl Options {
-    /// The member in `dir` with the settings of its file and of the environment.
+    /// Loads the settings of the member in `dir` from its file and the environment.
     ///
-    /// Errors: [`NodeError::Config`].
+    /// # Errors
+    ///
+    /// Returns [`NodeError::Config`] if the settings cannot be read or are invalid.
     pub fn load(dir: &Path) -> Result<Self, NodeError> {
         Ok(Self {
             dir: dir.into(),
@@ -73,40 +77,43 @@ pub struct Node {
     pub(super) handle: Handle,
     pub(super) net: Arc<Net>,
     pub(super) to_replica: WakingSender<ToReplica>,
-    /// Closed once the overlay's last word is with the network; none where it has none.
+    /// Closes when the overlay's leave message has been queued. It is `None` if the overlay sends
+    /// none.
     pub(super) farewell: Option<Mutex<Receiver<()>>>,
     pub(super) threads: Vec<JoinHandle<()>>,
     pub(super) shared_status: Arc<SharedStatus>,
-    // Held until everything else has ended.
+    // Keeps the data directory locked until everything else has been dropped.
     pub(super) _store: Store,
 }
 
 impl Node {
-    /// Starts the member in `options.dir`.
+    /// Starts the member in `options.dir`, and returns once it has recovered its state and is
+    /// running.
     ///
-    /// Returns once everything of the disk is read and the member takes part. Errors:
-    /// [`NodeError`]; nothing was voted.
+    /// # Errors
+    ///
+    /// Fails if the member's files are invalid or damaged, or if it cannot get the resources that
+    /// it needs. No vote has been sent in that case.
     pub fn start(options: Options) -> Result<Self, NodeError> {
         Self::start_under(options, &Progress::default())
     }
 
-    /// As [`Node::start`], which `progress` is told of and may end.
-    ///
-    /// Errors: [`NodeError::Ended`] beside those of [`Node::start`].
+    /// Like [`Node::start`], but reports to `progress`. Returns [`NodeError::Ended`] if it is
+    /// cancelled through `progress`.
     pub(crate) fn start_under(options: Options, progress: &Progress) -> Result<Self, NodeError> {
         let mut files = MemberFiles::open(&options)?;
         let (founders, observers) = (
             &files.genesis.founders,
             &options.config.neighbours.observers,
         );
-        // Observers get room where there is some, and are no reason not to start.
+        // Reserve descriptors for observers if possible, but start without them otherwise.
         open_files::make_room(founders.len() + observers.len())
             .or_else(|_| open_files::make_room(founders.len()))?;
         selftest::try_timing(&options.dir, &options.config, (&files.genesis, &files.me))?;
         progress.go_on()?;
         let prefetched = catch_up(&files, &options, progress)?;
         let recovered = files.recover(&options.config, progress)?;
-        files.carried = None; // The tables have it from here on.
+        files.carried = None; // The local database now contains this state.
         files.keys.resume(&recovered.restored.view)?;
         fits_build(&recovered)?;
         fits_pin(options.config.pin, &recovered)?;
@@ -115,46 +122,48 @@ impl Node {
         threads::start(files, recovered, prefetched, options)
     }
 
-    /// Whether the member is to be started again once it has ended: it has to fetch a checkpoint
-    /// first.
+    /// Returns whether the member must be started again after shutdown, for example to fetch a
+    /// checkpoint.
     pub fn restarts(&self) -> bool {
         self.shared_status.restarts()
     }
 
-    /// Asks and submits from any thread.
+    /// Returns a handle for querying the member and submitting transactions from any thread.
     pub fn handle(&self) -> Handle {
         self.handle.clone()
     }
 
-    /// Where members reach us.
+    /// Returns the address on which the member accepts connections from other members.
     pub fn p2p_addr(&self) -> SocketAddr {
         self.net.local_addr()
     }
 
-    /// Waits until SIGTERM or SIGINT, or until something fails.
+    /// Waits until the process receives SIGTERM or SIGINT, or the member stops by itself.
     pub async fn wait(&self) {
         let mut ending = self.shared_status.ending();
         tokio::select! {
             () = signalled() => {}
-            // An error says that nobody ends it any more.
+            // An error means that the sender is gone, which also counts as stopping.
             _ended = ending.wait_for(|ends| *ends) => {}
             () = peer_warnings::tell(&self.net, &self.shared_status) => {}
         }
         self.shared_status.end();
     }
 
-    /// Ends every thread, after what was taken in is on the disk.
+    /// Stops all threads, after the accepted inputs have been written to disk.
     ///
-    /// Errors: [`NodeError::Failed`] when the member ended because something failed.
+    /// # Errors
+    ///
+    /// Returns [`NodeError::Failed`] if the member stopped because of a failure.
     pub fn shutdown(self) -> Result<(), NodeError> {
         self.shared_status.end();
-        self.to_replica.send(ToReplica::End).ok(); // a replica that is gone needs no end
+        self.to_replica.send(ToReplica::End).ok(); // the replica may already have stopped
         if let Some(Ok(farewell)) = self.farewell.map(Mutex::into_inner) {
-            farewell.recv_timeout(FAREWELL_MAX).ok(); // without it others take us for dead
+            farewell.recv_timeout(FAREWELL_MAX).ok(); // otherwise peers think that we crashed
         }
         self.net.shutdown();
         for thread in self.threads {
-            // A thread that panicked has told the shared status why.
+            // A thread that panicked has already reported it to the shared status.
             thread.join().ok();
         }
         match self.shared_status.failure() {
@@ -164,8 +173,8 @@ impl Node {
     }
 }
 
-/// A build without threshold keys cannot follow a ledger whose committees are samples: it would
-/// come to other blocks than the others.
+/// Fails if the ledger samples its committees and this build lacks threshold cryptography. Such a
+/// build would compute different blocks than the other members.
 fn fits_build(recovered: &Recovered) -> Result<(), NodeError> {
     let register = recovered.restored.ledger.register();
     if !threshold::IS_BUILT && register.needs_threshold() {
@@ -175,8 +184,8 @@ fn fits_build(recovered: &Recovered) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// Refuses a log that follows another chain than the pinned one; one that ends below the pin is
-/// watched, see [`SharedStatus::enter`].
+/// Fails if the log follows a different chain than the pin. If the log has not reached the pinned
+/// view yet, [`SharedStatus::enter`] checks it later.
 fn fits_pin(pin: Option<Pin>, recovered: &Recovered) -> Result<(), NodeError> {
     let Some(pin) = pin else {
         return Ok(());
@@ -198,7 +207,7 @@ fn fits_pin(pin: Option<Pin>, recovered: &Recovered) -> Result<(), NodeError> {
     }
 }
 
-/// Fetches a checkpoint first, where this member has to; gives blocks that came with it.
+/// Fetches a checkpoint if this member needs one, and returns the blocks that were fetched with it.
 fn catch_up(
     files: &MemberFiles,
     options: &Options,
@@ -210,7 +219,8 @@ fn catch_up(
         if options.config.pin.is_none() || !is_new {
             return Ok(None);
         }
-        // Blocks one after the other would be believed up to the pin: the view chain leads there.
+        // A new member with a pin must bootstrap through the view chain. If it fetched blocks in
+        // order, it would trust them unchecked until it reached the pinned view.
         state_sync::want(data, Height(0))?;
     }
     let listen = match &options.p2p {
@@ -243,20 +253,20 @@ fn catch_up(
     })
 }
 
-/// A seed, and a first counter for the overlay that is above those of earlier lives.
+/// Returns a random seed, and a first overlay counter that exceeds those of earlier runs.
 fn chance(clock: Clock) -> Result<([u8; 32], u64), NodeError> {
     let seed = keys::entropy().map_err(NodeError::no_entropy)?;
     Ok((seed, (clock.now().0 / 1_000) << 20))
 }
 
-/// Whether nothing is in `folder`, or it is not there.
+/// Returns whether `folder` is empty or missing.
 fn is_bare(folder: &Path) -> bool {
     !fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some())
 }
 
-/// The replica with what the disk had, and what everybody may look at.
+/// Creates the replica and the shared status from the recovered state.
 ///
-/// Errors: [`NodeError::Plug`], or the system gives no chance.
+/// Fails if a plug-in is unavailable, or if the operating system's random number generator is.
 pub(super) fn resume(
     files: &MemberFiles,
     options: &Options,
@@ -287,7 +297,7 @@ pub(super) fn resume(
     Ok((replica, shared_status))
 }
 
-/// The newest certified block of the disk, with its header.
+/// Returns the newest certified header on disk, with its certificate.
 fn certified(index: &Index, restored: &Restored) -> Option<Certified> {
     let certificate = restored.certificate.as_ref().or(restored.opened.as_ref())?;
     let block = index.block(certificate.ballot.height)?;

@@ -1,8 +1,8 @@
-//! What other threads may look at: the replica's overview, the newest certified block, the end.
+//! The member's status, as shared between its threads.
 //!
-//! In: news of the replica's thread and the notifier.
-//! Out: copies. Holds: looking never waits for the replica.
-//! Elsewhere: what is told over HTTP (`host`).
+//! The replica's thread and the notifier publish their state here, and other threads read copies of
+//! it without waiting for the replica. This module also logs the changes that matter to an
+//! operator, and signals shutdown to all threads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -24,24 +24,24 @@ use crate::consortium::{Change, Fault, Overview, Untimely};
 use crate::crypto::Digest;
 use crate::membership::register::Register;
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::watch";
 
-/// The newest block that everybody can be shown.
+/// The newest applied block.
 #[derive(Clone, Debug)]
 pub struct Tip {
-    /// Its header.
+    /// The block's header.
     pub header: Header,
-    /// The header's digest.
+    /// The digest of the header.
     pub digest: Digest,
 }
 
-/// A header and the certificate over it.
+/// A header with its certificate.
 #[derive(Clone, Debug)]
 pub struct Certified {
-    /// The header.
+    /// The certified header.
     pub header: Header,
-    /// PERSIST votes of a quorum over its digest.
+    /// A quorum of PERSIST votes for the header's digest.
     pub certificate: Certificate,
 }
 
@@ -53,34 +53,35 @@ struct State {
     register: Arc<Register>,
     view: Arc<View>,
     certified: Option<Certified>,
-    /// The newest certified header with a state root.
+    /// The newest certified header that has a state root.
     provable: Option<Certified>,
-    /// Faults that are kept, in the order in which they were noticed; as many as the replica keeps.
+    /// The faults with evidence, in the order in which they were detected. The replica limits their
+    /// number.
     faults: Vec<Arc<Fault>>,
-    /// What of ours the others contradict, and what to do.
+    /// If voting has stopped because of a divergence or a fork, the explanation and advice.
     halted: Option<String>,
-    /// How long the last snapshot took, in seconds.
+    /// The duration of the last snapshot, in seconds.
     snapshot_seconds: f64,
-    /// Why nothing is signed any more.
+    /// If signing has stopped because the log was rolled back, the explanation and advice.
     lapsed: Option<String>,
     /// This member's own removal.
     removal: Option<Removal>,
-    /// Whose proposals are refused for their time.
+    /// The leader whose proposals we reject because of their timestamps.
     untimely: Option<Untimely>,
     failure: Option<String>,
-    /// Whether the process goes on anew after its end.
+    /// Whether the member should start again after shutdown.
     restarts: bool,
-    /// The view that people hold for true.
+    /// The operator's pin.
     pin: Option<Pin>,
-    /// The member's folder, as a shell reads it.
+    /// The member's directory, quoted for a shell.
     folder: Option<String>,
     health: ViewHealth,
-    /// Sealed headers that wait for their certificate.
+    /// The applied headers that have no certificate yet.
     uncertified: BTreeMap<Height, Header>,
 }
 
 impl State {
-    /// Seats that evidence of the present view convicts.
+    /// Recounts the seats against which there is evidence from the current view.
     fn count_convicted(&mut self) {
         let view = &self.view;
         let of_view = |fault: &&Arc<Fault>| {
@@ -93,23 +94,23 @@ impl State {
     }
 }
 
-/// What everybody may look at.
+/// The status that all threads can read.
 #[derive(Debug)]
 pub(crate) struct SharedStatus {
     state: Mutex<State>,
-    /// How far the others are.
+    /// Tracks how far this member is behind the others.
     pub(crate) lag: Lag,
-    /// Executed transactions since genesis; marked when it grows.
+    /// The number of transactions executed since genesis.
     executed: watch::Sender<u64>,
-    /// Whether the process ends.
+    /// Becomes true when the member is shutting down.
     ending: watch::Sender<bool>,
 }
 
-/// Headers that wait for a certificate, at most; the oldest are forgotten.
+/// The maximum number of headers that wait for a certificate. Beyond it, the oldest are dropped.
 const UNCERTIFIED_MAX: usize = 8192;
 
 impl SharedStatus {
-    /// Starts at `tip`.
+    /// Creates the status of a member whose newest block is `tip`.
     pub(crate) fn new(
         tip: Tip,
         (register, view): (Arc<Register>, View),
@@ -146,7 +147,7 @@ impl SharedStatus {
         }
     }
 
-    /// The replica's thread says where it stands.
+    /// Publishes the replica's overview, and the amount of output that is `held` for the log.
     pub(crate) fn set(&self, overview: Overview, held: usize) {
         let mut state = self.state();
         (state.overview, state.held) = (overview, held);
@@ -157,7 +158,7 @@ impl SharedStatus {
             removal,
             ..
         } = &mut *state;
-        // A removed member reaches nobody, which says nothing about the view.
+        // A removed member cannot reach anyone, which says nothing about the view's health.
         if removal.is_none() {
             health.beat(overview, view);
         }
@@ -178,7 +179,7 @@ impl SharedStatus {
         self.state().removal
     }
 
-    /// Whether the view can order, and why it is no better.
+    /// Returns whether the view can order blocks, and the reason if it is not healthy.
     pub(crate) fn condition(&self) -> (Condition, Option<String>) {
         let state = self.state();
         if state.removal.is_some() {
@@ -188,18 +189,20 @@ impl SharedStatus {
         state.health.judge(&state.overview, &state.view)
     }
 
-    /// The view that people hold for true.
+    /// Sets the pin against which new views are checked.
     pub(crate) fn pin(&self, pin: Option<Pin>) {
         self.state().pin = pin;
     }
 
-    /// The member's folder is `dir`.
+    /// Sets the member's directory, for use in log messages.
     pub(crate) fn lives_in(&self, dir: &Path) {
         self.state().folder = Some(word(dir));
     }
 
-    /// `text` for the log: with this member's folder in its commands. Whoever asks over HTTP has no
-    /// business with paths of this machine, and `consortium status` fills in those that it knows.
+    /// Replaces the placeholder `MEMBER_DIR` in `text` with the member's directory.
+    ///
+    /// This is only for log output. HTTP responses keep the placeholder so that they do not reveal
+    /// local paths, and `consortium status` fills it in itself.
     pub(crate) fn typed(&self, text: &str) -> String {
         let state = self.state();
         match &state.folder {
@@ -208,7 +211,7 @@ impl SharedStatus {
         }
     }
 
-    /// A view begins. Where another block opened it than the pinned one, this member ends.
+    /// Records the start of a view. Stops the member if the view conflicts with the pin.
     pub(crate) fn enter(&self, view: View) {
         let mut state = self.state();
         let pin = state.pin.filter(|pin| pin.view == view.id());
@@ -220,12 +223,12 @@ impl SharedStatus {
         state.count_convicted();
     }
 
-    /// The present view.
+    /// Returns the current view.
     pub(crate) fn view(&self) -> Arc<View> {
         Arc::clone(&self.state().view)
     }
 
-    /// A block was applied, and changed the register where one is given.
+    /// Records an applied block, and the new register if the block changed it.
     pub(crate) fn applied(
         &self,
         header: &Header,
@@ -248,7 +251,7 @@ impl SharedStatus {
         self.executed.send_replace(header.receipts.size);
     }
 
-    /// A block has a certificate.
+    /// Records a block certificate.
     pub(crate) fn certified(&self, certificate: &Certificate) {
         let mut state = self.state();
         let height = certificate.ballot.height;
@@ -269,7 +272,7 @@ impl SharedStatus {
         state.certified = Some(certified);
     }
 
-    /// Something that operators see changed.
+    /// Logs a change that matters to the operator, and updates the status accordingly.
     pub(crate) fn changed(&self, change: &Change) {
         match change {
             Change::State(name) => tracing::info!(target: LOG_TARGET, state = name, "ordering"),
@@ -341,7 +344,8 @@ impl SharedStatus {
         }
     }
 
-    /// A seat that executed the loser of a fork has two reasons.
+    /// Adds a reason for halting. There can be two, because a member that executed the losing block
+    /// of a fork has also diverged.
     fn halt(&self, why: String) {
         let halted = &mut self.state().halted;
         *halted = Some(match halted.take() {
@@ -350,7 +354,8 @@ impl SharedStatus {
         });
     }
 
-    /// Whose proposals are refused for their time; tells the log when it is another leader.
+    /// Records the leader whose proposals we reject because of their timestamps, and logs a warning
+    /// for each new one.
     pub(crate) fn refuses(&self, untimely: Option<Untimely>) {
         let before = std::mem::replace(&mut self.state().untimely, untimely);
         let told = before.map(|untimely| untimely.leader);
@@ -366,7 +371,7 @@ impl SharedStatus {
         }
     }
 
-    /// Something failed for good: the process ends. The first failure counts.
+    /// Stops the member because of a fatal error. Only the first error is kept.
     pub(crate) fn fail(&self, what: impl ToString) {
         let what = what.to_string();
         tracing::error!(target: LOG_TARGET, %what, "this member ends");
@@ -374,59 +379,59 @@ impl SharedStatus {
         self.end();
     }
 
-    /// This life of the member ends, and another one begins.
+    /// Stops the member and requests that it be started again.
     pub(crate) fn restart(&self) {
         self.state().restarts = true;
         self.end();
     }
 
-    /// Whether another life begins behind this one.
+    /// Returns whether a restart was requested.
     pub(crate) fn restarts(&self) -> bool {
         self.state().restarts
     }
 
-    /// Whether the process ends.
+    /// Returns whether the member is shutting down.
     pub(crate) fn is_ending(&self) -> bool {
         *self.ending.borrow()
     }
 
-    /// The process ends.
+    /// Tells all threads to shut down.
     pub(crate) fn end(&self) {
         self.ending.send_replace(true);
     }
 
-    /// Where the replica stands, and how much waits for the log.
+    /// Returns the replica's overview, and the amount of output that is waiting for the log.
     pub(crate) fn overview(&self) -> (Overview, usize) {
         let state = self.state();
         (state.overview.clone(), state.held)
     }
 
-    /// The newest applied block.
+    /// Returns the newest applied block.
     pub(crate) fn tip(&self) -> Tip {
         self.state().tip.clone()
     }
 
-    /// The newest certified block.
+    /// Returns the newest certified block.
     pub(crate) fn newest_certified(&self) -> Option<Certified> {
         self.state().certified.clone()
     }
 
-    /// The newest certified block with a state root.
+    /// Returns the newest certified block that has a state root.
     pub(crate) fn provable(&self) -> Option<Certified> {
         self.state().provable.clone()
     }
 
-    /// Faults that are kept.
+    /// Returns the faults for which there is evidence.
     pub(crate) fn faults(&self) -> Vec<Arc<Fault>> {
         self.state().faults.clone()
     }
 
-    /// What the log gave back: faults, and applied blocks that had no certificate yet.
+    /// Restores the faults and the uncertified headers that were recovered from the log.
     pub(crate) fn restore(&self, faults: Vec<Fault>, uncertified: Vec<Header>) {
         let mut state = self.state();
         let uncertified = uncertified.into_iter();
         state.uncertified = uncertified.map(|header| (header.height, header)).collect();
-        // One that was saved again before log files were given up is read twice.
+        // A fault appears twice in the log if it was saved again before pruning.
         for fault in faults {
             if !state.faults.iter().any(|held| **held == fault) {
                 state.faults.push(Arc::new(fault));
@@ -435,43 +440,43 @@ impl SharedStatus {
         state.count_convicted();
     }
 
-    /// The register, and the height behind which it stands so.
+    /// Returns the height of the newest applied block, and the register after it.
     pub(crate) fn register(&self) -> (Height, Arc<Register>) {
         let state = self.state();
         (state.tip.header.height, Arc::clone(&state.register))
     }
 
-    /// Why our state is not the ledger's, where it is not: nothing is signed any more.
+    /// Returns why this member has stopped voting, if its state diverged or the chain forked.
     pub(crate) fn halted(&self) -> Option<String> {
         self.state().halted.clone()
     }
 
-    /// A snapshot was taken, in so many seconds.
+    /// Records the duration of a snapshot.
     pub(crate) fn snapshotted(&self, seconds: f64) {
         self.state().snapshot_seconds = seconds;
     }
 
-    /// How long the last snapshot took, in seconds; 0 before the first of this life.
+    /// Returns the duration of the last snapshot in seconds, or 0 if this process has taken none.
     pub(crate) fn snapshot_seconds(&self) -> f64 {
         self.state().snapshot_seconds
     }
 
-    /// Why nothing is signed any more, where the log was rolled back.
+    /// Returns why this member has stopped signing, if its log was rolled back.
     pub(crate) fn lapsed(&self) -> Option<String> {
         self.state().lapsed.clone()
     }
 
-    /// Why the process ends, when it failed.
+    /// Returns the error that stopped the member, if any.
     pub(crate) fn failure(&self) -> Option<String> {
         self.state().failure.clone()
     }
 
-    /// Executed transactions, to wait on.
+    /// Returns a channel for watching the number of executed transactions.
     pub(crate) fn executed(&self) -> watch::Receiver<u64> {
         self.executed.subscribe()
     }
 
-    /// The end, to wait on.
+    /// Returns a channel that becomes true at shutdown.
     pub(crate) fn ending(&self) -> watch::Receiver<bool> {
         self.ending.subscribe()
     }
@@ -481,7 +486,7 @@ impl SharedStatus {
     }
 }
 
-/// How a member comes back whose state is not the ledger's.
+/// The advice for a member whose state has diverged.
 const REPAIR: &str = "nothing is signed any more. Stop this member, and: consortium rejoin \
                       --dir MEMBER_DIR --api URL --replace-data --start fetches the state from \
                       the others";
@@ -494,7 +499,7 @@ pub(crate) fn of_removal(removal: &Removal) -> String {
     )
 }
 
-/// What an operator must know of two certified blocks at one height.
+/// Explains to the operator that two blocks were certified at one height.
 fn of_fork(height: Height, culprits: &[crate::committee::MemberId]) -> String {
     let culprits: Vec<String> = culprits.iter().map(ToString::to_string).collect();
     format!(
@@ -504,10 +509,10 @@ fn of_fork(height: Height, culprits: &[crate::committee::MemberId]) -> String {
     )
 }
 
-/// What an operator must know of a block of ours that the others contradict.
+/// Explains to the operator that one of our blocks differs from the certified one.
 fn of_block(height: Height, ours: &Header, certified: &Digest) -> String {
     let mut what = format!("our state is not the ledger's at height {height}");
-    // A later block may stand here by now, and of some contradictions no certificate is at hand.
+    // `ours` may be a later block by now, and the certified digest is not always known.
     if ours.height == height && *certified != Digest::ZERO {
         what += &format!(
             ": our block is {}, the certified one {certified}",
@@ -520,7 +525,7 @@ fn of_block(height: Height, ours: &Header, certified: &Digest) -> String {
     format!("{what}; {REPAIR}")
 }
 
-/// What an operator must know of a snapshot of ours that the others contradict.
+/// Explains to the operator that one of our snapshots differs from the certified one.
 fn of_snapshot(ours: &Taken, certified: &Taken) -> String {
     let what = differing(ours, certified);
     format!(
@@ -528,7 +533,7 @@ fn of_snapshot(ours: &Taken, certified: &Taken) -> String {
     )
 }
 
-/// What of our snapshot is another than the certified one.
+/// Describes which aspect of our snapshot differs from the certified one.
 pub(crate) fn differing(ours: &Taken, certified: &Taken) -> String {
     let is_cut = ours.state == certified.state;
     let (what, first) = match ours.header == certified.header {
