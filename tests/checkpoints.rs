@@ -207,7 +207,7 @@ fn asked_for(place: &Place) {
     let all = held_by_all(place, height - 1);
     assert_eq!(all["digest"], made["digest"], "{all:#}");
     let now = ["checkpoint", "now", "--dir", MEMBERS[1], "--timeout", "1"];
-    refused(place, &now, 3, "another snapshot is too near");
+    refused(place, &now, 3, "the previous snapshot is too recent");
     for number in 0..9 {
         let key = format!("more-{number}");
         place.done(&["submit", "--dir", "ledger", "put", &key, "value"]);
@@ -277,7 +277,8 @@ fn restarted(place: &Place, number: usize) {
     place.until("that it is not compared", || {
         let compared = place.run(&["checkpoint", "verify", "--dir", "ledger"]);
         let said = err(&compared);
-        (code(&compared) == 1 && said.contains("not all was compared: member-3: ")).then_some(())
+        (code(&compared) == 1 && said.contains("some members were not compared: member-3: "))
+            .then_some(())
     });
     proved(place, member);
     for how in ["as it is", "without tables"] {
@@ -436,7 +437,7 @@ fn a_member_that_bootstraps_says_how_far_it_is_and_ends_when_told() {
     place.until("that there is nothing to compare", || {
         let compared = place.run(&["checkpoint", "verify", "--api", &doors]);
         let said = String::from_utf8_lossy(&compared.stdout);
-        let is_said = said.contains("no member holds a snapshot yet");
+        let is_said = said.contains("no member has a snapshot yet");
         (code(&compared) == 0 && is_said).then_some(())
     });
     for running in others.into_iter().chain([newcomer]) {
@@ -611,7 +612,7 @@ fn what_cannot_be_meant_is_refused() {
     refused(&place, &words, 1, "keep_checkpoints is at least 1");
     let verify = ["checkpoint", "verify", "--dir", MEMBERS[0]];
     fs::write(&path, text).expect("written");
-    refused(&place, &verify, 2, "--genesis is the trust root");
+    refused(&place, &verify, 2, "--genesis is required");
     refused(
         &place,
         &["checkpoint", "now", "--api", "http://127.0.0.1:1"],

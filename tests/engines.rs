@@ -202,7 +202,7 @@ fn a_ledger_keeps_its_engine_and_does_not_start_without_it() {
     place.done(&words("init --members 4 --dir old --group-engine snowball"));
     let (ended, talk) = place.ends(&words("dev --dir old --group-engine certified"));
     assert!(
-        ended == Some(2) && talk.contains("founded with snowball"),
+        ended == Some(2) && talk.contains("created with snowball"),
         "{talk}"
     );
 

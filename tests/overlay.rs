@@ -207,13 +207,13 @@ async fn keyring(place: &Place, alice: &Api) {
     keyring(format!("install {new} --dir l/alice"));
     knows(alice, "bob", "its keys", |bob| bob.keys.is_some()).await;
     let early = format!("keyring use {new_id} --dir l/alice");
-    refused(place, &early, "is not installed at bob");
+    refused(place, &early, "is not installed on bob");
     keyring(format!("install {new} --dir l/bob"));
     let ids = Some(vec![old_id.clone(), new_id.clone()]);
     knows(alice, "bob", "its keys", |bob| bob.keys == ids).await;
     keyring(format!("use {new_id} --dir l/alice"));
     let early = format!("keyring remove {old_id} --dir l/alice");
-    refused(place, &early, "still encrypts at bob");
+    refused(place, &early, "still used for encryption by bob");
     keyring(format!("use {new_id} --dir l/bob --force"));
     let decrypted = format!("consortium_keyring_operations_total{{key=\"{new_id}\",what=\"dec");
     counts(alice, &decrypted).await;

@@ -66,7 +66,7 @@ fn a_space_refuses_others_and_its_history_is_proved_offline() {
     let place = Place::new();
     let _dev = Dev::start(&place, &NAMES);
     let made = place.run(&words("space create invoices/ --writers alice --as bob"));
-    assert!(err(&made).contains("for good"), "{}", err(&made));
+    assert!(err(&made).contains("permanently"), "{}", err(&made));
     let first = submit(&place, "--as alice put invoices/17 due");
     let said = refused(&place, "submit --as bob put invoices/17 void", 1);
     assert!(said.contains("denied (space invoices/ of bob"), "{said}");

@@ -79,7 +79,7 @@ fn members_change_their_address_and_the_rules() {
     ];
     refused(&ledger, &again, 1, "would change nothing");
     let bad = ["member", "address", "nowhere", "--dir", "ledger/member-0"];
-    refused(&ledger, &bad, 2, "no address of a member");
+    refused(&ledger, &bad, 2, "not a valid member address");
 
     let told = founder(&["member", "parameters", "--rotation-blocks", "24"]);
     assert_eq!(
@@ -156,7 +156,7 @@ fn a_file_convicts_nobody_unless_it_holds_evidence_that_does() {
     std::fs::write(&file, "00ff").expect("written");
     refused(&ledger, &words, 1, "faults -o json > FILE");
     std::fs::write(&file, r#"{"members": []}"#).expect("written");
-    refused(&ledger, &words, 1, "no evidence in it");
+    refused(&ledger, &words, 1, "contains no evidence");
 }
 
 #[test]

@@ -13,24 +13,27 @@ use crate::blocks::is_address;
 /// An address that others can dial: a name or a number, and a port.
 pub(crate) fn reachable(given: &str) -> Result<String, Failure> {
     let refused = |why: &str, right: String| {
-        let what = format!("'{given}' is no address of a member: {why}");
-        Err(Failure::usage(what, format!("HOST:PORT, here {right}")))
+        let what = format!("'{given}' is not a valid member address: {why}");
+        Err(Failure::usage(
+            what,
+            format!("use the form HOST:PORT, for example {right}"),
+        ))
     };
     let example = || "ledger.example.org:7100".to_owned();
     if let Some((_, rest)) = given.split_once("://") {
-        return refused("members are no web pages", without_path(rest));
+        return refused("it must not be a URL", without_path(rest));
     }
     if given.contains('/') {
         return refused("it has a path", without_path(given));
     }
     if !is_address(given) {
-        return refused("it holds white space, or is too long", example());
+        return refused("it contains white space or is too long", example());
     }
     let Some((host, port)) = given.rsplit_once(':') else {
-        return refused("it names no port", format!("{given}:7100"));
+        return refused("it has no port", format!("{given}:7100"));
     };
     let (Ok(port), false) = (port.parse::<u16>(), host.is_empty()) else {
-        return refused("it is no name with a port", example());
+        return refused("the host is missing or the port is not a number", example());
     };
     if host.contains(':') && !host.starts_with('[') {
         let whole: Result<Ipv6Addr, _> = given.parse();
@@ -38,10 +41,13 @@ pub(crate) fn reachable(given: &str) -> Result<String, Failure> {
             Ok(host) => format!("[{host}]:{port}"),
             Err(_) => whole.map_or_else(|_| example(), |host| format!("[{host}]:7100")),
         };
-        return refused("an IPv6 address stands in brackets", right);
+        return refused("an IPv6 address must be in brackets", right);
     }
     if port == 0 {
-        return refused("others cannot reach port 0", format!("{host}:7100"));
+        return refused(
+            "other members cannot connect to port 0",
+            format!("{host}:7100"),
+        );
     }
     match given.parse::<SocketAddr>().map(|address| address.ip()) {
         Ok(IpAddr::V4(ip)) if ip.is_unspecified() => everywhere(given, port),
@@ -62,11 +68,12 @@ fn without_path(text: &str) -> String {
 
 fn everywhere(given: &str, port: u16) -> Result<String, Failure> {
     let what = format!(
-        "'{given}' is no address of a member: it means every address of the machine that reads it"
+        "'{given}' is not a valid member address: other members cannot connect to a wildcard \
+         address"
     );
     let next = format!(
-        "what others dial, such as ledger.example.org:{port}; to listen everywhere set listen_p2p \
-         in member.toml"
+        "give the address that other members connect to, such as ledger.example.org:{port}. To \
+         listen on all interfaces, set listen_p2p in member.toml"
     );
     Err(Failure::usage(what, next))
 }

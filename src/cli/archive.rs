@@ -86,8 +86,8 @@ struct Done {
 pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<ExitCode, Failure> {
     let Some(dir) = &common.dir else {
         return Err(Failure::usage(
-            "of which member? its folder is missing",
-            "consortium archive URL --dir MEMBER_DIR",
+            "'archive' needs the directory of the member to copy from",
+            "add --dir MEMBER_DIR",
         ));
     };
     let (output, mut before) = (Output::new(common), None);

@@ -28,16 +28,23 @@ use super::start::StartArgs;
 use super::tables::TablesVerb;
 use crate::application::records::Moment;
 
+const TOP_HELP: &str = "\
+To try it, run `consortium dev --dir ledger`, and then in a second terminal:
+  consortium --dir ledger submit put greeting hello
+  consortium --dir ledger get greeting
+
+`consortium COMMAND --help` shows the options of a command and an example.
+Every option can also be set in an environment variable named CONSORTIUM_<OPTION>.
+Exit codes: 0 success, 1 rejected or not found, 2 usage error, 3 timeout, 4 verification failed.";
+
 /// The program's arguments.
 #[derive(Debug, Parser)]
 #[command(
     name = "consortium",
     version,
-    about = "A ledger that several organisations run together without trusting any one of them",
-    after_help = "Start:  consortium dev\n\
-        Every flag has an environment variable CONSORTIUM_*.\n\
-        Exit codes: 0 done, 1 refused or absent, 2 wrong usage, 3 timed out, \
-        4 verification failed.",
+    about = "A permissioned, Byzantine-fault-tolerant ledger that several organisations run \
+             together",
+    after_help = TOP_HELP,
     infer_subcommands = false,
     subcommand_required = true,
     arg_required_else_help = true
@@ -147,9 +154,15 @@ pub(crate) enum LedgerVerb {
 }
 
 const SUBMIT_HELP: &str = "\
-Operations:  put KEY VALUE | del KEY | cas KEY OLD NEW | raw HEX | JSON | -   (- reads one a line)
-JSON is an operation as the ledger's application reads it.
-cas with --absent takes KEY NEW and sets the key only where it is absent.
+Operations:
+  put KEY VALUE          Set a key
+  del KEY                Delete a key
+  cas KEY OLD NEW        Set a key only if its current value is OLD (compare-and-set)
+  cas --absent KEY NEW   Set a key only if it does not exist
+  raw HEX                Submit uninterpreted bytes
+  JSON                   Submit any operation in the JSON form of the ledger's application
+  -                      Read one operation per line from standard input
+
 Examples:
   consortium submit put greeting hello
   consortium submit --id order-17 --wait durable --proof paid.proof put order/17 paid
@@ -159,7 +172,7 @@ const REJOIN_HELP: &str = "\
 Examples:
   consortium rejoin --dir ledger/member-3 --api http://host:7200 --start
   consortium rejoin --dir ledger/member-3 --api http://host:7200 --replace-data --start
---api names members that run. The second is for data/ that is there and wrong: it moves it aside.";
+--api names other members that are running. Use the second form if data/ exists but is damaged.";
 
 /// Verbs that make or run members.
 #[derive(Debug, Subcommand)]
@@ -217,30 +230,34 @@ pub(crate) enum MemberVerb {
 }
 
 const RESTORE_HELP: &str = "\
-Only where `status` says that the view is dead, or more than f members are gone for good: a new
-chain begins, which names the old one's last block and starts from its state.
-Example:
-  consortium key generate --dir new-0 > new-0.json     # each founder, a new folder
+Use this only if `status` reports that the view is dead, or if more than f members are permanently
+lost. It starts a new chain that refers to the last block of the old one and inherits its state.
+
+Example, in which each founder first creates keys in a new directory:
+  consortium key generate --dir new-0 > new-0.json
   consortium restore --dir ledger/member-0 --founder new-0.json new-1.json --out genesis.json
   cp genesis.json genesis.state new-0/ && consortium start --dir new-0
-Where no member is left, from an archive; without founders, new-0 is the only one:
+Example for when only an archive is left, with new-0 as the only founder:
   consortium restore --archive s3://bucket/ledger --genesis genesis.json --dir new-0
   consortium start --dir new-0";
 
 const ARCHIVE_HELP: &str = "\
-The member may run. Several members may archive to one place at once. Places: a folder, file:///…,
-s3://bucket/prefix, gs://bucket/prefix, az://container/prefix; credentials from the environment:
-AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT, AWS_ALLOW_HTTP=true without TLS,
-or AWS_PROFILE, a profile of ~/.aws; GOOGLE_SERVICE_ACCOUNT; AZURE_STORAGE_ACCOUNT_NAME,
-AZURE_STORAGE_ACCOUNT_KEY. docs/operate/archive.md has them all.
+The member can keep running, and several members can write to the same archive at once.
+Credentials come from the environment (docs/operate/archive.md lists all variables):
+  s3://  AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE; AWS_REGION, AWS_ENDPOINT,
+         and AWS_ALLOW_HTTP=true for an endpoint without TLS
+  gs://  GOOGLE_SERVICE_ACCOUNT
+  az://  AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY
+
 Examples:
   consortium archive s3://bucket/ledger --dir ledger/member-0 --follow
   consortium archive /mnt/backup/ledger --dir ledger/member-0
   consortium verify --genesis genesis.json --archive /mnt/backup/ledger";
 
 const MEMBER_HELP: &str = "\
-With --dir of one member its identity key signs; with --dir of `dev` whoever may vote there does.
-Examples, a member more and a member less:
+If --dir is a member's directory, that member signs. In a `dev` directory, its members vote in turn.
+
+Examples that add and remove a member:
   consortium member join --dir delta --api http://127.0.0.1:7200
   consortium member approve ID --dir ledger
   consortium member remove ID --dir ledger";
@@ -616,7 +633,7 @@ pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Cli, cl
 
 /// The whole grammar, every flag with its variable.
 pub(crate) fn command() -> clap::Command {
-    with_variables(Cli::command())
+    super::help::arrange(with_variables(Cli::command()))
 }
 
 fn with_variables(command: clap::Command) -> clap::Command {

@@ -17,9 +17,11 @@ use futures_util::future::join_all;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
+use super::advice::REPLACE_DATA;
 use super::args::Common;
 use super::failure::{Exit, Failure};
 use super::member::submit_operation;
+use super::next_step::{next, on_ledger};
 use super::output::{Output, pairs, say, short, table};
 use super::target::{Cluster, QUICK, Target, Targets, read_genesis};
 use super::{node_access, on_runtime};
@@ -30,9 +32,6 @@ use crate::committee::{Height, MemberId};
 use crate::membership::register::Operation;
 use crate::node::{SnapshotFault, SnapshotsVerdict};
 
-/// What to do about a member whose snapshot is not the ledger's.
-const REPAIR: &str = "the others have it: stop that member, and: consortium rejoin --dir \
-                      MEMBER_DIR --api URL --replace-data --start";
 /// Between two looks for a snapshot that was asked for.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
@@ -76,7 +75,10 @@ impl CheckpointsOfGenesis {
             segment_bytes: self.segment_bytes,
         };
         let wrong = |(key, must): (&str, &str)| {
-            Failure::usage(format!("{key} must be {must}"), "--checkpoint-blocks 1000")
+            Failure::usage(
+                format!("{key} must be {must}"),
+                "correct --checkpoint-blocks, --checkpoint-bytes or --segment-bytes",
+            )
         };
         rules.check().map(|()| rules).map_err(wrong)
     }
@@ -260,11 +262,11 @@ impl Holder {
 /// When the next snapshot is due, for people.
 fn due(next: &NextSnapshot) -> String {
     let mut words = Vec::new();
-    words.extend(next.open.map(|open| format!("votes for {open} gather")));
+    words.extend(next.open.map(|open| format!("collecting votes for {open}")));
     words.extend(next.height.map(|height| format!("at {height}")));
     words.extend(next.bytes.map(|bytes| format!("in {bytes} bytes")));
     match words.is_empty() {
-        true => "when it is asked for".into(),
+        true => "on request".into(),
         false => words.join(", "),
     }
 }
@@ -278,8 +280,8 @@ fn signer(common: &Common) -> Result<PathBuf, Failure> {
         (Some(member), _) => Ok(member.dir),
         (None, Some(dir)) => Ok(dir.clone()),
         (None, None) => Err(Failure::usage(
-            "a member's identity key signs this: whose?",
-            "consortium checkpoint now --dir MEMBER_DIR",
+            "'checkpoint now' must be signed by a member",
+            "add --dir MEMBER_DIR",
         )),
     }
 }
@@ -332,15 +334,19 @@ async fn await_certified(targets: &Targets, asked: Height) -> Result<CheckpointE
             is_told = true;
             let when = next.height.unwrap_or_default();
             say(format!(
-                "another snapshot is too near: this one is taken behind block {when} at the \
-                 latest; a ledger without traffic makes no blocks, so submit something if it waits"
+                "note: the previous snapshot is too recent, so this one will be taken after block \
+                 {when} at the latest. An idle ledger creates no blocks, so submit some \
+                 transactions if this keeps waiting"
             ));
         }
         if start.elapsed() > targets.limit {
             return Err(Failure::new(
                 Exit::TimedOut,
-                format!("block {asked} asks for a snapshot, and none is certified yet"),
-                "it still comes: consortium checkpoint list; --timeout SECONDS waits longer",
+                format!("the snapshot requested in block {asked} is not certified yet"),
+                next![
+                    "the request remains valid, so look for the snapshot later with ",
+                    on_ledger("checkpoint list")
+                ],
             ));
         }
         sleep(LOOK_PAUSE).await;
@@ -351,8 +357,8 @@ async fn await_certified(targets: &Targets, asked: Height) -> Result<CheckpointE
 fn verify_folder(common: &Common, dir: &Path) -> Result<ExitCode, Failure> {
     let Some(path) = &common.genesis else {
         return Err(Failure::usage(
-            "nothing to verify against: --genesis is the trust root",
-            "consortium checkpoint verify --genesis genesis.json --dir MEMBER_DIR",
+            "--genesis is required, because it is the root of trust",
+            "add --genesis FILE with a copy of the ledger's genesis.json that you trust",
         ));
     };
     let genesis = read_genesis(path)?;
@@ -362,7 +368,10 @@ fn verify_folder(common: &Common, dir: &Path) -> Result<ExitCode, Failure> {
     let Some(first) = verdict.faults.first() else {
         return Ok(ExitCode::SUCCESS);
     };
-    let next = REPAIR.replace("MEMBER_DIR", "DIR");
+    let next = next![
+        "stop the member and download the data again from the other members with ",
+        REPLACE_DATA
+    ];
     Err(Failure::violation(worded(first), next))
 }
 

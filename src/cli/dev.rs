@@ -70,10 +70,10 @@ pub(crate) async fn run(common: &Common, args: &DevArgs) -> Result<ExitCode, Fai
 /// A folder that nobody named is easily forgotten.
 fn tell_where(common: &Common, dir: &Path) {
     if common.dir.is_none() {
-        let dir = dir.display();
+        let dir = word(dir);
         say(format!(
-            "the ledger stays in {dir}; it goes on with: {} dev --dir {dir}; it is gone with: \
-             rm -r {dir}",
+            "note: the ledger is kept in {dir}. Resume it with `{} dev --dir {dir}`, or delete it \
+             with `rm -r {dir}`",
             program()
         ));
     }
@@ -90,7 +90,7 @@ fn greet(common: &Common, processes: &Processes) {
     });
     let told = told.and_then(|()| output.bytes(b"CONSORTIUM_READY=1\n"));
     if told.is_err() {
-        say("note: standard output is closed; the ledger runs on");
+        say("note: standard output is closed, but the ledger keeps running");
     }
 }
 
@@ -144,7 +144,7 @@ fn members_table(cluster: &Cluster) -> String {
 pub(crate) fn temporary(what: &str) -> Result<PathBuf, Failure> {
     let mut bytes = [0; 6];
     let drawn = SysRng.try_fill_bytes(&mut bytes);
-    drawn.map_err(|error| Failure::refused(error, "the system gives no random numbers"))?;
+    drawn.map_err(Failure::no_randomness)?;
     let name = format!("consortium-{what}-{}", hex::encode(bytes));
     Ok(std::env::temp_dir().join(name))
 }
@@ -158,7 +158,9 @@ pub(crate) struct Signals {
 impl Signals {
     pub(crate) fn listen() -> Result<Self, Failure> {
         let listen = |kind| {
-            signal(kind).map_err(|error| Failure::refused(error, "signals cannot be listened to"))
+            signal(kind).map_err(|error| {
+                Failure::refused(format!("cannot install a signal handler: {error}"), "")
+            })
         };
         Ok(Self {
             interrupt: listen(SignalKind::interrupt())?,

@@ -19,7 +19,7 @@ use crate::consensus::{
 };
 use crate::membership::Consistency;
 
-const NEXT: &str = "consortium engines";
+const NEXT: &str = "`consortium engines` describes the engines and their limits";
 
 /// The engines that a genesis document starts with.
 #[derive(Clone, Debug, Args)]
@@ -54,7 +54,7 @@ impl EngineArgs {
         }
         if let Some(most) = parameters.members_max().filter(|most| members > *most) {
             return Err(Failure::usage(
-                format!("a ledger with these engines has at most {most} members"),
+                format!("a ledger with these engines can have at most {most} members"),
                 NEXT,
             ));
         }
@@ -74,8 +74,11 @@ impl EngineArgs {
             if let Some(given) = given.as_ref().filter(|given| *given != has) {
                 let flag = format!("--{}-engine", role.name());
                 return Err(Failure::usage(
-                    format!("{flag} {given}: this ledger was founded with {has}"),
-                    format!("leave {flag} out, or found another ledger: --dir NEW"),
+                    format!(
+                        "{flag} {given}: this ledger was created with {has}, which cannot be \
+                         changed"
+                    ),
+                    format!("omit {flag}, or create a new ledger in a different --dir"),
                 ));
             }
         }
@@ -97,8 +100,9 @@ impl Role {
     pub(crate) fn choose(self, text: &str, members: usize) -> Result<EngineChoice<'_>, Failure> {
         let role = self.name();
         if text.len() > NAME_BYTES_MAX {
-            let what =
-                format!("a {role} engine with its parameters has at most {NAME_BYTES_MAX} bytes");
+            let what = format!(
+                "the name and parameters of a {role} engine must fit into {NAME_BYTES_MAX} bytes"
+            );
             return Err(Failure::usage(what, NEXT));
         }
         let choice = match EngineChoice::parse(text) {
@@ -113,7 +117,7 @@ impl Role {
         };
         match choice.watcher(members) {
             Err(ChoiceError::Make(MakeError::BuiltIn { name })) if text != name => Err(
-                Failure::usage(format!("engine '{name}': it has no parameters"), NEXT),
+                Failure::usage(format!("engine '{name}' takes no parameters"), NEXT),
             ),
             Ok(_) => Ok(choice),
             // One that cannot watch at any size judges its parameters when a member starts.

@@ -90,6 +90,12 @@ impl Failure {
         Self::refused(format!("{}: {error}", path.display()), next)
     }
 
+    /// Returns the failure for an error of the operating system's random number generator.
+    pub(crate) fn no_randomness(error: impl fmt::Display) -> Self {
+        let what = format!("the system's random number generator failed: {error}");
+        Self::refused(what, "check that this process may call getrandom(2)")
+    }
+
     pub(crate) fn caused_by(self, cause: Cause) -> Self {
         Self { cause, ..self }
     }

@@ -14,6 +14,7 @@ use clap::Args;
 use super::args::Common;
 use super::chance;
 use super::failure::Failure;
+use super::next_step::{next, on_ledger};
 use super::outcome::Kind;
 use super::output::{Output, say};
 use super::records::{key_of, show};
@@ -160,11 +161,15 @@ pub(super) async fn bytes_of(
         Ok(Some(value)) => Ok(value),
         Ok(None) => Err(Failure::refused(
             format!("the value of {shown} was forgotten"),
-            "consortium history KEY shows what stays of it",
+            next![
+                on_ledger("history KEY"),
+                " still shows who wrote the key and when"
+            ],
         )),
         Err(AskError::Problem(problem)) if problem.status == 404 => Err(Failure::refused(
-            format!("no member that was asked has the value of {shown} yet"),
-            "ask again, or ask more members; where its writer was cut off, it puts the value again",
+            format!("none of the contacted members has the value of {shown} yet"),
+            "try again, or list more members with --api. If the write was interrupted, its author \
+             must repeat it",
         )),
         Err(heard) => Err(targets.in_vain(&heard)),
     }

@@ -55,10 +55,11 @@ pub(crate) enum LabVerb {
 }
 
 const COMMITTEE_HELP: &str = "\
-A ledger seats all of fewer than 100 members, and never more than 256.
+By default, a ledger with fewer than 100 members puts all of them on the committee.
+A committee never has more than 256 seats.
 Example:  consortium lab committee --members 500,1000 --byzantine 10 --crashed 2.5 -o json";
 
-const HELP: &str = "consortium lab committee --help";
+const HELP: &str = "see `consortium lab committee --help`";
 
 /// `lab committee`.
 #[derive(Debug, Args)]
@@ -208,7 +209,7 @@ fn ppm(percent: f64) -> Result<u32, Failure> {
     match (0.0..=100.0).contains(&percent) {
         true => Ok((percent * 10_000.0).round() as u32),
         false => Err(Failure::usage(
-            format!("{percent} is no share in per cent"),
+            format!("{percent} is not a percentage between 0 and 100"),
             HELP,
         )),
     }

@@ -19,6 +19,7 @@ mod failure;
 mod faults;
 mod forgettable;
 mod founding;
+mod help;
 mod ignored_options;
 mod keys;
 mod lab;
@@ -142,5 +143,10 @@ fn runtime() -> Result<Runtime, Failure> {
         .worker_threads(2)
         .enable_all()
         .build();
-    built.map_err(|error| Failure::refused(format!("no runtime: {error}"), "check ulimit -u"))
+    built.map_err(|error| {
+        Failure::refused(
+            format!("cannot start the worker threads: {error}"),
+            "raise the limits on threads and open files (`ulimit -u` and `ulimit -n`)",
+        )
+    })
 }

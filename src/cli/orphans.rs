@@ -20,7 +20,7 @@ pub(crate) fn bury_orphans() {
         Err(error) => {
             return tracing::warn!(
                 target: LOG_TARGET,
-                %error, "processes that end here stay in the table"
+                %error, "cannot watch for SIGCHLD, so orphaned processes will not be reaped"
             );
         }
     };

@@ -27,7 +27,7 @@ pub(crate) fn free_pairs(
 ) -> Result<Vec<(SocketAddr, SocketAddr)>, Failure> {
     let mut bytes = [0; 8];
     let drawn = SysRng.try_fill_bytes(&mut bytes);
-    drawn.map_err(|error| Failure::refused(error, "the system gives no random numbers"))?;
+    drawn.map_err(Failure::no_randomness)?;
     let (first, end) = (u64::from(LOWEST), u64::from(highest()));
     let span = end.saturating_sub(first).max(1);
     let start = u64::from_le_bytes(bytes) % span;
@@ -49,10 +49,13 @@ pub(crate) fn free_pairs(
     }
     let addresses: Vec<SocketAddr> = held.iter().flat_map(TcpListener::local_addr).collect();
     if addresses.len() < 2 * count {
-        let what = format!("{} free loopback ports are not to be had", 2 * count);
+        let what = format!(
+            "cannot find {} free ports on the loopback interface",
+            2 * count
+        );
         return Err(Failure::refused(
             what,
-            "end other programs, or take fewer members",
+            "stop other programs, or use fewer members",
         ));
     }
     let pairs = addresses.chunks_exact(2).map(|pair| (pair[0], pair[1]));

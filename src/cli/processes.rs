@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::args::{DevArgs, Tables};
 use super::failure::{Exit, Failure};
+use super::next_step::{next, on_ledger};
 use super::output::say;
 use super::target::{Cluster, ClusterMember, read_genesis};
 use super::tools;
@@ -121,16 +122,16 @@ impl Processes {
                 if here != wanted && wanted != MEMBERS_USUAL {
                     return Err(Failure::usage(
                         format!(
-                            "--members {wanted}: the ledger in {} has {here}",
+                            "--members {wanted}: the ledger in {} has {here} members",
                             dir.display()
                         ),
-                        "leave --members out, or found another ledger: --dir NEW",
+                        "omit --members, or create a new ledger in a different --dir",
                     ));
                 }
                 if cluster.observers.len() != usize::from(ledger_options.observers) {
                     let count = cluster.observers.len();
                     say(format!(
-                        "note: this ledger is here already, with {count} observers"
+                        "note: this ledger already exists, so it keeps its {count} observers"
                     ));
                 }
                 cluster
@@ -142,8 +143,11 @@ impl Processes {
                 let parsed = address.parse();
                 if parsed.is_ok_and(|address| !ports::is_free(address)) {
                     return Err(Failure::refused(
-                        format!("{address} of {} is taken", member.name),
-                        "does this ledger run already? consortium status --dir shows it",
+                        format!("the address {address} of {} is in use", member.name),
+                        next![
+                            "check whether this ledger is already running with ",
+                            on_ledger("status")
+                        ],
                     ));
                 }
             }
@@ -195,7 +199,7 @@ impl Processes {
                 let since = *since_quorum.get_or_insert_with(Instant::now);
                 if since.elapsed() > LATE_LIMIT {
                     say(format!(
-                        "note: {ready} of {} members are ready",
+                        "note: only {ready} of {} members are ready so far",
                         doors.len()
                     ));
                     return Ok(());
@@ -208,8 +212,14 @@ impl Processes {
                 return Err(self.too_few(alive, quorum));
             }
             if start.elapsed() > READY_LIMIT + PROCESS_LIMIT * count {
-                let what = format!("{ready} of {} members are ready in time", doors.len());
-                let next = format!("read {}/*/{LOG_FILE}", word(&self.dir));
+                let what = format!(
+                    "only {ready} of {} members became ready in time",
+                    doors.len()
+                );
+                let next = format!(
+                    "read the members' logs with `tail {}/*/{LOG_FILE}`",
+                    word(&self.dir)
+                );
                 return Err(Failure::new(Exit::TimedOut, what, next));
             }
             sleep(READY_PAUSE * count.div_ceil(4)).await;
@@ -225,8 +235,14 @@ impl Processes {
         let said = ended
             .map(|process| last_words(&process.dir))
             .unwrap_or_default();
-        let what = format!("{alive} members run, {quorum} are needed; one that ended said: {said}");
-        let next = format!("read {}/*/{LOG_FILE}", word(&self.dir));
+        let what = format!(
+            "only {alive} members are running and {quorum} are needed. A member that exited \
+             logged: {said}"
+        );
+        let next = format!(
+            "read the members' logs with `tail {}/*/{LOG_FILE}`",
+            word(&self.dir)
+        );
         Failure::refused(what, next)
     }
 
@@ -237,7 +253,7 @@ impl Processes {
                 process.has_ended = true;
                 process.note_end(&self.dir);
                 say(format!(
-                    "{} ended ({status}); start it again: consortium start --dir {}",
+                    "{} exited ({status}). Restart it with `consortium start --dir {}`",
                     process.name,
                     word(&process.dir)
                 ));
@@ -279,7 +295,10 @@ impl Processes {
                 continue;
             }
             if let Ok(None) = process.child.try_wait() {
-                say(format!("{} does not end; it is killed", process.name));
+                say(format!(
+                    "warning: {} did not stop in time and is being killed",
+                    process.name
+                ));
             }
             if let Err(error) = process.child.kill().await {
                 say(format!("{}: {error}", process.name));
@@ -324,8 +343,11 @@ fn known(dir: &Path) -> Result<Option<Cluster>, Failure> {
         return Ok(None);
     }
     Err(Failure::refused(
-        format!("{} is neither empty nor of an earlier dev", dir.display()),
-        "give a new folder: consortium dev --dir NEW",
+        format!(
+            "{} is not empty and does not contain a ledger",
+            dir.display()
+        ),
+        "choose a new or empty directory with --dir",
     ))
 }
 
@@ -381,8 +403,12 @@ fn describe_one(dir: PathBuf) -> Result<ClusterMember, Failure> {
 
 fn spawn(member: &ClusterMember, has_seat: bool) -> Result<Process, Failure> {
     let program = std::env::current_exe();
-    let program =
-        program.map_err(|error| Failure::refused(error, "is the program still there?"))?;
+    let program = program.map_err(|error| {
+        Failure::refused(
+            format!("cannot find this program's own executable: {error}"),
+            "check that it was not moved or deleted",
+        )
+    })?;
     let log = open_log(&member.dir)?;
     let mut command = Command::new(program);
     command
@@ -400,7 +426,10 @@ fn spawn(member: &ClusterMember, has_seat: bool) -> Result<Process, Failure> {
         }
     }
     let mut child = command.spawn().map_err(|error| {
-        Failure::refused(format!("{}: {error}", member.name), "check ulimit -u")
+        Failure::refused(
+            format!("cannot start {}: {error}", member.name),
+            "raise the limit on processes (`ulimit -u`), or use fewer members",
+        )
     })?;
     Ok(Process {
         name: member.name.clone(),

@@ -32,7 +32,9 @@ impl Signing {
     pub(crate) fn secret(&self, common: &Common) -> Result<SecretKey, Failure> {
         if let Some(name) = &self.member {
             if self.key.is_some() {
-                say(format!("note: {name} signs, not the key that --key names"));
+                say(format!(
+                    "note: signing as {name}, because --as takes precedence over --key"
+                ));
             }
             return identity(&folder_of(common, name)?);
         }
@@ -60,7 +62,9 @@ impl Signing {
             return self.secret(common);
         };
         if members.len() > 1 {
-            say(format!("note: {name} signs; --as MEMBER names another"));
+            say(format!(
+                "note: signing as {name}; use --as MEMBER to choose another member"
+            ));
         }
         identity(folder)
     }
@@ -141,9 +145,12 @@ fn folder_of(common: &Common, name: &str) -> Result<PathBuf, Failure> {
     }
     let names: Vec<&str> = members.iter().map(|(name, _)| &name[..]).collect();
     let next = match names.is_empty() {
-        true => "name its folder: --dir MEMBER_DIR".to_owned(),
-        false => format!("name its folder with --dir; here are: {}", names.join(", ")),
+        true => "name that member's directory with --dir".to_owned(),
+        false => format!(
+            "name that member's directory with --dir, or choose one of: {}",
+            names.join(", ")
+        ),
     };
-    let what = format!("--as: the key of '{}' is not here", name.escape_debug());
+    let what = format!("--as: cannot find the identity key of '{name}'");
     Err(Failure::usage(what, next))
 }

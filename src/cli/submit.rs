@@ -37,8 +37,11 @@ impl From<WaitFor> for Wait {
 pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, Failure> {
     let is_lines = args.words == ["-"];
     if is_lines && args.proof.is_some() {
-        let what = "--proof is of one operation, '-' reads many";
-        return Err(Failure::usage(what, "submit that operation alone"));
+        let what = "--proof needs a single operation, so it cannot be used with '-'";
+        return Err(Failure::usage(
+            what,
+            "submit the operation that needs a proof on its own",
+        ));
     }
     let as_json = match args.words.as_slice() {
         [word] if word.starts_with(['{', '[', '"']) => Some(word),
@@ -52,8 +55,11 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     }
     let mut operation = match is_lines || as_json.is_some() {
         true if args.hex => {
-            let next = r#"in JSON write "encoding": "hex" beside the key"#;
-            return Err(Failure::usage("--hex is of one operation in words", next));
+            let next = r#"in JSON, add "encoding": "hex" to the operation instead"#;
+            return Err(Failure::usage(
+                "--hex cannot be used with JSON or with '-'",
+                next,
+            ));
         }
         true => None,
         false => Some(operation_in(&args.words, args.absent, args.hex)?),
@@ -100,7 +106,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         let genesis = targets.genesis.as_ref();
         let proof = client.prove(&submitted, genesis, targets.limit).await?;
         if genesis.is_none() {
-            say("note: without --genesis the proof was not checked");
+            say("note: the proof was not verified, because --genesis was not given");
         }
         chance::write_proof(path, &proof, &targets)?;
     }
@@ -137,15 +143,18 @@ fn operation_in(words: &[String], is_absent: bool, is_hex: bool) -> Result<Bytes
         },
         (["raw", digits], _) => {
             raw = hex::decode(digits).map_err(|error| {
-                Failure::usage(format!("raw: {error}"), "give pairs of hex digits")
+                Failure::usage(
+                    format!("raw: {error}"),
+                    "give two hexadecimal digits for each byte",
+                )
             })?;
             Operation::Raw { bytes: &raw }
         }
         _ => {
             return Err(Failure::usage(
-                format!("'{}' is no operation", words.join(" ")),
-                "put KEY VALUE | del KEY | cas KEY OLD NEW | cas --absent KEY NEW | raw HEX | JSON \
-                 | -",
+                format!("'{}' is not a valid operation", words.join(" ")),
+                "use put KEY VALUE, del KEY, cas KEY OLD NEW, cas --absent KEY NEW, raw HEX, or \
+                 JSON. Quote a key or value that contains spaces",
             ));
         }
     };

@@ -148,6 +148,11 @@ impl Rejections {
     }
 }
 
+fn unreadable_input(error: std::io::Error) -> Failure {
+    let what = format!("cannot read standard input: {error}");
+    Failure::refused(what, "redirect it from a file or a pipe")
+}
+
 fn at_line(number: u64, failure: Failure) -> Failure {
     Failure {
         what: format!("line {number}: {}", failure.what),
@@ -175,12 +180,20 @@ impl Source {
             return Ok(Self::Pipe(input.split(b'\n'), 0));
         }
         let mut bytes = Vec::new();
-        input.read_to_end(&mut bytes).await?;
+        input
+            .read_to_end(&mut bytes)
+            .await
+            .map_err(unreadable_input)?;
         Self::whole(&bytes, application)
     }
 
     fn whole(bytes: &[u8], application: &str) -> Result<Self, Failure> {
-        let text = saved_text(bytes).map_err(|error| Failure::usage(error, "nothing was sent"))?;
+        let text = saved_text(bytes).map_err(|error| {
+            Failure::usage(
+                error,
+                "nothing was sent; save the file as UTF-8 and try again",
+            )
+        })?;
         let mut lines = VecDeque::new();
         for (number, line) in (1..).zip(text.lines()) {
             let operation = operation_of_line(line, application);
@@ -196,13 +209,13 @@ impl Source {
             Self::Whole(lines) => return Ok(lines.pop_front()),
             Self::Pipe(pieces, number) => (pieces, number),
         };
-        while let Some(piece) = pieces.next_segment().await? {
+        while let Some(piece) = pieces.next_segment().await.map_err(unreadable_input)? {
             *number += 1;
             let text = match *number {
                 1 => saved_text(&piece).map_err(|error| error.to_string()),
-                _ => String::from_utf8(piece).map_err(|_| "it is no UTF-8 text".to_owned()),
+                _ => String::from_utf8(piece).map_err(|_| "the line is not valid UTF-8".to_owned()),
             };
-            let text = text.map_err(|error| Failure::usage(error, "save or print it as UTF-8"));
+            let text = text.map_err(|error| Failure::usage(error, "convert the input to UTF-8"));
             let operation = text.and_then(|text| operation_of_line(one_line(&text)?, application));
             let operation = operation.map_err(|error| at_line(*number, error))?;
             if let Some(operation) = operation {
@@ -219,8 +232,8 @@ fn one_line(text: &str) -> Result<&str, Failure> {
     match text.trim_end().contains('\n') {
         false => Ok(text),
         true => Err(Failure::usage(
-            "its lines end with carriage returns alone",
-            "end them with line feeds: tr '\\r' '\\n' < FILE | consortium submit -",
+            "the lines end with carriage returns instead of line feeds",
+            "pipe the input through `tr '\\r' '\\n'`",
         )),
     }
 }

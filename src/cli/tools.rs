@@ -124,20 +124,30 @@ pub(crate) fn known_overlay(text: &str) -> Result<String, Failure> {
 pub(crate) fn specimen(text: &str) -> Result<Box<dyn Overlay>, Failure> {
     membership::overlays().map_err(twice)?;
     let found = OverlayChoice::parse(text).and_then(|choice| choice.specimen());
-    found.map_err(|error| Failure::usage(error, "consortium overlays"))
+    found.map_err(|error| {
+        Failure::usage(
+            error,
+            "`consortium overlays` lists the overlays and their parameters",
+        )
+    })
 }
 
 /// The name of an application of this binary.
 pub(crate) fn known_application(name: &str) -> Result<String, Failure> {
     let registry = Registry::standard().map_err(twice)?;
     let found = registry.get(name);
-    let found = found.map_err(|error| Failure::usage(error, "consortium applications"))?;
+    let found = found.map_err(|error| {
+        Failure::usage(error, "`consortium applications` lists the applications")
+    })?;
     Ok(found.name.to_owned())
 }
 
 /// Two plug-ins share a name.
 pub(crate) fn twice(error: impl ToString) -> Failure {
-    Failure::refused(error.to_string(), "build without one of those crates")
+    Failure::refused(
+        error.to_string(),
+        "rename one of the two plug-ins, or build the program without it",
+    )
 }
 
 fn rows(plugs: &[Plug]) -> String {
@@ -169,7 +179,10 @@ pub(crate) fn man(common: &Common, args: &ManArgs) -> Result<ExitCode, Failure> 
         Some(verb) => {
             let found = whole.find_subcommand(verb).cloned();
             let found = found.ok_or_else(|| {
-                Failure::usage(format!("there is no verb '{verb}'"), "consortium --help")
+                Failure::usage(
+                    format!("there is no command '{verb}'"),
+                    "`consortium --help` lists the commands",
+                )
             })?;
             found.name(format!("consortium-{verb}"))
         }
@@ -189,6 +202,9 @@ pub(crate) fn view_rules(args: &ViewsOfGenesis) -> Result<ViewRules, Failure> {
     };
     match rules.check() {
         Ok(()) => Ok(rules),
-        Err(error) => Err(Failure::usage(error, "--rotation-blocks 1000")),
+        Err(error) => Err(Failure::usage(
+            error,
+            "correct --rotation-blocks or --everyone-below",
+        )),
     }
 }

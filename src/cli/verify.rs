@@ -13,10 +13,12 @@ use std::time::Instant;
 
 use serde::Serialize;
 
+use super::advice::REPLACE_DATA;
 use super::args::{Common, VerifyArgs};
 use super::chance;
 use super::documents::{self, kind_of};
 use super::failure::Failure;
+use super::next_step::{NextStep, next};
 use super::node_access;
 use super::outcome::{Kind, describe};
 use super::output::{Output, pairs, say, short};
@@ -146,8 +148,8 @@ pub(crate) enum ProofReport {
 pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<ExitCode, Failure> {
     let Some(path) = &common.genesis else {
         return Err(Failure::usage(
-            "nothing to verify against: --genesis is the trust root",
-            "consortium verify --genesis genesis.json --proof FILE",
+            "--genesis is required, because it is the root of trust",
+            "add --genesis FILE with a copy of the ledger's genesis.json that you trust",
         ));
     };
     let genesis = read_genesis(path)?;
@@ -168,9 +170,9 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<ExitCode, Failur
         | (Some(_), _, Some(_))
         | (_, Some(_), Some(_)) => {
             return Err(Failure::usage(
-                "verify checks one thing: --proof FILE, --dir MEMBER_DIR, --archive URL or --views \
-                 --api URL",
-                "name one of them",
+                "'verify' needs exactly one thing to verify",
+                "give one of --proof FILE, --evidence FILE, --dir MEMBER_DIR, --archive URL or \
+                 --views",
             ));
         }
     };
@@ -178,25 +180,22 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<ExitCode, Failur
     report.name_chance(&genesis);
     report.seconds = start.elapsed().as_secs_f64();
     Output::new(common).document(&report, Report::table)?;
-    let next = report.next;
-    report.verdict(match &args.archive {
-        None if common
-            .dir
-            .as_ref()
-            .is_some_and(|dir| is_of_other(dir, &genesis)) =>
-        {
-            "the folder's own genesis document founds another ledger than --genesis: name the \
-             document and the folder of one ledger"
+
+    report.verdict(match (&args.archive, &common.dir) {
+        (Some(_), _) => {
+            "remove the objects named above, then archive again from a member that has those \
+             blocks, with `consortium archive URL --dir MEMBER_DIR`"
+                .into()
         }
-        None if common.dir.is_some() => {
-            "take away what is no file of the member's; what is damaged the others have: stop this \
-             member, and: consortium rejoin --dir DIR --api URL --replace-data --start"
+        (None, Some(dir)) if is_of_other(dir, &genesis) => {
+            "this member belongs to another ledger than --genesis, so check both options".into()
         }
-        None => next.unwrap_or(DISTRUST),
-        Some(_) => {
-            "remove the objects that are named and archive again from a member that has their \
-             heights: consortium archive URL --dir MEMBER_DIR"
-        }
+        (None, Some(_)) => next![
+            "remove any file that does not belong to the member. If its own files are damaged, \
+             stop it and download the data again with ",
+            REPLACE_DATA,
+        ],
+        (None, None) => NextStep::from(report.next.unwrap_or(DISTRUST)),
     })
 }
 
@@ -223,8 +222,8 @@ pub(crate) fn follow(
         return match &args.predecessor {
             None => Ok(()),
             Some(_) => Err(Failure::usage(
-                "this genesis document names no predecessor",
-                "leave --predecessor out: the ledger was founded anew",
+                "this ledger has no predecessor",
+                "omit --predecessor",
             )),
         };
     };
@@ -246,7 +245,7 @@ pub(crate) fn follow(
         if got != want {
             wrong(
                 path,
-                format!("it founds chain {got}, the successor names {want}"),
+                format!("it is the genesis file of chain {got}, but the successor names {want}"),
             );
         } else if let Some((place, looked, legacy)) = predecessor_read(common, args, (&old, path))?
         {
@@ -290,8 +289,8 @@ fn differs(got: &Predecessor, want: &Predecessor) -> Option<String> {
     if got.height != want.height {
         let (got, want) = (got.height, want.height);
         return Some(format!(
-            "it ends at height {got}, the successor goes on from {want}: take the folder or the \
-             archive that restore read"
+            "it ends at height {got}, but the successor continues from {want}; use the directory \
+             or archive that 'restore' read"
         ));
     }
     let parts = [
@@ -299,7 +298,7 @@ fn differs(got: &Predecessor, want: &Predecessor) -> Option<String> {
         ("state", got.state_digest, want.state_digest),
     ];
     let other = parts.into_iter().find(|(_, got, want)| got != want);
-    other.map(|(what, got, want)| format!("its {what} is {got}, the successor names {want}"))
+    other.map(|(what, got, want)| format!("its {what} is {got}, but the successor names {want}"))
 }
 
 fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure> {
@@ -321,7 +320,10 @@ fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure> {
             let shown = check_proof(&proof, genesis).map_err(|error| error.to_string())?;
             let stated = chance::among(genesis, proof.members_count(genesis));
             if named.is_some() && stated.is_ok_and(|stated| stated != named) {
-                return Err("it names another chance than the ledger's engine states".into());
+                return Err(
+                    "its error probability differs from the one that the ledger's engine guarantees"
+                        .into(),
+                );
             }
             Ok((proof, shown))
         });
@@ -343,9 +345,9 @@ fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure> {
     Ok(report)
 }
 
-const DISTRUST: &str = "trust nothing in this file, and ask a member for another";
-const AS_WRITTEN: &str = "take the file as it was written: sent as an attachment or in an archive, \
-                          not opened and saved";
+const DISTRUST: &str = "do not trust this file; get a new proof from a member";
+const AS_WRITTEN: &str = "get an unmodified copy of the file, for example as an attachment, and do \
+                          not save it from an editor";
 
 /// Why a file is no proof under `genesis`, and what to do: another program may have had it, or it
 /// is another document or another ledger's. Else what the reader says counts.
@@ -358,7 +360,7 @@ fn mistaken(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'static 
     let Ok(proof) = serde_json::from_str::<Proof>(text) else {
         let next = match kind_of(text) {
             Some("a proof file") | None => DISTRUST,
-            Some(_) => "submit --proof FILE and get --certified --proof FILE write proofs",
+            Some(_) => "create a proof with the --proof option of 'submit' or 'get'",
         };
         return (documents::no("a proof file", text, what), next);
     };
@@ -368,15 +370,17 @@ fn mistaken(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'static 
     };
     if header.chain != genesis.chain() {
         let (of, ours) = (header.chain, genesis.chain());
-        let what = format!("a proof of another ledger: of chain {of}, and --genesis founds {ours}");
-        return (what, "check it with the genesis document of its own ledger");
+        let what = format!(
+            "this is a proof of another ledger (chain {of}), but --genesis is for chain {ours}"
+        );
+        return (what, "verify it with the genesis file of its own ledger");
     }
     let is_as_written = str::from_utf8(bytes).is_ok_and(|text| Proof::from_json(text).is_ok());
     if is_as_written || check_proof(&proof, genesis).is_err() {
         return (what, DISTRUST);
     }
-    let what = "another program rewrote the file: its content holds, and white space, line ends, \
-                encoding or the order of its fields are not as they were";
+    let what = "another program rewrote the file: its content is valid, but its white space, line \
+                ends, encoding or field order changed";
     (what.into(), AS_WRITTEN)
 }
 
@@ -398,7 +402,7 @@ fn founder_of(key: &PublicKey, genesis: &Genesis, steps: &[Step]) -> Option<Stri
 
 impl Report {
     /// How the program ends; `next` is what to do where something does not hold.
-    pub(crate) fn verdict(&self, next: &str) -> Result<ExitCode, Failure> {
+    pub(crate) fn verdict(&self, next: impl Into<NextStep>) -> Result<ExitCode, Failure> {
         if self.ok {
             return Ok(ExitCode::SUCCESS);
         }
@@ -419,7 +423,8 @@ impl Report {
                 self.assumes = chance::premise(genesis, chance.members);
             }
             Err(error) => say(format!(
-                "note: finality beyond the certificate is not known: {error}"
+                "note: only the committee's certificate was checked, because the group engine is \
+                 unavailable: {error}"
             )),
         }
     }
@@ -489,7 +494,8 @@ impl Report {
             ("digest", self.digest.to_string()),
         ];
         if let Some(chance) = self.chance {
-            let shown = "the committee's certificate; samples leave nothing to check";
+            let shown =
+                "the committee's certificate only, because sampling leaves no signatures to verify";
             rows.splice(
                 2..2,
                 [

@@ -27,14 +27,14 @@ pub(crate) async fn verify(
     follow(common, args, genesis, &mut report)?;
     report.name_chance(genesis);
     Output::new(common).document(&report, Report::table)?;
-    report.verdict("ask another member, and check that --genesis is of this ledger")
+    report.verdict("check that --genesis belongs to this ledger, then try another member")
 }
 
 /// What the members show, one after the other: each goes on where those before it ended.
 pub(super) async fn walked(targets: &Targets, genesis: &Genesis) -> Result<Report, Failure> {
     let start = Instant::now();
     let chain = ViewChain::of(genesis);
-    let mut chain = chain.expect("a document that was read makes a view");
+    let mut chain = chain.expect("a validated genesis file defines the first view");
     let mut report = Report {
         finality: "certificate".into(),
         ..Report::default()

@@ -212,8 +212,10 @@ pub(crate) fn help(verb: &[&str]) -> String {
 /// The verbs below `verb`.
 pub(crate) fn verbs(verb: &[&str]) -> BTreeSet<String> {
     let help = help(verb);
-    let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let lines = lines.take_while(|line| !line.is_empty());
+    // The commands come between the usage line and the arguments, under one or more headings.
+    let lines = help.lines().skip_while(|line| !line.starts_with("Usage:"));
+    let lines =
+        lines.take_while(|line| !["Arguments:", "Options:", "Global options:"].contains(line));
     let verbs = lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     let verbs = verbs.filter(|verb| !verb.is_empty() && *verb != "help");
     verbs.map(str::to_owned).collect()

@@ -30,7 +30,8 @@ const READY_LIMIT: Duration = Duration::from_secs(30);
 const READY_PAUSE: Duration = Duration::from_millis(50);
 /// Ends a process with the one that started it.
 const TIED: [&str; 4] = ["setpriv", "--pdeathsig", "KILL", "--"];
-const HOW_TO_GET_IT: &str = "apt-get install etcd-server, or name its program: --etcd FILE";
+const HOW_TO_GET_IT: &str =
+    "install etcd with `apt-get install etcd-server`, or give its path with --etcd FILE";
 
 /// Members that run.
 pub(crate) struct Etcd {
@@ -49,7 +50,7 @@ pub(crate) fn version(program: &Path) -> Result<String, Failure> {
     let told = Tool::new(program).arg("--version").output();
     let told = told.map_err(|error| {
         let what = match error.kind() == io::ErrorKind::NotFound {
-            true => format!("there is no {}", program.display()),
+            true => format!("cannot find the program '{}'", program.display()),
             false => format!("{}: {error}", program.display()),
         };
         Failure::refused(what, HOW_TO_GET_IT)
@@ -59,7 +60,10 @@ pub(crate) fn version(program: &Path) -> Result<String, Failure> {
         .lines()
         .find_map(|line| line.strip_prefix("etcd Version: "));
     version.map(str::to_owned).ok_or_else(|| {
-        let what = format!("{} tells no version of etcd", program.display());
+        let what = format!(
+            "'{} --version' did not print an etcd version",
+            program.display()
+        );
         Failure::refused(what, HOW_TO_GET_IT)
     })
 }
@@ -134,7 +138,8 @@ impl Etcd {
                     return Err(ended);
                 }
                 if Instant::now() > deadline {
-                    let next = "is the disk full, or the machine busy?";
+                    let next =
+                        "check that the disk is not full and that the machine is not overloaded";
                     return Err(Failure::new(Exit::TimedOut, error, next));
                 }
                 sleep(READY_PAUSE).await;
@@ -153,8 +158,11 @@ impl Etcd {
         let log = log_file(&self.folder.path().join(format!("m{number}")));
         let said = fs::read_to_string(log).unwrap_or_default();
         let said = said.lines().last().unwrap_or("nothing").to_owned();
-        let what = format!("a member of etcd ended ({status}) and said: {said}");
-        Some(Failure::refused(what, "once more takes other ports"))
+        let what = format!("an etcd member exited ({status}) and logged: {said}");
+        Some(Failure::refused(
+            what,
+            "run the command again, which chooses different ports",
+        ))
     }
 
     /// The processes.

@@ -34,7 +34,7 @@ pub(crate) struct Ledger {
 impl Ledger {
     pub(crate) fn new(args: &BenchArgs, targets: &Targets, pace: Pace) -> Result<Self, Failure> {
         let Some(genesis) = &targets.genesis else {
-            let what = "bench checks what it counts, and no genesis document is named";
+            let what = "'bench' needs the genesis file to verify the results that it counts";
             return Err(Failure::usage(what, "add --genesis FILE"));
         };
         Ok(Self {

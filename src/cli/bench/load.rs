@@ -74,8 +74,8 @@ impl Pace {
         match (args.rate, args.clients) {
             (Some(rate), _) if rate > 0.0 && rate <= 1e6 => Ok(Pace::Rate(rate)),
             (Some(rate), _) => {
-                let what = format!("--rate {rate} is no rate");
-                let next = "give transactions a second, up to a million";
+                let what = format!("--rate {rate} is out of range");
+                let next = "give a number of transactions per second above 0 and at most 1000000";
                 Err(Failure::usage(what, next))
             }
             (None, clients) => Ok(Pace::Closed(clients.unwrap_or(CLIENTS).max(1))),
@@ -88,7 +88,7 @@ impl Records {
     pub(crate) fn new(size: usize) -> Result<Self, Failure> {
         if size <= FRAME_BYTES {
             let what = format!("--size {size} is too small");
-            let next = format!("at least {}", FRAME_BYTES + 1);
+            let next = format!("use at least {} bytes", FRAME_BYTES + 1);
             return Err(Failure::usage(what, next));
         }
         let mut run = [0; 8];
@@ -194,12 +194,12 @@ impl<T> Outcome<T> {
 /// Fills `bytes` at random.
 pub(crate) fn draw(bytes: &mut [u8]) -> Result<(), Failure> {
     let drawn = SysRng.try_fill_bytes(bytes);
-    drawn.map_err(|error| Failure::refused(error, "the system gives no random numbers"))
+    drawn.map_err(Failure::no_randomness)
 }
 
 fn panicked(error: tokio::task::JoinError) -> Failure {
     Failure::refused(
-        format!("a client task ended badly: {error}"),
-        "this is a bug: report it",
+        format!("a client task panicked: {error}"),
+        "this is a bug; please report it",
     )
 }

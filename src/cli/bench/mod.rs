@@ -35,6 +35,7 @@ use self::resource_usage::{Gauge, Reading};
 use super::args::{BenchArgs, BenchMode, Common, Progress, Store};
 use super::dev::Signals;
 use super::failure::{Exit, Failure};
+use super::next_step::{next, on_ledger};
 use super::output::Output;
 use super::processes::{LedgerOptions, Processes};
 use super::reads::follow;
@@ -68,16 +69,18 @@ pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<ExitCode, F
     refuse_other_modes(args.mode)?;
     let is_running = !common.api.is_empty() || common.dir.is_some();
     if is_running && args.members.len() > 1 {
-        let what = "--members names several ledgers, and --api or --dir one that runs";
-        return Err(Failure::usage(what, "leave one of them out"));
+        let what =
+            "--members asks for several new ledgers, but --api or --dir selects a running one";
+        return Err(Failure::usage(what, "omit one of these options"));
     }
     if is_running && args.engines.is_given() {
-        let what = "engines are chosen for a new ledger, and --api or --dir name one that runs";
-        return Err(Failure::usage(what, "leave one of them out"));
+        let what =
+            "engines can be chosen only for a new ledger, but --api or --dir selects a running one";
+        return Err(Failure::usage(what, "omit one of these options"));
     }
     if args.profile.is_some() && args.members.len() > 1 {
-        let what = "--profile draws one ledger, and --members names several";
-        return Err(Failure::usage(what, "give one number of members"));
+        let what = "--profile records one ledger, but --members asks for several";
+        return Err(Failure::usage(what, "give a single number to --members"));
     }
     let mut signals = Signals::listen()?;
     // Before anything is measured: nobody wants to hear afterwards that a tool is missing.
@@ -135,7 +138,8 @@ async fn until_signal<T>(
     tokio::select! {
         done = act => done,
         () = signals.any() => {
-            let next = "what was measured by then is told; the same words measure all of it";
+            let next = "any completed measurements are shown above; run the command again for the \
+                        rest";
             Err(Failure::refused("interrupted", next))
         }
     }
@@ -144,13 +148,13 @@ async fn until_signal<T>(
 fn refuse_other_modes(mode: BenchMode) -> Result<(), Failure> {
     let lacks = match mode {
         BenchMode::R => return Ok(()),
-        BenchMode::U => "U: every group is signed and every vote is on disk",
-        BenchMode::D => "D: every group is signed",
-        BenchMode::S => "S: every vote is on disk before it leaves",
+        BenchMode::U => "U, because it always signs transactions and writes votes to disk",
+        BenchMode::D => "D, because it always signs transactions",
+        BenchMode::S => "S, because it always writes a vote to disk before sending it",
     };
     Err(Failure::refused(
-        format!("there is no mode {lacks}, and this release has no switch for less"),
-        "--mode R; --wait ordered or executed shows what waiting for less gives",
+        format!("this release cannot run in mode {lacks}"),
+        "use --mode R. To measure weaker guarantees, add --wait ordered or --wait executed",
     ))
 }
 
@@ -276,7 +280,10 @@ async fn sequence(targets: &Targets) -> Result<u64, Failure> {
     let sequences = answers.into_iter().flatten().map(|s| s.tip.sequence);
     match sequences.max() {
         Some(sequence) => Ok(sequence),
-        None => Err(Failure::refused("no member answers", "consortium status")),
+        None => Err(Failure::refused(
+            "no member responds",
+            next!["check the members with ", on_ledger("status")],
+        )),
     }
 }
 
@@ -324,17 +331,24 @@ fn judge(report: &Report) -> Result<(), Failure> {
     if report.lost > 0 || report.duplicated > 0 {
         let (lost, duplicated) = (report.lost, report.duplicated);
         return Err(Failure::violation(
-            format!("{lost} acknowledged transactions are lost, {duplicated} executed twice"),
-            "keep the members' folders: consortium verify --dir reads them",
+            format!(
+                "{lost} acknowledged transactions were lost, and {duplicated} were executed twice"
+            ),
+            "please report this. If you gave --dir, keep the members' directories and check them \
+             with `consortium verify`",
         ));
     }
     if report.figures.committed == 0 {
         let why = report.figures.first_failure.as_deref();
         let what = format!(
             "nothing was committed: {}",
-            why.unwrap_or("nothing was due")
+            why.unwrap_or("no transaction was sent")
         );
-        return Err(Failure::new(Exit::TimedOut, what, "consortium status"));
+        return Err(Failure::new(
+            Exit::TimedOut,
+            what,
+            "check that a quorum of members is running, or raise --seconds or --timeout",
+        ));
     }
     Ok(())
 }

@@ -21,9 +21,10 @@ use crate::cli::failure::Failure;
 const RECORD: [&str; 7] = ["record", "-F", "499", "-e", "cpu-clock", "-g", "-o"];
 const FOLD: &str = "inferno-collapse-perf";
 const DRAW: &str = "inferno-flamegraph";
-const GET_PERF: &str = "apt-get install linux-perf";
-const GET_INFERNO: &str = "cargo install inferno";
-const ALLOW: &str = "sudo sysctl kernel.perf_event_paranoid=1, or run it as root";
+const GET_PERF: &str = "install it with `apt-get install linux-perf`";
+const GET_INFERNO: &str = "install it with `cargo install inferno`";
+const ALLOW: &str =
+    "allow profiling with `sudo sysctl kernel.perf_event_paranoid=1`, or run as root";
 
 /// Where the graph goes; every tool for it is there.
 pub(crate) struct Profile {
@@ -65,8 +66,11 @@ impl Profile {
     /// Records `pids` until [`Recording::draw`].
     pub(crate) fn record(&self, pids: &[u32]) -> Result<Recording<'_>, Failure> {
         if pids.is_empty() {
-            let what = "--profile: no member runs on this machine";
-            return Err(Failure::refused(what, "name its folder with --dir"));
+            let what = "--profile found no member process on this machine";
+            return Err(Failure::refused(
+                what,
+                "select a running 'dev' ledger with --dir",
+            ));
         }
         let pids: Vec<String> = pids.iter().map(u32::to_string).collect();
         let log = self.folder.path().join("perf.log");
@@ -110,7 +114,12 @@ impl Recording<'_> {
         let mut draw = Command::new(DRAW);
         draw.args(["--title", "members by thread", "--countname", "ns"])
             .arg(&folded);
-        into(&self.profile.file, draw, "is the load long enough?").await
+        into(
+            &self.profile.file,
+            draw,
+            "raise --seconds to collect more samples",
+        )
+        .await
     }
 }
 
@@ -131,7 +140,10 @@ async fn run(mut tool: Command, get: &str, next: &str) -> Result<(), Failure> {
     let done = match done {
         Ok(done) => done.await?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Err(Failure::refused(format!("there is no {name}"), get));
+            return Err(Failure::refused(
+                format!("cannot find the program '{name}'"),
+                get,
+            ));
         }
         Err(error) => return Err(Failure::refused(format!("{name}: {error}"), get)),
     };
@@ -145,5 +157,5 @@ async fn run(mut tool: Command, get: &str, next: &str) -> Result<(), Failure> {
         .filter(|line| !line.is_empty())
         .collect();
     let said = said.first().copied().unwrap_or("nothing");
-    Err(Failure::refused(format!("{name} fails: {said}"), next))
+    Err(Failure::refused(format!("{name} failed: {said}"), next))
 }

@@ -16,11 +16,12 @@ use serde::Serialize;
 
 use super::super::args::Common;
 use super::super::failure::Failure;
+use super::super::next_step::{NextStep, next, on_ledger};
 use super::super::output::{Meter, Output, say, short, table};
 use super::super::target::{QUICK, Targets};
 use super::super::terminal;
 use super::judge::{Difference, Dispute, Equal, Held, Judged, judge, voices};
-use super::{REPAIR, ask, name_of};
+use super::{ask, name_of};
 use crate::api::{CheckpointEntry, SectionName, Standing};
 use crate::checkpoint::{Leaf, MANIFEST_LEAVES_MAX, Manifest, Section};
 use crate::client::{Api, AskError};
@@ -48,7 +49,7 @@ struct Uncompared {
     height: Option<Height>,
     why: String,
     #[serde(skip)]
-    next: &'static str,
+    remedy: Remedy,
 }
 
 /// A member that answered.
@@ -63,10 +64,28 @@ struct Voice {
     has_note: bool,
 }
 
-const ASK_AGAIN: &str = "once it answers: consortium checkpoint verify again";
-const READ_NOTE: &str = "consortium status shows its note, which says what to do";
-const WAIT: &str = "consortium status shows whether it is behind; once it holds a snapshot that \
-                    another has too: consortium checkpoint verify again";
+/// What the user can do so that a member gets compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Remedy {
+    AskAgain,
+    ReadNote,
+    Wait,
+}
+
+impl From<Remedy> for NextStep {
+    fn from(remedy: Remedy) -> Self {
+        let status = on_ledger("status");
+        match remedy {
+            Remedy::AskAgain => "run this command again when that member responds".into(),
+            Remedy::ReadNote => next!["follow the note about that member in ", status],
+            Remedy::Wait => next![
+                "check whether that member lags with ",
+                status,
+                ", and run this command again when it has caught up",
+            ],
+        }
+    }
+}
 
 pub(super) async fn run(common: &Common) -> Result<ExitCode, Failure> {
     let targets = Targets::find(common)?;
@@ -142,13 +161,13 @@ async fn hear(targets: &Targets, compared: &mut Compared) -> Result<Vec<Voice>, 
                 continue;
             }
             (Err(error), _) | (_, Err(error)) => error,
-            (Ok(_), Ok(Standing::Starting(_))) => AskError::Broken("it still starts".into()),
+            (Ok(_), Ok(Standing::Starting(_))) => AskError::Broken("it is still starting".into()),
         };
         compared.uncompared.push(Uncompared {
             member: name,
             height: None,
             why: error.to_string(),
-            next: ASK_AGAIN,
+            remedy: Remedy::AskAgain,
         });
         silent = error;
     }
@@ -196,14 +215,16 @@ async fn leaves(
     tell: &mut dyn FnMut(usize),
 ) -> Result<Shown, AskError> {
     if entry.segments > MANIFEST_LEAVES_MAX {
-        return Ok(Err("more segments than a snapshot may have".into()));
+        return Ok(Err(
+            "it reports more segments than a snapshot can have".into()
+        ));
     }
     let mut leaves: Vec<Leaf> = Vec::new();
     while leaves.len() < entry.segments as usize {
         let first = u32::try_from(leaves.len()).unwrap_or(u32::MAX);
         let found = api.checkpoint(entry.height, first, limit).await?;
         if found.page.is_empty() {
-            return Ok(Err("an empty page of a snapshot".into()));
+            return Ok(Err("it returned an empty page of segments".into()));
         }
         tell(found.page.len());
         let page = found.page.into_iter();
@@ -224,7 +245,7 @@ async fn leaves(
     let is_it = manifest.root() == entry.manifest && manifest.bytes() == entry.bytes;
     Ok(match is_it {
         true => Ok(manifest.leaves().to_vec()),
-        false => Err("its segments do not make the manifest that it names".into()),
+        false => Err("its segments do not match the manifest that it reports".into()),
     })
 }
 
@@ -254,7 +275,7 @@ impl Compared {
             }),
             // It was given up since it was listed.
             Err(AskError::Problem(problem)) if problem.status == 404 => {
-                say(format!("{member} holds snapshot {height} no longer"));
+                say(format!("note: {member} no longer has snapshot {height}"));
             }
             // What it holds is not known: nobody is to wipe a member for that.
             Err(error) => {
@@ -262,7 +283,7 @@ impl Compared {
                     member,
                     height: Some(height),
                     why: error.to_string(),
-                    next: ASK_AGAIN,
+                    remedy: Remedy::AskAgain,
                 });
             }
         }
@@ -286,10 +307,14 @@ impl Compared {
                 member: voice.name.clone(),
                 height: None,
                 why: match heights.is_empty() {
-                    true => "it holds no snapshot, and others do".into(),
-                    false => format!("no other member holds snapshot {}", heights.join(" or ")),
+                    true => "it has no snapshot, but other members do".into(),
+                    false => format!("no other member has snapshot {}", heights.join(" or ")),
                 },
-                next: if voice.has_note { READ_NOTE } else { WAIT },
+                remedy: if voice.has_note {
+                    Remedy::ReadNote
+                } else {
+                    Remedy::Wait
+                },
             });
         }
     }
@@ -297,30 +322,32 @@ impl Compared {
     /// What the shell is told.
     fn verdict(&self, is_alone: bool) -> Result<ExitCode, Failure> {
         if let Some(first) = self.faults.first() {
-            return Err(Failure::violation(first.worded(), REPAIR));
+            let next = "stop that member and download its data again with `consortium rejoin --dir \
+                        MEMBER_DIR --api URL --replace-data --start`";
+            return Err(Failure::violation(first.worded(), next));
         }
         if let Some(first) = self.disputed.first() {
             return Err(Failure::refused(
                 format!(
-                    "too few members agree to say who is wrong: {}",
+                    "too few members agree to tell which snapshot is wrong: {}",
                     first.worded()
                 ),
-                "ask every member: --api of all, or --dir of the whole ledger; replace nobody's \
-                 data before more of them agree than may be faulty",
+                "list all members with --api. Do not replace any member's data until at least f + \
+                 1 members agree",
             ));
         }
         if is_alone {
             return Err(Failure::refused(
-                "one member answers: there is nothing to compare it with",
-                "name more members: --api URL,URL, or --dir of the whole ledger",
+                "only one member responded, so there is nothing to compare",
+                "list more members with --api URL,URL",
             ));
         }
         let Some(first) = self.uncompared.first() else {
             return Ok(ExitCode::SUCCESS);
         };
         let all: Vec<String> = self.uncompared.iter().map(Uncompared::worded).collect();
-        let what = format!("not all was compared: {}", all.join("; "));
-        Err(Failure::refused(what, first.next))
+        let what = format!("some members were not compared: {}", all.join("; "));
+        Err(Failure::refused(what, first.remedy))
     }
 
     fn table(&self) -> String {
@@ -338,7 +365,7 @@ impl Compared {
         let heads = ["height", "digest", "manifest", "segments", "equal at"];
         let mut text = table(&heads, &rows);
         if self.ok && rows.is_empty() {
-            text += "\nno member holds a snapshot yet: there is nothing to compare";
+            text += "\nno member has a snapshot yet, so there is nothing to compare";
         }
         for fault in &self.faults {
             text += &format!("\nfault  {}", fault.worded());

@@ -155,8 +155,8 @@ fn differs(copy: &Held, common: &Held) -> Difference {
             "it is {} ({} bytes), the others have {} ({} bytes)",
             got.digest, got.bytes, want.digest, want.bytes
         ),
-        Some((None, _)) => "it is missing there".into(),
-        Some((_, None)) => "the others have none".into(),
+        Some((None, _)) => "it is missing".into(),
+        Some((_, None)) => "the other members do not have this segment".into(),
         None if copy.entry.digest != common.entry.digest => {
             let (got, want) = (copy.entry.digest, common.entry.digest);
             format!("the header is {got}, the others have {want}")

@@ -22,7 +22,7 @@ use crate::consensus::EngineChoice;
 use crate::consensus::conformance::{Trial, measure};
 
 pub(super) const HELP: &str = "\
-The engines run alone, with real signatures, over simulated links of 10 ms.
+The engines run without a ledger, with real signatures, over simulated links with a 10 ms delay.
 Example:  consortium lab engines --members 4,7,10 --loss 0,10 --svg engines.svg";
 
 /// `lab engines`.
@@ -85,7 +85,7 @@ pub(super) fn run(common: &Common, args: &EnginesArgs) -> Result<ExitCode, Failu
         let drawn = picture::draw(&report.engines);
         write(
             path,
-            &drawn.map_err(|error| Failure::refused(error, "leave --svg out"))?,
+            &drawn.map_err(|error| Failure::refused(error, "omit --svg"))?,
         )?;
     }
     Ok(ExitCode::SUCCESS)
@@ -114,7 +114,7 @@ fn trials(args: &EnginesArgs) -> Result<Vec<(&str, EngineChoice<'_>, Trial)>, Fa
     Ok(trials)
 }
 
-const TITLE: &str = "For each block, all members together; a link takes 10 ms";
+const TITLE: &str = "Totals per block over all members, with a link delay of 10 ms";
 
 #[derive(Serialize)]
 struct Report<'a> {
@@ -153,7 +153,7 @@ impl<'a> Row<'a> {
         let before_ms = processor_ms();
         let measured = measure(choice, trial).map_err(|broken| {
             let what = format!("at --members {members} --loss {loss_percent}, {broken}");
-            Failure::refused(what, "name fewer members or less loss")
+            Failure::refused(what, "lower --members or --loss")
         })?;
         Ok(Self {
             engine,

@@ -86,7 +86,7 @@ fn choose<'a>(numbers: &[u32], all: &'a [Experiment]) -> Result<Vec<&'a Experime
         let known: Vec<_> = all.iter().map(|one| one.number.to_string()).collect();
         return Err(Failure::usage(
             format!("this overlay has no experiment {number}"),
-            format!("give --experiment some of {}", known.join(",")),
+            format!("choose from {}", known.join(",")),
         ));
     }
     let is_chosen = |one: &&Experiment| numbers.is_empty() || numbers.contains(&one.number);
@@ -100,7 +100,7 @@ fn draw(folder: &Path, charts: &[Chart]) -> Result<(), Failure> {
         let points = csv(&chart.heads(), &chart.rows());
         write(&path.with_extension("csv"), &points)?;
         let svg = chart.svg();
-        let svg = svg.map_err(|error| Failure::refused(error, "leave --pictures out"))?;
+        let svg = svg.map_err(|error| Failure::refused(error, "omit --pictures"))?;
         write(&path.with_extension("svg"), &svg)?;
     }
     Ok(())

@@ -20,7 +20,7 @@ use crate::node::Timing;
 use crate::sim::scale::{Costs, Counts, Experiment, Figures, Load, OPERATION_BYTES};
 
 pub(super) const HELP: &str = "\
-Real replicas run in the simulator, each with a processor and a disk of its own.
+Real replicas run in the simulator, each with its own simulated processor and disk.
 Example:  consortium lab scale --members 4,31 --clients 1024 --link-us 5000 -o json";
 
 /// Steps of progress for each member of each ledger: a run takes about as long as it is large.
@@ -147,7 +147,7 @@ impl Report {
             let figures = experiment.run(|share| progress((before + share * steps) as u64));
             ledgers.push(figures.map_err(|stalled| {
                 let what = format!("at --members {members} --clients {clients}, {stalled}");
-                Failure::refused(what, "name lower costs or fewer members")
+                Failure::refused(what, "lower the costs or --members")
             })?);
             before += steps;
         }

@@ -17,10 +17,10 @@ use crate::consensus::EngineChoice;
 use crate::consensus::snowball::{Experiment, experiment};
 
 pub(super) const HELP: &str = "\
-The bound is stated for at most a tenth of liars.
+The engine's error bound assumes that at most 10% of the members are Byzantine.
 Example:  consortium lab snowball --members 1000 --byzantine 10 --split 50 --decisions 1000000";
 
-const NEXT: &str = "consortium lab snowball --help";
+const NEXT: &str = "see `consortium lab snowball --help`";
 
 /// Decisions between two words about progress.
 const STEP_DECISIONS: u64 = 20_000;

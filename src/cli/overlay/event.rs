@@ -54,7 +54,9 @@ async fn send(common: &Common, name: &str, text: &str) -> Result<(), Failure> {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     let time_us = u64::try_from(since.unwrap_or_default().as_micros()).unwrap_or(u64::MAX);
     let event = UserEvent::new(time_us, name.into(), text.into());
-    let event = event.map_err(|error| Failure::usage(error, "consortium event send --help"))?;
+    let event = event.map_err(|error| {
+        Failure::usage(error, "see `consortium event send --help` for the limits")
+    })?;
     let identity = node_access::identity(&folders(common)?[0])?;
     let targets = Targets::find(common)?;
     let order = UserEventOrder {

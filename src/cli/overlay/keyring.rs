@@ -16,6 +16,7 @@ use super::{folders, printable};
 use crate::api::{OverlayMember, OverlayStatus};
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
+use crate::cli::next_step::{next, on_member};
 use crate::cli::output::{Output, say, table};
 use crate::cli::target::Targets;
 use crate::client::Api;
@@ -99,12 +100,13 @@ pub(super) async fn run(common: &Common, verb: &KeyringVerb) -> Result<(), Failu
             let id: KeyId = args.id.parse().map_err(refusal)?;
             let keyrings = changed(common, &|keyring| keyring.using(id))?;
             let lacks = |keys: &[String]| !keys.contains(&id.to_string());
-            let next = "consortium keyring install there first, or add --force";
+            let next = "install the key on those members first with `consortium keyring install`, \
+                        or add --force";
             spare(
                 common,
                 args,
                 &lacks,
-                (format!("key {id} is not installed at"), next),
+                (format!("key {id} is not installed on"), next),
             )
             .await?;
             keyrings
@@ -113,12 +115,13 @@ pub(super) async fn run(common: &Common, verb: &KeyringVerb) -> Result<(), Failu
             let id: KeyId = args.id.parse().map_err(refusal)?;
             let keyrings = changed(common, &|keyring| keyring.without(id))?;
             let uses = |keys: &[String]| keys.first() == Some(&id.to_string());
-            let next = "consortium keyring use another key there first, or add --force";
+            let next = "switch those members to another key first with `consortium keyring use`, \
+                        or add --force";
             spare(
                 common,
                 args,
                 &uses,
-                (format!("key {id} still encrypts at"), next),
+                (format!("key {id} is still used for encryption by"), next),
             )
             .await?;
             keyrings
@@ -131,8 +134,7 @@ pub(super) async fn run(common: &Common, verb: &KeyringVerb) -> Result<(), Failu
 }
 
 fn generate(common: &Common) -> Result<(), Failure> {
-    let no_chance = |error| Failure::refused(error, "the system gives no random bytes: try again");
-    let key = Key(keys::entropy().map_err(no_chance)?.into());
+    let key = Key(keys::entropy().map_err(Failure::no_randomness)?.into());
     let generated = Generated {
         id: key.id().to_string(),
         key: &key.reveal(),
@@ -179,7 +181,9 @@ async fn spare(
     let start = Instant::now();
     loop {
         let Some(status) = status(common).await else {
-            say("the member does not answer: nothing is known of the keys of others");
+            say(
+                "warning: the member does not respond, so the other members' keys were not checked",
+            );
             break;
         };
         let others = status.members.iter().filter(|one| one.id != status.member);
@@ -226,7 +230,9 @@ fn list(common: &Common, status: Option<OverlayStatus>) -> Result<(), Failure> {
 
 fn shown(listed: &Listed) -> String {
     if listed.keys.is_empty() {
-        return "no keyring: datagrams are encrypted under the secret of their link alone".into();
+        return "no keyring is installed, so datagrams are encrypted only with each connection's \
+                secret"
+            .into();
     }
     let number = |number: Option<u64>| number.map_or("-".into(), |number| number.to_string());
     let cells = |row: &Row| {
@@ -247,12 +253,26 @@ fn refusal(error: KeyringError) -> Failure {
     match error {
         KeyringError::NoKey | KeyringError::Empty => Failure::usage(
             error,
-            "consortium keyring generate prints a key, consortium keyring list the ids",
+            next![
+                "`consortium keyring generate` creates a key, and ",
+                on_member("keyring list"),
+                " shows the ids of the installed ones"
+            ],
         ),
-        KeyringError::Full => Failure::refused(error, "consortium keyring remove an old one"),
-        KeyringError::Absent { .. } => Failure::refused(error, "consortium keyring list"),
-        KeyringError::InUse { .. } => {
-            Failure::refused(error, "consortium keyring use another key first")
-        }
+        KeyringError::Full => Failure::refused(
+            error,
+            next!["remove an old key with ", on_member("keyring remove ID")],
+        ),
+        KeyringError::Absent { .. } => Failure::refused(
+            error,
+            next!["list the installed keys with ", on_member("keyring list")],
+        ),
+        KeyringError::InUse { .. } => Failure::refused(
+            error,
+            next![
+                "switch to another key first with ",
+                on_member("keyring use ID")
+            ],
+        ),
     }
 }

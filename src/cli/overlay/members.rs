@@ -58,6 +58,6 @@ pub(crate) fn shown(status: &OverlayStatus) -> String {
         .iter()
         .find(|member| member.id == status.member);
     let asked = asked.map_or("one member", |member| &member.name);
-    let title = printable(&format!("as {asked} sees them over {}:", status.name));
+    let title = printable(&format!("members as seen by {asked} over {}:", status.name));
     format!("{title}\n{}", table(&heads, &rows))
 }

@@ -39,8 +39,9 @@ pub(crate) enum OverlayVerb {
 }
 
 const KEYRING_HELP: &str = "\
-With --dir of one member its keyring changes; with --dir of `dev` that of every member.
-Example, each line at every member before the next:
+If --dir is a `dev` directory, the keyring of every member is changed.
+
+Example of a key rotation. Run each line on every member before you run the next one:
   consortium keyring install - --dir alice <new.key
   consortium keyring use NEW_ID --dir alice
   consortium keyring remove OLD_ID --dir alice";
@@ -67,8 +68,8 @@ fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
     {
         true => Ok(folders),
         false => Err(Failure::usage(
-            format!("{} is no folder of a member", dir.display()),
-            "give --dir MEMBER_DIR",
+            format!("'{}' is not a member's directory", dir.display()),
+            "name the directory that contains identity.key with --dir",
         )),
     }
 }

@@ -28,8 +28,11 @@ pub(crate) struct TagsArgs {
 
 pub(super) fn run(common: &Common, args: &TagsArgs) -> Result<(), Failure> {
     let [dir] = &folders(common)?[..] else {
-        let what = "tags are of one member: whose folder?";
-        return Err(Failure::usage(what, "give --dir MEMBER_DIR"));
+        let what = "tags belong to one member, but --dir contains a whole ledger";
+        return Err(Failure::usage(
+            what,
+            "name one member's directory with --dir",
+        ));
     };
     let before = read_tags(dir).map_err(NodeError::from)?;
     let mut tags = before.as_map().clone();
@@ -40,7 +43,12 @@ pub(super) fn run(common: &Common, args: &TagsArgs) -> Result<(), Failure> {
     }
     let mut given = BTreeSet::new();
     for tag in &args.set {
-        let bare = || Failure::usage(format!("{tag:?} has no value"), "write NAME=VALUE");
+        let bare = || {
+            Failure::usage(
+                format!("the tag '{tag}' has no value"),
+                "write it as NAME=VALUE",
+            )
+        };
         let (name, value) = tag.split_once('=').ok_or_else(bare)?;
         if !given.insert(name) {
             say(format!(
@@ -50,7 +58,12 @@ pub(super) fn run(common: &Common, args: &TagsArgs) -> Result<(), Failure> {
         tags.insert(name.into(), value.into());
     }
     let tags = Tags::try_from(tags);
-    let tags = tags.map_err(|error| Failure::usage(error, "consortium tags --help"))?;
+    let tags = tags.map_err(|error| {
+        Failure::usage(
+            error,
+            "correct the tags; docs/operate/overlay.md lists the limits",
+        )
+    })?;
     if tags != before {
         write_tags(dir, &tags).map_err(NodeError::from)?;
     }

@@ -114,7 +114,12 @@ impl Reading {
 
 /// The bytes of a key or prefix that was given as `word`.
 pub(super) fn key_of(word: &str, is_hex: bool) -> Result<Bytes, Failure> {
-    let wrong = |why| Failure::usage(format!("--hex: {why}"), "give pairs of hex digits");
+    let wrong = |why| {
+        Failure::usage(
+            format!("--hex: {why}"),
+            "give two hexadecimal digits for each byte",
+        )
+    };
     match is_hex {
         true => hex::decode(word).map(Bytes::from).map_err(wrong),
         false => Ok(Bytes::copy_from_slice(word.as_bytes())),

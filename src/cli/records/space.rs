@@ -12,6 +12,7 @@ use clap::{Args, Subcommand};
 
 use super::super::args::Common;
 use super::super::failure::Failure;
+use super::super::next_step::{next, on_ledger};
 use super::super::output::{Output, say};
 use super::super::rejection::rejection;
 use super::super::signing::{self, Signing};
@@ -23,7 +24,8 @@ use crate::cli::member::move_application;
 use crate::client::Options;
 
 pub(super) const HELP: &str = "\
-WHO is a member (alice), a client that it lists (alice/billing), a key, or everybody.
+WHO is a member (alice), one of its clients (alice/billing), a public key, or 'everybody'.
+
 Examples:
   consortium space create invoices/ --writers alice,bob --once --as alice
   consortium space change invoices/ --add-writers carol
@@ -132,7 +134,7 @@ fn seconds(text: &str) -> Result<u32, String> {
     let age = humantime::parse_duration(text).map_err(|why| why.to_string())?;
     // Less than a second must not become 0, which is for ever.
     let seconds = age.as_nanos().div_ceil(1_000_000_000).try_into();
-    seconds.map_err(|_| "at most 136 years; 0 is for ever".to_owned())
+    seconds.map_err(|_| "the maximum is 136 years; use 0 to keep versions forever".to_owned())
 }
 
 pub(super) async fn run(common: &Common, verb: &SpaceVerb) -> Result<ExitCode, Failure> {
@@ -159,12 +161,12 @@ pub(super) async fn run(common: &Common, verb: &SpaceVerb) -> Result<ExitCode, F
             let prefix = key_of(prefix, terms.hex)?;
             let operation = Operation::CreateSpace(prefix.clone(), rules);
             submit(common, (prefix, bytes_of(&operation)?), &terms.signing).await?;
-            say(match forgettable {
-                true => "note: its owner can have values erased: consortium forget KEY; keys stay",
-                false => {
-                    "note: whatever is written here stays in blocks and archives for good; only a \
-                     space that is made --forgettable can have values erased"
-                }
+            say(if *forgettable {
+                "note: the owner can erase values in this space with `consortium forget KEY`, but \
+                 keys are permanent"
+            } else {
+                "note: values written to this space remain in blocks and archives permanently. \
+                 Only a space created with --forgettable allows erasing them"
             });
             Ok(ExitCode::SUCCESS)
         }
@@ -186,8 +188,8 @@ pub(super) async fn run(common: &Common, verb: &SpaceVerb) -> Result<ExitCode, F
                 keep_seconds: terms.keep_for,
             };
             if change == SpaceChange::default() {
-                let next = "consortium space change --help lists what can change";
-                return Err(Failure::usage("no change is named", next));
+                let next = "see `consortium space change --help` for the options";
+                return Err(Failure::usage("no change was specified", next));
             }
             let prefix = key_of(prefix, terms.hex)?;
             let operation = Operation::ChangeSpace(prefix.clone(), change);
@@ -224,7 +226,7 @@ async fn decide(
         .first(Query::Spaces(Range::of(prefix.clone())))
         .await?;
     if found.answer.spaces.iter().all(|it| it.prefix != prefix) {
-        let next = "consortium space show lists the spaces";
+        let next = next!["list the spaces with ", on_ledger("space show")];
         return Err(Failure::refused("no space has this prefix", next));
     }
     note_unknown_names(&reader, &operation).await;
@@ -235,7 +237,7 @@ fn bytes_of(operation: &Operation) -> Result<Bytes, Failure> {
     let wrong = |why| {
         Failure::usage(
             why,
-            "a prefix has 1 to 1024 bytes, a space at most 32 writers",
+            "a prefix must have 1 to 1024 bytes, and a space can have at most 32 writers",
         )
     };
     operation.to_bytes().map(Bytes::from).map_err(wrong)

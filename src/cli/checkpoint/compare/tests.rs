@@ -45,15 +45,15 @@ fn who_shares_no_height_with_another_is_named() {
     assert!(
         failure
             .what
-            .contains("member-3: no other member holds snapshot 8 or 16")
+            .contains("member-3: no other member has snapshot 8 or 16")
     );
-    assert_eq!(failure.next.to_string(), READ_NOTE);
+    assert!(failure.next.to_string().starts_with("follow the note"));
     heard.push(voice(4, &[]));
     let failure = verdict(&heard).expect_err("nor was this one");
     assert!(
         failure
             .what
-            .contains("member-4: it holds no snapshot, and others do")
+            .contains("member-4: it has no snapshot, but other members do")
     );
     assert!(!failure.what.contains("member-2"), "{}", failure.what);
 }
