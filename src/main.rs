@@ -1,7 +1,4 @@
-//! The program: takes its arguments, and gives an exit code.
-//!
-//! Source: `docs/reference/command-line.md`. Holds: nothing is decided here.
-//! Elsewhere: every verb (`cli`).
+//! The `consortium` program. All of its behaviour is in `consortium::cli`.
 
 use std::process::ExitCode;
 

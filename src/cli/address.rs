@@ -1,16 +1,11 @@
-//! Addresses of members as people type them.
-//!
-//! Source: `docs/reference/command-line.md`, RFC 3986 for IPv6 in brackets.
-//! In: a text. Out: the same, where others can dial it.
-//! Holds: what nobody could reach is refused where it is typed, with the right spelling.
-//! Elsewhere: addresses of HTTP servers (`target`), where a member listens (`keys`).
+//! Validates the address at which other members reach a member, and suggests the correct spelling.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use super::failure::Failure;
 use crate::blocks::is_address;
 
-/// An address that others can dial: a name or a number, and a port.
+/// Returns `given` if it is a `HOST:PORT` that other members can connect to.
 pub(crate) fn reachable(given: &str) -> Result<String, Failure> {
     let refused = |why: &str, right: String| {
         let what = format!("'{given}' is not a valid member address: {why}");
@@ -56,7 +51,7 @@ pub(crate) fn reachable(given: &str) -> Result<String, Failure> {
     }
 }
 
-/// The host and the port that `text` begins with, or the usual port where it has none.
+/// Returns the `HOST:PORT` at the start of `text`, adding the default port if there is none.
 fn without_path(text: &str) -> String {
     let place = text.split('/').next().unwrap_or_default();
     let port = place.rsplit_once(':').map(|(_, port)| port.parse::<u16>());

@@ -1,8 +1,7 @@
-//! `archive`: a member's chain in a folder or an object store.
+//! The `archive` command, which copies a member's blocks to a directory or an object store.
 //!
-//! Source: `docs/operate/archive.md`. In: a member's folder, an address. Out: what was written.
-//! Holds: the folder is only read; what is archived stays as it is.
-//! Elsewhere: what is written (`node`), where it goes (`storage`).
+//! It only reads the member's directory, so the member can keep running. `node::Archiver` does the
+//! copying. This module adds the output and the polling and retries of `--follow`.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -21,32 +20,31 @@ use crate::crypto::Digest;
 use crate::node::{ArchiveError, Archiver, Round, Tail};
 use crate::storage::without_secrets;
 
-/// Between two looks at the log with `--follow`.
+/// How often `--follow` checks the log for new blocks.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// Between two tries with `--follow` where the store does not answer.
+/// How long `--follow` waits before it retries a store that failed.
 const TRY_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// Between two words with `--follow` about a store that does not answer.
+/// How often `--follow` repeats its warning about a store that keeps failing.
 const SAY_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
-/// `archive`.
 #[derive(Debug, Args)]
 pub(crate) struct ArchiveArgs {
-    /// Where: a folder, file:///…, s3://bucket/prefix, gs://bucket/prefix or az://container/prefix.
+    /// A directory, file:///…, s3://bucket/prefix, gs://bucket/prefix or az://container/prefix.
     #[arg(value_name = "URL")]
     url: String,
-    /// Goes on with what the member adds, until it is stopped; a line for each change.
+    /// Keep archiving new blocks until stopped.
     #[arg(long)]
     follow: bool,
 }
 
-/// Lets time pass between two looks, or two tries.
+/// Paces the polling and the retries of `--follow`.
 struct Clock {
     runtime: Runtime,
-    /// When it was last said that the store does not answer; nothing since it did.
+    /// When the last warning was printed, or `None` if the store has worked since.
     said: Option<Instant>,
-    /// Whether the archive was ever up to date.
+    /// Whether a round has ever succeeded.
     has_worked: bool,
 }
 
@@ -55,13 +53,13 @@ impl Clock {
         self.runtime.block_on(async { time::sleep(so_long).await });
     }
 
-    /// Whether another try may go well. What a store refuses from the start is a wrong setting;
-    /// later somebody is changing a key or a right.
+    /// Returns whether a retry may succeed. Access that is denied from the start means a wrong
+    /// setting, but if it worked before, someone is probably changing a credential.
     fn is_worth_waiting(&self, error: &ArchiveError) -> bool {
         error.may_pass() || self.has_worked && error.is_refusal()
     }
 
-    /// Waits for another try, and says why, though not every time.
+    /// Waits until the next retry, and prints a rate-limited warning.
     fn wait_out(&mut self, error: &ArchiveError) {
         if self
             .said
@@ -74,7 +72,7 @@ impl Clock {
     }
 }
 
-/// What was done.
+/// The output of one round of archiving.
 #[derive(Serialize)]
 struct Done {
     archive: String,
@@ -103,7 +101,7 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<ExitCode, Failu
             let meter = meter.get_or_insert_with(|| Meter::new(common, "bytes of the log", total));
             meter.set(done);
         };
-        // A meter for every look would be noise; the first is the long one.
+        // Only the first round is long enough to need a progress bar.
         let round = match before.is_none() {
             true => archiver.round(&mut progress),
             false => archiver.round(&mut |_, _| {}),
@@ -137,7 +135,7 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<ExitCode, Failu
     }
 }
 
-/// Opens the archive; with `--follow`, once it answers.
+/// Opens the archive. With `--follow`, temporary errors are retried.
 fn open(dir: &Path, args: &ArchiveArgs, clock: &mut Clock) -> Result<Archiver, Failure> {
     loop {
         match node_access::archive::open(dir, &args.url)? {

@@ -1,9 +1,8 @@
-//! The command line: every verb, every flag, an example each.
+//! The top-level grammar of the command line, and the options of the basic commands.
 //!
-//! Source: `docs/reference/command-line.md`. In: words. Out: [`Cli`].
-//! Holds: a flag may stand before or after words; every flag has a variable `CONSORTIUM_*`.
-//! Elsewhere: what the verbs do (the file of each), the experiments and their flags (`lab`), how
-//! answers are printed (`output`).
+//! The other commands declare their options in their own modules. Doc comments on fields and
+//! variants are the text of `--help`. Every option may come before or after the positional
+//! arguments and has an environment variable named `CONSORTIUM_*`.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -37,7 +36,7 @@ To try it, run `consortium dev --dir ledger`, and then in a second terminal:
 Every option can also be set in an environment variable named CONSORTIUM_<OPTION>.
 Exit codes: 0 success, 1 rejected or not found, 2 usage error, 3 timeout, 4 verification failed.";
 
-/// The program's arguments.
+/// The parsed command line.
 #[derive(Debug, Parser)]
 #[command(
     name = "consortium",
@@ -59,55 +58,55 @@ pub(crate) struct Cli {
     pub(crate) notes: Vec<String>,
 }
 
-/// What every verb understands.
+/// The global options, which every command accepts.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Common {
-    /// Members' HTTP addresses: several after one flag, with commas, or the flag again.
+    /// HTTP addresses of members, separated by spaces or commas.
     #[arg(long, global = true, value_name = "URL", value_delimiter = ',')]
     pub(crate) api: Vec<String>,
-    /// Certificates in PEM that vouch for https:// addresses, beside those of the system.
+    /// Additional CA certificates (PEM or DER) to trust for https:// addresses.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
-    /// A folder of `dev` or of one member.
+    /// Directory of one member, or of a ledger that `dev` created.
     #[arg(long, global = true)]
     pub(crate) dir: Option<PathBuf>,
-    /// The genesis document that answers are checked against.
+    /// Genesis file to verify responses against.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) genesis: Option<PathBuf>,
-    /// How data is printed.
+    /// Output format.
     #[arg(short, long, global = true, value_enum, default_value_t)]
     pub(crate) output: Format,
-    /// How progress is shown on standard error.
+    /// How to report progress on standard error.
     #[arg(long, global = true, value_enum, default_value_t)]
     pub(crate) progress: Progress,
-    /// Seconds until an answer is given up.
+    /// How long to wait for members to respond.
     #[arg(long, global = true, value_name = "SECONDS", default_value_t = 30.0)]
     pub(crate) timeout: f64,
 }
 
-/// How data is printed.
+/// The format of standard output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// For people.
+    /// Aligned text for people.
     #[default]
     Table,
-    /// For programs: one document, or one object a line where it never ends.
+    /// One JSON document, or one object per line for streams.
     Json,
 }
 
-/// How progress is shown.
+/// The format of progress reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Progress {
-    /// A bar on a terminal, else JSON lines.
+    /// A progress bar on a terminal, otherwise JSON lines.
     #[default]
     Auto,
     /// JSON lines.
     Json,
-    /// None.
+    /// No progress reports.
     None,
 }
 
-/// Every verb, by what it works on.
+/// All commands. `help` decides how they are grouped in `--help`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
     #[command(flatten)]
@@ -122,7 +121,7 @@ pub(crate) enum Verb {
     Overlay(OverlayVerb),
     #[command(flatten)]
     Tool(ToolVerb),
-    /// Repeats an experiment of the papers that the ledger is built on.
+    /// Reproduce experiments from the papers that the ledger builds on.
     #[command(
         subcommand,
         after_help = "Example:  consortium lab committee --members 1000"
@@ -130,25 +129,30 @@ pub(crate) enum Verb {
     Lab(LabVerb),
 }
 
-/// Verbs that ask a running ledger.
+/// The commands that contact a running ledger of any application.
 #[derive(Debug, Subcommand)]
 pub(crate) enum LedgerVerb {
-    /// Asks every member now: role, height, view, regency, lag, version, state.
+    /// Show the role, height, lag and health of every member.
     #[command(after_help = "Example:  consortium status -o json")]
     Status,
-    /// Prints the misbehaviour that members keep evidence of; `verify --evidence` checks it.
+    /// Show the evidence of misbehaviour that members have collected.
+    ///
+    /// Check exported evidence with `consortium verify --evidence`.
     #[command(after_help = "Example:  consortium faults -o json > evidence.json")]
     Faults,
-    /// Submits operations and waits for the promise asked for.
+    /// Submit a transaction and wait for its result.
     #[command(after_help = SUBMIT_HELP)]
     Submit(SubmitArgs),
-    /// Prints the value of a key and nothing else; exit 1 where the key is absent.
+    /// Print the value of a key.
+    ///
+    /// Exits with 1 if the key does not exist. Control characters are escaped on a terminal, but
+    /// not in a file or a pipe.
     #[command(after_help = "Example:  consortium get greeting --certified --proof value.proof")]
     Get(GetArgs),
-    /// Prints one block.
+    /// Print a block with its transactions.
     #[command(after_help = "Example:  consortium block 3 -o json")]
     Block(BlockArgs),
-    /// Prints executed transactions in the order of the ledger.
+    /// Print executed transactions in ledger order.
     #[command(after_help = "Example:  consortium tail --from 0 --follow -o json")]
     Tail(TailArgs),
 }
@@ -174,57 +178,55 @@ Examples:
   consortium rejoin --dir ledger/member-3 --api http://host:7200 --replace-data --start
 --api names other members that are running. Use the second form if data/ exists but is damaged.";
 
-/// Verbs that make or run members.
+/// The commands that create, run and administer members.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberVerb {
-    /// Runs a whole ledger on this machine: N member processes on loopback.
+    /// Run a test ledger on this machine, with one process per member.
     ///
-    /// Its members sign operations that are posted as JSON, all with one key, so that an id beside
-    /// an operation means the same at each.
+    /// Its members also accept unsigned JSON operations over HTTP. They sign them with one shared
+    /// key, so an operation's id means the same on every member.
     #[command(after_help = "Example:  consortium dev --names alice,bob,carol,dave --dir ledger")]
     Dev(DevArgs),
-    /// Brings a member back that lost its log, or has another state than the others, with a fresh
-    /// consensus key.
+    /// Bring back a member that lost its data or its consensus key.
     #[command(after_help = REJOIN_HELP)]
     Rejoin(RejoinArgs),
-    /// Copies a member's chain, as far as it is certified, to a folder or an object store.
+    /// Copy a member's certified blocks to a directory or an object store.
     #[command(after_help = ARCHIVE_HELP)]
     Archive(ArchiveArgs),
-    /// Makes the successor of a ledger whose view is dead, from a surviving member's folder or an
-    /// archive.
+    /// Create a successor for a ledger that has permanently stopped.
     #[command(after_help = RESTORE_HELP)]
     Restore(RestoreArgs),
-    /// Makes or shows a member's keys, or asks for a fresh consensus key.
+    /// Create, show or rotate a member's keys.
     #[command(
         after_help = "Examples:\n  consortium key generate --dir alpha > alpha.json\n  \
         consortium key rotate --dir ledger/member-0"
     )]
     Key(KeyArgs),
-    /// Joins founders' public files into a genesis document, or makes a test ledger's folders.
+    /// Create a genesis file from the founders' public files.
     #[command(
         after_help = "Examples:\n  consortium init --founder alpha.json --founder beta.json \
         --out genesis.json\n  consortium init --members 4 --dir ledger"
     )]
     Init(InitArgs),
-    /// Runs one member until SIGINT or SIGTERM.
+    /// Run one member until it receives SIGINT or SIGTERM.
     #[command(after_help = "Example:  consortium start --dir ledger/member-2")]
     Start(StartArgs),
-    /// Lists the members and changes who is one, by transactions that their identity keys sign.
+    /// List, add and remove members, and vote on changes.
     #[command(subcommand, after_help = MEMBER_HELP)]
     Member(MembersVerb),
-    /// Gives names to a member's own client keys, by which the application knows them.
+    /// Give names to a member's client keys.
     #[command(
         subcommand,
         after_help = "Example:  consortium client add billing --dir ledger/alice"
     )]
     Client(ClientsVerb),
-    /// Shows which snapshots members hold, takes one now, or checks them.
+    /// List, create or verify snapshots of the ledger's state.
     #[command(
         subcommand,
         after_help = "Example:  consortium checkpoint list --dir ledger"
     )]
     Checkpoint(CheckpointVerb),
-    /// Prints every setting of a member with its default, or checks a member's file.
+    /// Print or check a member's settings.
     #[command(after_help = "Example:  consortium config check --dir ledger/member-0")]
     Config(ConfigArgs),
 }
@@ -262,36 +264,35 @@ Examples that add and remove a member:
   consortium member approve ID --dir ledger
   consortium member remove ID --dir ledger";
 
-/// Verbs that need no running member of ours.
+/// The commands that do not need a running ledger.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ToolVerb {
-    /// Checks a member's folder, an archive or a proof file against a genesis document; nothing
-    /// else is asked.
+    /// Verify a proof, a member's directory or an archive against the genesis file.
     #[command(
         after_help = "Examples:\n  consortium verify --genesis genesis.json --proof paid.proof\n  \
         consortium verify --genesis genesis.json --archive s3://bucket/ledger"
     )]
     Verify(VerifyArgs),
-    /// Measures a ledger under load.
+    /// Measure throughput and latency under load.
     #[command(after_help = BENCH_HELP)]
     Bench(BenchArgs),
-    /// Runs members in one process under a seed: a fault found is a seed that replays it.
+    /// Test the protocols in a deterministic simulation with injected faults.
     #[command(after_help = "Example:  consortium simulate --seeds 100 --members 4 --shrink")]
     Simulate(SimulateArgs),
-    /// Lists the engines that can order or gate: what each needs, gives and costs.
+    /// List the consensus engines with their assumptions, guarantees and costs.
     #[command(after_help = "Example:  consortium engines -o json")]
     Engines(EnginesArgs),
-    /// Lists the membership protocols.
+    /// List the overlays (membership and gossip protocols) and their parameters.
     #[command(after_help = "Example:  consortium overlays -o json")]
     Overlays,
-    /// Lists the state machines that a ledger can run.
+    /// List the applications that a ledger can run.
     #[command(after_help = "Example:  consortium applications -o json")]
     Applications,
-    /// Prints completions for a shell.
+    /// Print a shell completion script.
     #[command(after_help = "Example:  consortium completions bash > \
                             /etc/bash_completion.d/consortium")]
     Completions(CompletionsArgs),
-    /// Prints the manual page, of one verb where it is named.
+    /// Print the manual page of the program or of one command.
     #[command(after_help = "Example:  consortium man | man -l -")]
     Man(ManArgs),
 }
@@ -301,92 +302,88 @@ Examples:
   consortium bench --members 4 --clients 8 --seconds 10
   consortium bench --members 4,7,10 --beside etcd";
 
-/// How far a submission must be.
+/// The guarantee that a submission waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum WaitFor {
-    /// A quorum accepted its place; survives power loss of all members.
+    /// A quorum has fixed its position, which survives a power loss of all members.
     Ordered,
-    /// f + 1 members gave the same signed result.
+    /// f + 1 members returned the same signed result.
     Executed,
-    /// Under a block certificate: one answer proves it to anybody.
+    /// Its block is certified, so the result can be proved to anyone.
     #[default]
     Durable,
 }
 
-/// `submit`.
 #[derive(Debug, Args)]
 pub(crate) struct SubmitArgs {
-    /// How far the submission must be before it is answered.
+    /// Guarantee to wait for before returning.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) wait: WaitFor,
     #[command(flatten)]
     pub(crate) signing: Signing,
-    /// Makes it idempotent: the same key, id and operation executes once, whoever sends it again.
+    /// Idempotency id: the same key, id and operation execute at most once.
     #[arg(long, value_name = "TEXT")]
     pub(crate) id: Option<String>,
-    /// Writes the offline proof there.
+    /// Write a proof that can be verified offline to FILE.
     #[arg(long, value_name = "FILE")]
     pub(crate) proof: Option<PathBuf>,
-    /// Blocks from now after which it must not execute any more.
+    /// Discard the transaction if it has not executed within this many blocks.
     #[arg(long, value_name = "BLOCKS", default_value_t = crate::client::EXPIRY_BLOCKS)]
     pub(crate) expiry: u64,
-    /// Keys and values of put, del and cas are given in hex digits.
+    /// Read the keys and values of put, del and cas as hexadecimal.
     #[arg(long)]
     pub(crate) hex: bool,
-    /// `cas`: the key must be absent.
+    /// With cas: set the key only if it does not exist.
     #[arg(long)]
     pub(crate) absent: bool,
-    /// The operation.
+    /// The operation to submit (see below).
     #[arg(value_name = "OPERATION", required = true, num_args = 1.., allow_negative_numbers = true)]
     pub(crate) words: Vec<String>,
 }
 
-/// `get`.
 #[derive(Debug, Args)]
 pub(crate) struct GetArgs {
-    /// The key.
+    /// The key to read.
     pub(crate) key: String,
-    /// The key is given in hex digits.
+    /// Read KEY as hexadecimal.
     #[arg(long)]
     pub(crate) hex: bool,
-    /// The value as it was then; a time is UTC unless it has an offset.
+    /// Read the value as of this block height or time (UTC unless it has an offset).
     #[arg(long, value_name = "HEIGHT|TIME")]
     pub(crate) at: Option<Moment>,
-    /// Asks for a proof and checks it; of absence too.
+    /// Fail if no genesis file is available. Values are always verified when there is one.
     #[arg(long)]
     pub(crate) certified: bool,
-    /// Writes the offline proof there; implies --certified.
+    /// Write a proof that can be verified offline to FILE (implies --certified).
     #[arg(long, value_name = "FILE")]
     pub(crate) proof: Option<PathBuf>,
 }
 
-/// `block`.
 #[derive(Debug, Args)]
 pub(crate) struct BlockArgs {
-    /// Its height; genesis is 0.
+    /// The height of the block. The genesis block is 0.
     pub(crate) height: u64,
 }
 
-/// `dev`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct DevArgs {
-    /// Members with a seat.
+    /// Number of voting members.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=128))]
     pub(crate) members: u16,
-    /// Members without a seat: they follow, serve reads and pass submissions on.
+    /// Number of observers, which serve reads and forward transactions but do not vote.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=64))]
     pub(crate) observers: u16,
     #[command(flatten)]
     pub(crate) founding: FoundingArgs,
-    /// Ends by itself so many seconds after it is ready.
+    /// Stop this many seconds after the ledger is ready.
     #[arg(long)]
     pub(crate) seconds: Option<f64>,
     #[command(flatten)]
     pub(crate) engines: EngineArgs,
-    /// The membership protocol.
+    /// Overlay that connects the members (see `consortium overlays`).
     #[arg(long, default_value = "full-gossip")]
     pub(crate) overlay: String,
-    /// What keeps tables.
+    /// Storage engine for each member's local database.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) tables: Tables,
     #[command(flatten)]
@@ -395,29 +392,29 @@ pub(crate) struct DevArgs {
     pub(crate) checkpoints: CheckpointsOfGenesis,
 }
 
-/// The rules of views that a genesis document starts with.
+/// The options that set the initial rules for views.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ViewsOfGenesis {
-    /// Blocks after which a view gives way to the next, at least 8; 0 for none by count alone.
+    /// Start a new view (epoch) every N blocks. N is at least 8, or 0 to disable this.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) rotation_blocks: u32,
-    /// Where fewer members may be drawn all of them sit, at most 256; from as many on a sample.
+    /// Use a random sample as the committee from N eligible members upwards (at most 256).
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub(crate) everyone_below: u32,
 }
 
-/// What keeps tables.
+/// The storage engine of a member's local database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Tables {
-    /// sled, with a sync behind every flush.
+    /// The sled engine, synced after every flush.
     Sled,
-    /// redb.
+    /// The redb engine.
     #[default]
     Redb,
 }
 
 impl Tables {
-    /// Its name in `member.toml`.
+    /// Returns the value of the `tables` setting in `member.toml`.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Tables::Sled => "sled",
@@ -426,52 +423,49 @@ impl Tables {
     }
 }
 
-/// `key`.
 #[derive(Debug, Args)]
 pub(crate) struct KeyArgs {
-    /// What to do; `generate` prints the public founder file.
+    /// What to do with the keys in --dir.
     #[arg(value_enum)]
     pub(crate) action: KeyAction,
-    /// The member's name in the founder file; the folder's name without it.
+    /// The member's name [default: the name of its directory].
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Where other members reach it, `host:port`; without it a free port of this machine.
+    /// HOST:PORT at which other members reach it [default: a free loopback port].
     #[arg(long, default_value = "")]
     pub(crate) address: String,
 }
 
-/// What `key` does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum KeyAction {
-    /// Makes both keys and prints the public founder file.
+    /// Create the identity and consensus keys, and print the public file for `init`.
     Generate,
-    /// Prints the public founder file of keys that are there.
+    /// Print the public file of existing keys.
     Show,
-    /// Asks for another view, at which every seat brings a fresh key; once in each view.
+    /// Request a new view, in which every committee member gets a new consensus key.
     Rotate,
 }
 
-/// `init`.
 #[derive(Debug, Args)]
 pub(crate) struct InitArgs {
-    /// A founder's public file, as `key generate` printed it.
+    /// Public files of the founders, as printed by `key generate`.
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["members", "names"])]
     pub(crate) founder: Vec<PathBuf>,
-    /// The document to write.
+    /// Where to write the genesis file.
     #[arg(long, value_name = "FILE", default_value = "genesis.json")]
     pub(crate) out: PathBuf,
-    /// Makes keys, folders and the document for a test of so many members below --dir.
+    /// Instead of --founder, create a test ledger with this many members in --dir.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=128))]
     pub(crate) members: Option<u16>,
-    /// The overlay in the settings of the members that it makes; `full-gossip` without it.
+    /// Overlay for the members of a test ledger [default: full-gossip].
     #[arg(long, value_name = "NAME", conflicts_with = "founder")]
     pub(crate) overlay: Option<String>,
-    /// The ledger's name.
+    /// Name of the ledger.
     #[arg(long, default_value = "consortium")]
     pub(crate) name: String,
     #[command(flatten)]
     pub(crate) founding: FoundingArgs,
-    /// A client key that may submit, by its hex; without any, every key may.
+    /// Allow only this public key to submit (repeatable) [default: any key may submit].
     #[arg(long, value_name = "KEY")]
     pub(crate) client: Vec<String>,
     #[command(flatten)]
@@ -482,45 +476,42 @@ pub(crate) struct InitArgs {
     pub(crate) checkpoints: CheckpointsOfGenesis,
 }
 
-/// `config`.
 #[derive(Debug, Args)]
 pub(crate) struct ConfigArgs {
-    /// What to do.
+    /// What to do with the settings.
     #[arg(value_enum)]
     pub(crate) action: ConfigAction,
 }
 
-/// What `config` does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ConfigAction {
-    /// Prints every setting: those of the folder's `member.toml`, defaults for the rest.
+    /// Print every setting, from the member.toml in --dir or its default.
     Print,
-    /// Checks the folder's `member.toml`.
+    /// Check the member's settings and keys, and whether this machine meets its timeouts.
     Check,
 }
 
-/// `verify`.
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
-    /// A proof file.
+    /// Verify this proof file.
     #[arg(long, value_name = "FILE")]
     pub(crate) proof: Option<PathBuf>,
-    /// A file of evidence against a member: what `faults -o json` prints, or hex digits.
+    /// Verify evidence against a member, as JSON from `faults -o json` or as hexadecimal.
     #[arg(long, value_name = "FILE", conflicts_with = "proof")]
     pub(crate) evidence: Option<PathBuf>,
-    /// An archive's address.
+    /// Verify this archive.
     #[arg(long, value_name = "URL")]
     pub(crate) archive: Option<String>,
-    /// The view chain, fetched from members.
+    /// Fetch the chain of views from the members and verify it.
     #[arg(long)]
     pub(crate) views: bool,
-    /// The genesis document of the ledger that this one succeeds: it must be the one it names.
+    /// Also check that this ledger succeeds the ledger with this genesis file.
     #[arg(long, value_name = "FILE")]
     pub(crate) predecessor: Option<PathBuf>,
-    /// A member's folder of that ledger: read whole, it must lead to where this one goes on.
+    /// Replay the predecessor from this member directory, up to the point of succession.
     #[arg(long, value_name = "DIR", requires = "predecessor")]
     pub(crate) predecessor_dir: Option<PathBuf>,
-    /// As --predecessor-dir, an archive of that ledger.
+    /// Replay the predecessor from this archive, up to the point of succession.
     #[arg(
         long,
         value_name = "URL",
@@ -530,11 +521,9 @@ pub(crate) struct VerifyArgs {
     pub(crate) predecessor_archive: Option<String>,
 }
 
-/// `bench`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct BenchArgs {
-    /// Members of the ledger that it starts, where --api and --dir name none; several numbers with
-    /// commas are several ledgers, one after the other.
+    /// Size of the ledger to start. Several sizes, separated by commas, are measured in turn.
     #[arg(
         long,
         value_name = "N",
@@ -543,54 +532,54 @@ pub(crate) struct BenchArgs {
         value_parser = clap::value_parser!(u16).range(1..=64)
     )]
     pub(crate) members: Vec<u16>,
-    /// The state machine of the ledger that it starts.
+    /// Application of the ledger to start.
     #[arg(long, default_value = "kv")]
     pub(crate) application: String,
-    /// Bytes of one operation.
+    /// Size of each operation in bytes.
     #[arg(long, default_value_t = 512)]
     pub(crate) size: usize,
-    /// What is promised per answer; see `docs/reference/command-line.md`.
+    /// Guarantees to measure with. Only R is supported.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) mode: BenchMode,
-    /// Transactions under one signature, at most.
+    /// Maximum number of transactions that share one signature.
     #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub(crate) batch_signature: u16,
-    /// Open loop: so many transactions a second, whatever the answers do.
+    /// Open loop: send this many transactions per second, without waiting for results.
     #[arg(long, conflicts_with = "clients")]
     pub(crate) rate: Option<f64>,
-    /// Closed loop: so many transactions under way at once.
+    /// Closed loop: keep this many transactions in flight [default: 64].
     #[arg(long)]
     pub(crate) clients: Option<u32>,
-    /// How long it is measured.
+    /// Duration of the measurement.
     #[arg(long, default_value_t = 20.0)]
     pub(crate) seconds: f64,
-    /// How far a submission must be.
+    /// Guarantee that each transaction waits for.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) wait: WaitFor,
-    /// What keeps tables.
+    /// Storage engine for each member's local database.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) tables: Tables,
     #[command(flatten)]
     pub(crate) engines: EngineArgs,
-    /// Starts another store on this machine afterwards, and puts the same load on it.
+    /// Afterwards, start this system on the same machine and measure the same load.
     #[arg(long, value_enum, value_name = "STORE")]
     pub(crate) beside: Option<Store>,
-    /// The program of etcd.
+    /// Path of the etcd program.
     #[arg(long, value_name = "FILE", default_value = "etcd")]
     pub(crate) etcd: PathBuf,
-    /// Draws where members spend processor time, as a flame graph in SVG; needs perf and inferno.
+    /// Write a flame graph of the members to FILE as SVG (needs perf and inferno).
     #[arg(long, value_name = "FILE")]
     pub(crate) profile: Option<PathBuf>,
 }
 
-/// What the ledger can be measured beside.
+/// A system to compare the ledger with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Store {
-    /// A cluster of three members.
+    /// An etcd cluster of three members.
     Etcd,
 }
 
-/// What is promised per answer, from least to most.
+/// The guarantees of a benchmark run, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 #[value(rename_all = "UPPER")]
 pub(crate) enum BenchMode {
@@ -600,29 +589,29 @@ pub(crate) enum BenchMode {
     D,
     /// Signed, in memory.
     S,
-    /// Signed, on disk, under a certificate: what the ledger does.
+    /// Signed, on disk and certified, as the ledger always runs.
     #[default]
     R,
 }
 
-/// `completions`.
 #[derive(Debug, Args)]
 pub(crate) struct CompletionsArgs {
-    /// The shell.
+    /// The shell to generate the script for.
     #[arg(value_enum)]
     pub(crate) shell: clap_complete::Shell,
 }
 
-/// `man`.
 #[derive(Debug, Args)]
 pub(crate) struct ManArgs {
-    /// A verb; the whole program without one.
+    /// The command to describe [default: the whole program].
     pub(crate) verb: Option<String>,
 }
 
-/// Parses `words`, the program's name first.
+/// Parses `words`, which start with the program's name.
 ///
-/// Errors: what clap prints, help and version among them.
+/// # Errors
+///
+/// Returns clap's error for invalid arguments, and also for `--help` and `--version`.
 pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Error> {
     let mut command = command();
     let matches = command.try_get_matches_from_mut(spread_urls(words))?;
@@ -631,7 +620,7 @@ pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Cli, cl
     Ok(Cli { notes, ..cli })
 }
 
-/// The whole grammar, every flag with its variable.
+/// Returns the complete grammar, including environment variables and the layout of `--help`.
 pub(crate) fn command() -> clap::Command {
     super::help::arrange(with_variables(Cli::command()))
 }
@@ -640,7 +629,7 @@ fn with_variables(command: clap::Command) -> clap::Command {
     let command = command.mut_args(|arg| match arg.get_long() {
         Some(long) => {
             let name = format!("CONSORTIUM_{}", long.to_uppercase().replace('-', "_"));
-            // An empty variable is how compose files write one that is not set.
+            // Docker Compose passes an unset variable as an empty one.
             let is_empty = std::env::var_os(&name).is_some_and(|given| given.is_empty());
             let named = |arg: clap::Arg| arg.env(clap::builder::Str::from(name));
             if is_empty { arg } else { named(arg) }.hide_env_values(true)
@@ -650,8 +639,8 @@ fn with_variables(command: clap::Command) -> clap::Command {
     command.mut_subcommands(with_variables)
 }
 
-/// `--api A B C` means three addresses: every later word that is one gets the flag again, so that
-/// the words of the verb are never taken for addresses.
+/// Rewrites `--api A B C` to `--api A --api B --api C`. Only words that start with `http://` or
+/// `https://` count, so that the command's own arguments are not taken for addresses.
 fn spread_urls(words: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut spread: Vec<OsString> = Vec::new();
     let mut after_url = false;

@@ -1,8 +1,7 @@
-//! Finds the chance that answers and proofs name, where a ledger's finality is probabilistic.
+//! Finds the error probability (`Chance`) to report if a ledger's finality is probabilistic.
 //!
-//! Source: `docs/use/choose-an-engine.md`. In: the genesis document, a proof, members.
-//! Out: a chance, proof files. Holds: the chance of a proof follows from the genesis document and
-//! the view chain, not from hearsay. Elsewhere: its JSON (`blocks`), the bound (each engine).
+//! The probability depends on the group engine and on the number of members. For a proof it is
+//! derived from the genesis file and the view chain, so no member has to be trusted.
 
 use std::path::Path;
 
@@ -12,19 +11,21 @@ use crate::blocks::proof::Proof;
 use crate::blocks::{Chance, Genesis};
 use crate::consensus::{ChoiceError, EngineChoice};
 
-/// The chance in a view of so many members; an error where this program lacks the engine.
+/// Returns the error probability for a view of `members`, or `None` if finality is absolute. Fails
+/// if this program does not have the ledger's group engine.
 pub(super) fn among(genesis: &Genesis, members: usize) -> Result<Option<Chance>, ChoiceError> {
     let choice = EngineChoice::parse(&genesis.parameters.group_engine)?;
     Ok(choice.finality(members)?.chance(members))
 }
 
-/// What the group engine says that it needs; its bound holds only then.
+/// Returns the assumptions under which the group engine's error bound holds.
 pub(super) fn premise(genesis: &Genesis, members: usize) -> Option<&'static str> {
     let choice = EngineChoice::parse(&genesis.parameters.group_engine).ok()?;
     Some(choice.watcher(members).ok()?.profile()?.needs)
 }
 
-/// The chance in the present view, as a member tells it; that of the founders where none answers.
+/// Returns the error probability that a member reports for the current view, or that of the first
+/// view if no member responds.
 pub(super) async fn present(targets: &Targets) -> Option<Chance> {
     let genesis = targets.genesis.as_ref();
     let founded = genesis.and_then(|genesis| among(genesis, genesis.founders.len()).ok());
@@ -35,7 +36,7 @@ pub(super) async fn present(targets: &Targets) -> Option<Chance> {
     told.await.ok().flatten().or(founded.flatten())
 }
 
-/// Writes `proof` to `path`, with its chance where the genesis document is at hand.
+/// Writes `proof` to `path`, including its error probability if the genesis file is available.
 pub(super) fn write_proof(path: &Path, proof: &Proof, targets: &Targets) -> Result<(), Failure> {
     let genesis = targets.genesis.as_ref();
     let chance = genesis.and_then(|genesis| among(genesis, proof.members_count(genesis)).ok()?);
@@ -43,7 +44,7 @@ pub(super) fn write_proof(path: &Path, proof: &Proof, targets: &Targets) -> Resu
     written.map_err(|error| Failure::file(path, &error))
 }
 
-/// `text` with a line about the chance below it, where there is one.
+/// Appends a line about the error probability to `text`, if there is one.
 pub(super) fn below(text: String, chance: Option<Chance>) -> String {
     match chance {
         Some(chance) => format!("{text}\nfinality is {}: {chance}", Chance::FINALITY),

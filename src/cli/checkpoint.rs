@@ -1,9 +1,8 @@
-//! `checkpoint`: lists the snapshots that members hold, has one taken now, and checks them.
+//! The `checkpoint` commands, which list, request and verify snapshots.
 //!
-//! Source: `docs/reference/command-line.md`, `docs/operate/checkpoints.md`. In: members' addresses
-//! or folders. Out: a list, a certified snapshot, or exit 4.
-//! Holds: members are asked side by side; one that does not answer is listed all the same.
-//! Elsewhere: comparing members (`compare`, `judge`), a folder by itself (`node::verify`).
+//! Members are queried in parallel, and one that does not respond is still listed. `compare` checks
+//! the snapshots of several members against each other, while `node::verify` checks those of one
+//! directory. See `docs/operate/checkpoints.md`.
 
 mod compare;
 mod judge;
@@ -32,19 +31,18 @@ use crate::committee::{Height, MemberId};
 use crate::membership::register::Operation;
 use crate::node::{SnapshotFault, SnapshotsVerdict};
 
-/// Between two looks for a snapshot that was asked for.
+/// How often `checkpoint now` polls for the requested snapshot.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
-/// `checkpoint`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CheckpointVerb {
-    /// Lists the snapshots that members hold, and how much else of the ledger is there.
+    /// List the snapshots and the range of blocks that each member stores.
     #[command(after_help = "Example:  consortium checkpoint list --dir ledger -o json")]
     List,
-    /// Asks for a snapshot and waits until it is certified; the identity key in --dir signs.
+    /// Request a snapshot as the member in --dir, and wait until it is certified.
     #[command(after_help = "Example:  consortium checkpoint now --dir ledger/member-0")]
     Now,
-    /// Checks every snapshot of a folder by itself, or compares those of all members with --api.
+    /// Verify the snapshots in one member's directory, or compare those of several members.
     #[command(
         after_help = "Examples:\n  consortium checkpoint verify --genesis genesis.json \
         --dir ledger/member-0\n  consortium checkpoint verify --api http://a:7200 http://b:7200"
@@ -52,22 +50,22 @@ pub(crate) enum CheckpointVerb {
     Verify,
 }
 
-/// When checkpoints are due, by the genesis document.
+/// The options that set a new ledger's checkpoint rules.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CheckpointsOfGenesis {
-    /// A checkpoint is due so many blocks behind the last one, at least 8; 0 for none by count.
+    /// Take a checkpoint every N blocks. N is at least 8, or 0 to disable this.
     #[arg(long, value_name = "N", default_value_t = CheckpointRules::default().every_blocks)]
     pub(crate) checkpoint_blocks: u32,
-    /// And once operations of so many bytes were ordered since; 0 for none by size.
+    /// Also take a checkpoint after this many bytes of operations, or 0 to disable this.
     #[arg(long, value_name = "BYTES", default_value_t = CheckpointRules::default().every_bytes)]
     pub(crate) checkpoint_bytes: u64,
-    /// Bytes of one segment, about: 1024 to 1048576.
+    /// Approximate size of a snapshot segment, from 1024 to 1048576.
     #[arg(long, value_name = "BYTES", default_value_t = CheckpointRules::default().segment_bytes)]
     pub(crate) segment_bytes: u32,
 }
 
 impl CheckpointsOfGenesis {
-    /// The rules that the flags say.
+    /// Validates the options and returns them as rules.
     pub(crate) fn rules(&self) -> Result<CheckpointRules, Failure> {
         let rules = CheckpointRules {
             every_blocks: self.checkpoint_blocks,
@@ -95,7 +93,7 @@ pub(crate) fn run(common: &Common, verb: &CheckpointVerb) -> Result<ExitCode, Fa
     }
 }
 
-/// The member's folder that is meant, unless members are to be asked.
+/// Returns the member directory to verify, or `None` if running members are to be compared.
 fn folder(common: &Common) -> Result<Option<&Path>, Failure> {
     match &common.dir {
         Some(dir) if common.api.is_empty() && Cluster::read(dir)?.is_none() => Ok(Some(dir)),
@@ -103,14 +101,14 @@ fn folder(common: &Common) -> Result<Option<&Path>, Failure> {
     }
 }
 
-/// What members hold.
+/// The output of `checkpoint list`.
 #[derive(Serialize)]
 struct List {
     checkpoints: Vec<Listed>,
     members: Vec<Holder>,
 }
 
-/// One snapshot, and who holds it.
+/// A snapshot and the members that store it.
 #[derive(Serialize)]
 struct Listed {
     #[serde(flatten)]
@@ -118,14 +116,14 @@ struct Listed {
     members: Vec<String>,
 }
 
-/// What one member keeps.
+/// The blocks that one member retains, and when its next snapshot is due.
 #[derive(Serialize)]
 struct Holder {
     id: Option<MemberId>,
     name: String,
     api: String,
     reachable: bool,
-    /// Why not.
+    /// Why the member is unreachable.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
     #[serde(flatten)]
@@ -133,13 +131,13 @@ struct Holder {
     next: Option<NextSnapshot>,
 }
 
-/// How a member is called.
+/// Returns the member's name, or its address if the name is unknown.
 fn name_of(target: &Target) -> String {
     let known = target.known.as_ref();
     known.map_or_else(|| target.api.base().to_owned(), |known| known.name.clone())
 }
 
-/// What each member says that it holds, asked side by side; slow ones have their time.
+/// Fetches every member's list of snapshots in parallel, waiting for slow members too.
 async fn ask(targets: &Targets) -> Vec<Result<Checkpoints, AskError>> {
     let limit = targets.limit.min(QUICK);
     let members = targets.members.iter();
@@ -174,7 +172,7 @@ impl List {
                 };
                 match checkpoints.iter_mut().find(is_it) {
                     Some(listed) => {
-                        // One may not know yet that it is certified.
+                        // A member that lags may not know yet that the snapshot is certified.
                         listed.entry = listed.entry.max(*entry);
                         listed.members.push(name.clone());
                     }
@@ -228,7 +226,7 @@ impl List {
     }
 }
 
-/// The block that certifies it, for people.
+/// Formats the height of the block that certifies the snapshot.
 fn block(entry: &CheckpointEntry) -> String {
     match entry.block {
         Some(block) => block.to_string(),
@@ -259,7 +257,7 @@ impl Holder {
     }
 }
 
-/// When the next snapshot is due, for people.
+/// Formats when the next snapshot is due.
 fn due(next: &NextSnapshot) -> String {
     let mut words = Vec::new();
     words.extend(next.open.map(|open| format!("collecting votes for {open}")));
@@ -271,7 +269,8 @@ fn due(next: &NextSnapshot) -> String {
     }
 }
 
-/// The folder whose identity key asks: one member's, or the first one's of a `dev` folder.
+/// Returns the directory of the member that signs the request. In a `dev` ledger, the first one
+/// does.
 fn signer(common: &Common) -> Result<PathBuf, Failure> {
     let dir = common.dir.as_deref().unwrap_or(Path::new("."));
     let cluster = Cluster::read(dir)?;
@@ -286,12 +285,12 @@ fn signer(common: &Common) -> Result<PathBuf, Failure> {
     }
 }
 
-/// What `checkpoint now` prints.
+/// The output of `checkpoint now`.
 #[derive(Serialize)]
 struct Made {
     #[serde(flatten)]
     entry: CheckpointEntry,
-    /// The block that carries the request.
+    /// The height of the block that contains the request.
     asked: Height,
 }
 
@@ -317,7 +316,7 @@ async fn now(common: &Common) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Waits until a member holds a certified snapshot of `asked` or above.
+/// Waits until some member has a certified snapshot at height `asked` or later.
 async fn await_certified(targets: &Targets, asked: Height) -> Result<CheckpointEntry, Failure> {
     let start = Instant::now();
     let mut is_told = false;
@@ -353,7 +352,7 @@ async fn await_certified(targets: &Targets, asked: Height) -> Result<CheckpointE
     }
 }
 
-/// Checks the snapshots of a member's folder, and nothing else in it.
+/// Verifies only the snapshots in a member's directory.
 fn verify_folder(common: &Common, dir: &Path) -> Result<ExitCode, Failure> {
     let Some(path) = &common.genesis else {
         return Err(Failure::usage(

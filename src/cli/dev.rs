@@ -1,9 +1,8 @@
-//! `dev`: a whole ledger on this machine, until a signal.
+//! The `dev` command, which runs a test ledger on this machine until it receives a signal.
 //!
-//! Source: `docs/reference/command-line.md`. In: flags.
-//! Out: a table, `CONSORTIUM_READY=1`, a folder that stays.
-//! Holds: a member that ends is not brought back, and the others go on; nothing is left running.
-//! Elsewhere: the processes (`processes`), one member (`start`).
+//! It prints `CONSORTIUM_READY=1` once a transaction can be committed. A member that exits is not
+//! restarted, so that users can try out failures. The directory is kept afterwards. `processes`
+//! manages the member processes.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -67,7 +66,7 @@ pub(crate) async fn run(common: &Common, args: &DevArgs) -> Result<ExitCode, Fai
     Ok(ExitCode::SUCCESS)
 }
 
-/// A folder that nobody named is easily forgotten.
+/// Reminds the user of the temporary directory that was created because `--dir` was not given.
 fn tell_where(common: &Common, dir: &Path) {
     if common.dir.is_none() {
         let dir = word(dir);
@@ -79,7 +78,8 @@ fn tell_where(common: &Common, dir: &Path) {
     }
 }
 
-/// Tells where everything is. Nobody reading it is no reason to end.
+/// Prints the members, the first commands to try and the ready line. The ledger keeps running even
+/// if standard output is closed.
 fn greet(common: &Common, processes: &Processes) {
     let output = Output::new(common);
     let cluster = &processes.cluster;
@@ -94,7 +94,7 @@ fn greet(common: &Common, processes: &Processes) {
     }
 }
 
-/// What to type first: an operation that the ledger's application offers, or a look at the members.
+/// Returns the commands to try first: the application's sample operation, or else `status`.
 fn first_steps(cluster: &Cluster, dir: &Path) -> String {
     let asked = format!("  {} --dir {}", program(), word(dir));
     let genesis = read_genesis(&cluster.genesis).ok();
@@ -114,8 +114,8 @@ fn first_steps(cluster: &Cluster, dir: &Path) -> String {
     }
 }
 
-/// How this program was called. One of another name has an application of its own, and `consortium`
-/// does not know that.
+/// Returns the name to use in suggested commands. A program under another name probably has its own
+/// application, which the standard `consortium` would not know.
 fn program() -> String {
     let called = std::env::args_os().next().map(PathBuf::from);
     let is_own = |path: &PathBuf| path.file_name().is_some_and(|name| name != "consortium");
@@ -140,7 +140,7 @@ fn members_table(cluster: &Cluster) -> String {
     table(&["name", "pid", "api", "metrics", "p2p", "id"], &rows)
 }
 
-/// A new folder for this ledger alone, in the system's place for such.
+/// Returns an unused path in the system's temporary directory, without creating it.
 pub(crate) fn temporary(what: &str) -> Result<PathBuf, Failure> {
     let mut bytes = [0; 6];
     let drawn = SysRng.try_fill_bytes(&mut bytes);
@@ -149,7 +149,7 @@ pub(crate) fn temporary(what: &str) -> Result<PathBuf, Failure> {
     Ok(std::env::temp_dir().join(name))
 }
 
-/// The signals that end a program in good order.
+/// Listeners for SIGINT and SIGTERM, which request a clean shutdown.
 pub(crate) struct Signals {
     interrupt: Signal,
     terminate: Signal,
@@ -168,7 +168,7 @@ impl Signals {
         })
     }
 
-    /// Ready at the first of them.
+    /// Waits for either signal.
     pub(crate) async fn any(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}

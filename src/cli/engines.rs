@@ -1,8 +1,7 @@
-//! `engines`, and the flags that choose them.
+//! The `engines` command, and the options that choose a new ledger's consensus engines.
 //!
-//! Source: `docs/use/choose-an-engine.md`. In: the registry, flags. Out: text, parameters.
-//! Holds: no genesis document is made whose engines this program would refuse at its start.
-//! Elsewhere: what an engine does (`consensus`), measuring them (`lab`).
+//! Choices are validated before a genesis file is written, because they cannot be changed later.
+//! See `docs/use/choose-an-engine.md`.
 
 use std::process::ExitCode;
 
@@ -21,24 +20,24 @@ use crate::membership::Consistency;
 
 const NEXT: &str = "`consortium engines` describes the engines and their limits";
 
-/// The engines that a genesis document starts with.
+/// The options that choose the engines.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct EngineArgs {
-    /// What orders inside the committee; mod-smart without it. `engines` lists them.
+    /// Engine that orders transactions in the committee [default: mod-smart].
     #[arg(long, value_name = "CHOICE")]
     pub(crate) committee_engine: Option<String>,
-    /// What gates blocks for all, as NAME or NAME:KEY=VALUE,…; certified without it.
+    /// Engine by which all members confirm blocks, as NAME[:KEY=VALUE,…] [default: certified].
     #[arg(long, value_name = "CHOICE")]
     pub(crate) group_engine: Option<String>,
 }
 
 impl EngineArgs {
-    /// Whether either flag was given.
+    /// Returns whether either option was given.
     pub(crate) fn is_given(&self) -> bool {
         self.committee_engine.is_some() || self.group_engine.is_some()
     }
 
-    /// Writes what was chosen into the parameters of a ledger of so many members.
+    /// Validates the choices for a ledger of `members` and stores them in `parameters`.
     pub(crate) fn settle(
         &self,
         parameters: &mut Parameters,
@@ -61,7 +60,7 @@ impl EngineArgs {
         Ok(())
     }
 
-    /// Refuses flags that name other engines than a ledger was founded with.
+    /// Rejects options that differ from the engines of an existing ledger.
     pub(crate) fn check_against(&self, founded: &Parameters) -> Result<(), Failure> {
         for (role, given, has) in [
             (
@@ -86,17 +85,17 @@ impl EngineArgs {
     }
 }
 
-/// What an engine is chosen for.
+/// The purpose for which an engine is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// It orders inside the committee.
+    /// The engine orders transactions within the committee.
     Committee,
-    /// It gates blocks for all.
+    /// The engine lets the whole membership confirm the committee's blocks.
     Group,
 }
 
 impl Role {
-    /// The engine that `text` names, if it can play this role among so many members.
+    /// Parses `text` and checks that the engine can fill this role in a ledger of `members`.
     pub(crate) fn choose(self, text: &str, members: usize) -> Result<EngineChoice<'_>, Failure> {
         let role = self.name();
         if text.len() > NAME_BYTES_MAX {
@@ -120,7 +119,8 @@ impl Role {
                 Failure::usage(format!("engine '{name}' takes no parameters"), NEXT),
             ),
             Ok(_) => Ok(choice),
-            // One that cannot watch at any size judges its parameters when a member starts.
+            // An engine that has no watcher at any size can check its parameters only when a member
+            // starts.
             Err(ChoiceError::Make(_)) if matches!(choice.watcher(1), Err(ChoiceError::Make(_))) => {
                 Ok(choice)
             }
@@ -128,7 +128,7 @@ impl Role {
         }
     }
 
-    /// The names of all that can play it.
+    /// Returns the names of the engines that can fill this role.
     pub(crate) fn engines(self) -> Result<Vec<&'static str>, Failure> {
         let registry = consensus::engines().map_err(twice)?;
         let able = registry.iter().filter(|plugin| self.is_of(plugin));
@@ -150,12 +150,11 @@ impl Role {
     }
 }
 
-/// `engines`.
 #[derive(Debug, Args)]
 pub(crate) struct EnginesArgs {
-    /// Only this one, as NAME or NAME:KEY=VALUE,….
+    /// Describe only this engine, given as NAME[:KEY=VALUE,…].
     choice: Option<String>,
-    /// Members among whom a chance is told.
+    /// Number of members to calculate error probabilities for.
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     members: u16,
 }
@@ -189,7 +188,7 @@ impl Report {
     }
 }
 
-/// What an engine says of itself.
+/// An engine's description of itself.
 #[derive(Serialize)]
 struct Entry {
     name: &'static str,

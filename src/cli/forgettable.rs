@@ -1,8 +1,8 @@
-//! `forget`, and what `submit` and `get` do about forgettable spaces.
+//! The `forget` command, and the handling of forgettable spaces in `submit` and `get`.
 //!
-//! Source: `docs/use/forgetting.md`. In: words, operations, stand-ins. Out: results, values.
-//! Holds: the spaces are looked up before a value is signed; where that fails nothing is sent.
-//! Elsewhere: salting, bringing and checking the bytes (`client`).
+//! In a forgettable space the chain stores only a salted digest (the stand-in), and members store
+//! the value separately. A value that reaches a block can never be erased, so the spaces are looked
+//! up before a write is signed. See `docs/use/forgetting.md`.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -30,16 +30,15 @@ use crate::blocks::WithChance;
 use crate::client::{AskError, Client, Options, needs_salt};
 use crate::committee::Height;
 
-/// After this `submit -` looks the spaces up again.
+/// How long `submit -` caches the list of forgettable spaces.
 const SPACES_AGE: Duration = Duration::from_secs(10);
 
-/// `forget`.
 #[derive(Debug, Args)]
 pub(crate) struct ForgetArgs {
-    /// A key of a forgettable space.
+    /// A key in a forgettable space.
     #[arg(id = "entry", value_name = "KEY")]
     key: String,
-    /// The key is given in hex digits.
+    /// Read KEY as hexadecimal.
     #[arg(long)]
     hex: bool,
     #[command(flatten)]
@@ -68,7 +67,7 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
-/// The forgettable spaces that `operation` may have values for.
+/// Fetches the forgettable spaces that could contain the keys for which `operation` has values.
 pub(super) async fn spaces_of(client: &Client, operation: &[u8]) -> Result<Vec<Space>, Failure> {
     let shared = |one: Bytes, other: Bytes| {
         one.slice(..one.iter().zip(&other).take_while(|(a, b)| a == b).count())
@@ -79,13 +78,14 @@ pub(super) async fn spaces_of(client: &Client, operation: &[u8]) -> Result<Vec<S
     }
 }
 
-/// The forgettable spaces of a ledger, while lines are submitted.
+/// The cached forgettable spaces of `submit -`, with the time at which they were fetched.
 #[derive(Default)]
 pub(super) struct KnownSpaces(Option<(Arc<[Space]>, Instant)>);
 
 impl KnownSpaces {
-    /// Those for the next line, and whether no other line may be under way beside it: it makes a
-    /// space, or what it expects has to be read first.
+    /// Returns the spaces for the next line, and whether the line must be sent alone. That is
+    /// necessary if it creates a space, or if it compares a forgettable value that must be read
+    /// first.
     pub(super) async fn for_line(
         &mut self,
         client: &Client,
@@ -101,7 +101,8 @@ impl KnownSpaces {
         let spaces = match self.0.take() {
             Some((spaces, at)) if at.elapsed() < SPACES_AGE => (spaces, at),
             _ if plain_keys(operation).is_empty() => return Ok((Arc::default(), false)),
-            // A ledger that is in trouble for a moment ends no long run.
+            // Keep the cached list if the refresh fails, so that a brief outage does not abort a
+            // long input.
             Some((known, _)) => {
                 let found = client.forgettable_spaces(Bytes::new()).await;
                 (found.map_or(known, Arc::from), Instant::now())
@@ -126,7 +127,7 @@ fn expects_value(operation: &[u8]) -> bool {
     matches!(read, Ok(kv::Operation::CompareAndSet { old: Some(_), .. }))
 }
 
-/// `value` with the bytes in the place of a stand-in.
+/// Replaces a stand-in in `value` with the actual value.
 pub(super) async fn reveal(targets: &Targets, key: &[u8], value: Value) -> Result<Value, Failure> {
     let held = value.value.as_ref();
     let Some(held) = held.filter(|text| digest_in(text.as_bytes()).is_some()) else {
@@ -141,7 +142,8 @@ pub(super) async fn reveal(targets: &Targets, key: &[u8], value: Value) -> Resul
     })
 }
 
-/// The value of `key`, which holds `held` at `height`: that, unless it is a stand-in.
+/// Resolves `held`, which is stored under `key` at `height`, to the actual value if it is a
+/// stand-in.
 pub(super) async fn bytes_of(
     targets: &Targets,
     (key, height): (&[u8], Height),

@@ -1,8 +1,7 @@
-//! `lab`: experiments of the papers that the ledger is built on.
+//! The `lab` commands, which reproduce experiments from the papers that the ledger builds on.
 //!
-//! Source: `docs/reference/command-line.md`. In: the experiment and its flags.
-//! Out: rows as a table, JSON or CSV. Holds: what is measured is the code that the ledger runs.
-//! Elsewhere: how many seats a committee needs (`committee`), measuring a ledger (`bench`).
+//! They run the same protocol code as a real member, under simulated time. This file contains
+//! `lab committee` and the formatting that all experiments share.
 
 mod engines;
 mod overlays;
@@ -21,35 +20,33 @@ use super::output::{Output, table};
 use crate::committee::{Odds, Risk};
 use crate::lab;
 
-/// Every experiment.
 #[derive(Debug, Subcommand)]
 pub(crate) enum LabVerb {
-    /// Prints how many seats a drawn committee needs, and how seldom a draw has too many faulty
-    /// ones.
+    /// Calculate the size that a randomly sampled committee needs, and its failure probability.
     #[command(after_help = COMMITTEE_HELP)]
     Committee(CommitteeArgs),
-    /// Prints what ledgers of several sizes would do under load, by a cost model.
+    /// Predict the throughput and latency of ledgers of several sizes with a cost model.
     #[command(after_help = scale::HELP)]
     Scale(scale::ScaleArgs),
-    /// Compares the group engines: what a block costs, by members and under loss.
+    /// Compare the cost per block of the group engines, by ledger size and message loss.
     #[command(after_help = engines::HELP)]
     Engines(engines::EnginesArgs),
-    /// Counts wrong decisions of snowball under forks and liars, beside its bound.
+    /// Count Snowball's wrong decisions under forks and Byzantine members.
     #[command(after_help = snowball::HELP)]
     Snowball(snowball::SnowballArgs),
-    /// Repeats the experiments of SWIM and Lifeguard: load, detection, loss, slow members.
+    /// Reproduce the SWIM and Lifeguard experiments on load, failure detection and loss.
     #[command(after_help = overlays::help("swim", lab::swim::EXPERIMENTS))]
     Swim(overlays::OverlayArgs),
-    /// Repeats the experiments of HyParView: mass crashes, and the shape of the mesh.
+    /// Reproduce the HyParView experiments on mass failures and the shape of the mesh.
     #[command(after_help = overlays::help("hyparview", lab::hyparview::EXPERIMENTS))]
     Hyparview(overlays::OverlayArgs),
-    /// Repeats the experiments of Plumtree: copies, hops and time of a broadcast.
+    /// Reproduce the Plumtree experiments on redundancy, hops and latency of broadcasts.
     #[command(after_help = overlays::help("plumtree", lab::plumtree::EXPERIMENTS))]
     Plumtree(overlays::OverlayArgs),
-    /// Repeats the experiments of Brahms: what lying members achieve in samples.
+    /// Reproduce the Brahms experiments on how far Byzantine members can bias samples.
     #[command(after_help = overlays::help("brahms", lab::brahms::EXPERIMENTS))]
     Brahms(overlays::OverlayArgs),
-    /// Compares BASALT and Brahms under a flood of lies.
+    /// Compare BASALT and Brahms when Byzantine members flood the network.
     #[command(after_help = overlays::help("basalt", lab::basalt::EXPERIMENTS))]
     Basalt(overlays::OverlayArgs),
 }
@@ -61,10 +58,9 @@ Example:  consortium lab committee --members 500,1000 --byzantine 10 --crashed 2
 
 const HELP: &str = "see `consortium lab committee --help`";
 
-/// `lab committee`.
 #[derive(Debug, Args)]
 pub(crate) struct CommitteeArgs {
-    /// Members of equal weight to draw from.
+    /// Numbers of equally weighted members to sample from.
     #[arg(
         long,
         value_delimiter = ',',
@@ -72,7 +68,7 @@ pub(crate) struct CommitteeArgs {
         value_parser = clap::value_parser!(u32).range(1..=10_000)
     )]
     members: Vec<u32>,
-    /// Per cent of them that are Byzantine.
+    /// Percentages of members that are Byzantine.
     #[arg(
         long,
         value_name = "PERCENT",
@@ -80,10 +76,10 @@ pub(crate) struct CommitteeArgs {
         default_value = "5,10,20"
     )]
     byzantine: Vec<f64>,
-    /// Per cent of them that are crashed besides.
+    /// Percentage of members that have crashed, in addition to the Byzantine ones.
     #[arg(long, value_name = "PERCENT", default_value_t = 0.0)]
     crashed: f64,
-    /// One draw in so many may have more faulty seats than the committee bears.
+    /// Accepted risk: one committee in this many may have too many faulty members.
     #[arg(
         long,
         value_name = "DRAWS",
@@ -91,7 +87,7 @@ pub(crate) struct CommitteeArgs {
         default_value = "1000000,1000000000,1000000000000"
     )]
     one_in: Vec<std::num::NonZeroU64>,
-    /// Writes the rows there as CSV too.
+    /// Also write the rows to FILE as CSV.
     #[arg(long, value_name = "FILE")]
     csv: Option<PathBuf>,
 }
@@ -115,7 +111,7 @@ struct Committees {
     committees: Vec<Committee>,
 }
 
-/// The least committee for one set of assumptions; where there is none, only these.
+/// The smallest committee for one set of assumptions. The results are `None` if no size is enough.
 #[derive(Serialize)]
 struct Committee {
     members: u32,
@@ -123,9 +119,9 @@ struct Committee {
     crashed_percent: f64,
     one_in: u64,
     seats: Option<usize>,
-    /// The chance that one draw has more faulty seats than the committee bears.
+    /// The probability that a committee has more faulty members than it tolerates.
     failure: Option<f64>,
-    /// Draws after which it has happened with even chances.
+    /// The number of committees after which a failure has occurred with probability one half.
     draws_median: Option<f64>,
 }
 
@@ -184,7 +180,7 @@ fn committee(common: &Common, args: &CommitteeArgs) -> Result<ExitCode, Failure>
     Ok(ExitCode::SUCCESS)
 }
 
-/// A row for every member count, share and risk.
+/// Returns a row for every combination of the options.
 fn committees(args: &CommitteeArgs) -> Result<Vec<Committee>, Failure> {
     let mut rows = Vec::new();
     for &members in &args.members {
@@ -204,7 +200,7 @@ fn committees(args: &CommitteeArgs) -> Result<Vec<Committee>, Failure> {
     Ok(rows)
 }
 
-/// Parts per million of a share in per cent.
+/// Converts a percentage to parts per million.
 fn ppm(percent: f64) -> Result<u32, Failure> {
     match (0.0..=100.0).contains(&percent) {
         true => Ok((percent * 10_000.0).round() as u32),
@@ -215,12 +211,12 @@ fn ppm(percent: f64) -> Result<u32, Failure> {
     }
 }
 
-/// The share in per cent of parts per million.
+/// Converts parts per million to a percentage.
 fn percent(ppm: u32) -> f64 {
     f64::from(ppm) / 10_000.0
 }
 
-/// The smaller a number is, the more decimals it has.
+/// Formats a number with about three significant digits.
 fn number(value: f64) -> String {
     let steps = [100.0, 10.0, 1.0].into_iter();
     let decimals = steps.filter(|step| value < *step).count();
@@ -231,7 +227,7 @@ fn write(path: &Path, text: &str) -> Result<(), Failure> {
     std::fs::write(path, text).map_err(|error| Failure::file(path, &error))
 }
 
-/// Rows under their heads, quoted as RFC 4180 says.
+/// Formats the rows as CSV (RFC 4180) with a header line.
 fn csv(heads: &[&str], rows: &[Vec<String>]) -> String {
     let cell = |text: &String| match text.contains([',', '"']) {
         true => format!("\"{}\"", text.replace('"', "\"\"")),

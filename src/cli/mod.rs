@@ -1,9 +1,13 @@
-//! The command line: verbs for people and programs.
+//! The command line of the `consortium` program, described in `docs/reference/command-line.md`.
 //!
-//! Source: `docs/reference/command-line.md`. In: words. Out: data on standard output, messages
-//! on standard error, an exit code. Holds: an error says what happened, why, and what to
-//! type next; a closed standard output is no error.
-//! Elsewhere: what a ledger does (`node`), how it is asked (`client`).
+//! A program with its own application or engine calls [`main`] to offer the same commands. This
+//! module parses the arguments and dispatches to the commands, which use `node` to run members and
+//! `client` to contact them.
+//!
+//! Invariants:
+//! - Data goes to standard output. Messages and progress go to standard error.
+//! - Text from other parties is escaped before it is printed (see `terminal`).
+//! - A closed standard output ends a command quietly and successfully.
 
 mod address;
 mod advice;
@@ -63,7 +67,7 @@ use tokio::runtime::{Builder, Runtime};
 use args::{Cli, LedgerVerb, MemberVerb, ToolVerb, Verb};
 use failure::{Cause, Failure};
 
-/// Runs the program on `words`, its own name first.
+/// Runs the command in `words`, which start with the program's name, and returns its exit code.
 pub fn main(words: impl IntoIterator<Item = OsString>) -> ExitCode {
     let cli = match args::parse(words) {
         Ok(cli) => cli,
@@ -84,7 +88,7 @@ pub fn main(words: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-/// Prints help, a version or a usage error; nobody reading it is no error.
+/// Prints the help, the version or a usage error, ignoring a closed output.
 fn explain(error: &clap::Error) -> ExitCode {
     let _nobody_reads = error.print();
     ExitCode::from(if error.use_stderr() { 2 } else { 0 })
@@ -133,7 +137,7 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
     }
 }
 
-/// Runs `act` with timers and sockets.
+/// Runs `act` to completion on a new Tokio runtime.
 fn on_runtime<T>(act: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     runtime()?.block_on(act)
 }

@@ -1,16 +1,16 @@
-//! Reaps dead processes where a member is the first process of its container.
+//! Reaps zombie processes if the member is PID 1 of a container.
 //!
-//! Source: wait(2), pid_namespaces(7). Holds: where the system refuses, the member only logs it and
-//! goes on. Elsewhere: the member (`start`), its signals (`dev`, `node`).
+//! The kernel makes PID 1 the parent of every orphan, and each one stays in the process table until
+//! its parent waits for it.
 
 use rustix::process::{WaitOptions, wait};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target is set explicitly so that existing log filters keep working.
 const LOG_TARGET: &str = "consortium::cli::process";
 
-/// Waits for the processes that the system leaves to this one where it is the first of its
-/// container. To be called on a runtime, and never where children are waited for one by one.
+/// Starts reaping orphans if this process is PID 1. It must be called on a Tokio runtime, and not
+/// by a command that waits for its own children, whose exit status it would take.
 pub(crate) fn bury_orphans() {
     if std::process::id() != 1 {
         return;
@@ -26,7 +26,7 @@ pub(crate) fn bury_orphans() {
     };
     tokio::spawn(async move {
         while ends.recv().await.is_some() {
-            // One signal may stand for several of them.
+            // Signals coalesce, so several processes may have exited.
             while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
         }
     });

@@ -1,8 +1,8 @@
-//! Printing: data on standard output as a table or JSON, messages and progress on standard error.
+//! Prints data on standard output, and messages and progress on standard error.
 //!
-//! Source: `docs/reference/command-line.md`. In: values with serde, rows. Out: text.
-//! Holds: a closed standard output ends the program quietly; colour and bars only on a terminal.
-//! Elsewhere: errors (`failure`).
+//! Everything except [`Output::bytes`] and a piped [`Output::value`] is escaped by `terminal`.
+//! Table cells and stream rows also have their line breaks escaped. Code that adds free-form lines
+//! to a document must pass untrusted text through `terminal::line` itself.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use super::failure::Failure;
 use super::terminal;
 use crate::api::Encoding;
 
-/// Where data goes.
+/// Standard output, in the format that the user chose.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Output {
     format: Format,
@@ -32,7 +32,7 @@ impl Output {
         self.format == Format::Json
     }
 
-    /// Prints one document: `value` as JSON, or what `table` makes of it.
+    /// Prints `value` as a JSON document, or as the text that `table` returns.
     pub(crate) fn document<T: Serialize>(
         self,
         value: &T,
@@ -45,7 +45,7 @@ impl Output {
         self.lines(&text)
     }
 
-    /// Prints one object of a stream: a line of JSON, or the line that `row` makes of it.
+    /// Prints one item of a stream on one line, as JSON or as the text that `row` returns.
     pub(crate) fn line<T: Serialize>(
         self,
         value: &T,
@@ -69,7 +69,7 @@ impl Output {
         self.bytes(&printed_value(value, io::stdout().is_terminal()))
     }
 
-    /// Prints bytes as they are, at once.
+    /// Prints bytes without escaping them, and flushes.
     pub(crate) fn bytes(self, bytes: &[u8]) -> Result<(), Failure> {
         let mut out = io::stdout().lock();
         out.write_all(bytes)?;
@@ -112,11 +112,11 @@ pub(super) fn print_stderr(text: &str) {
     let _closed = writeln!(io::stderr().lock(), "{text}");
 }
 
-/// Characters that a cell is filled up to, at most: a longer one stands as it is, and the format
-/// machinery takes no width above 65,535.
+/// The maximum width that a column is padded to. Longer cells are printed whole. A limit is needed
+/// because `format!` panics on widths above 65,535.
 const WIDTH_MAX: usize = 4096;
 
-/// Rows under headings, columns as wide as their widest cell.
+/// Formats rows as aligned columns under upper-case headings.
 pub(crate) fn table(heads: &[&str], rows: &[Vec<String>]) -> String {
     let mut widths: Vec<usize> = heads.iter().map(|head| head.chars().count()).collect();
     let escape = |row: &Vec<String>| row.iter().map(|cell| terminal::line(cell)).collect();
@@ -140,7 +140,7 @@ pub(crate) fn table(heads: &[&str], rows: &[Vec<String>]) -> String {
     text.join("\n")
 }
 
-/// Names and values, one a line.
+/// Formats one name and value per line, with the values aligned.
 pub(crate) fn pairs(pairs: &[(&str, String)]) -> String {
     let width = pairs.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     let lines: Vec<String> = pairs
@@ -150,28 +150,28 @@ pub(crate) fn pairs(pairs: &[(&str, String)]) -> String {
     lines.join("\n")
 }
 
-/// The first digits of a long id, for tables; JSON has all of them.
+/// Abbreviates an id to its first 12 characters for a table.
 pub(crate) fn short(id: impl std::fmt::Display) -> String {
     id.to_string().chars().take(12).collect()
 }
 
-/// A bar with its rate and the time that is left.
+/// The template of the progress bar.
 const BAR: &str = "{msg} {wide_bar} {percent}%  {per_sec}  {eta} left";
 
-/// How far a long act is.
+/// Reports the progress of a long task, as a bar or as JSON lines.
 pub(crate) struct Meter {
     bar: Option<ProgressBar>,
     is_json: bool,
     what: &'static str,
     shown: u64,
-    /// Where it began.
+    /// The amount that was already done when the task was resumed.
     before: u64,
     total: u64,
     start: Instant,
 }
 
 impl Meter {
-    /// Starts at nothing of `total`.
+    /// Starts reporting on a task of `total` units.
     pub(crate) fn new(common: &Common, what: &'static str, total: u64) -> Self {
         let is_terminal = io::stderr().is_terminal();
         let bar = (common.progress == Progress::Auto && is_terminal).then(|| {
@@ -194,7 +194,7 @@ impl Meter {
         }
     }
 
-    /// The same act goes on, of which `done` was done before: it counts for no rate.
+    /// Marks `done` units as completed earlier, so that they do not inflate the rate.
     pub(crate) fn resumed(mut self, done: u64) -> Self {
         self.before = done;
         if let Some(bar) = &self.bar {
@@ -204,7 +204,7 @@ impl Meter {
         self
     }
 
-    /// Is at `done`; JSON lines come once per tenth.
+    /// Reports that `done` units are complete. A JSON line is printed at every tenth of the total.
     pub(crate) fn set(&mut self, done: u64) {
         if let Some(bar) = &self.bar {
             bar.set_position(done);
@@ -222,7 +222,7 @@ impl Meter {
         }
     }
 
-    /// Takes the bar away.
+    /// Removes the bar from the terminal.
     pub(crate) fn finish(self) {
         if let Some(bar) = self.bar {
             bar.finish_and_clear();

@@ -1,9 +1,8 @@
-//! Free loopback ports that stay free until a member binds them.
+//! Chooses free loopback ports for new members.
 //!
-//! Source: `docs/reference/command-line.md`, dev. In: how many. Out: addresses. Holds: they lie
-//! below the range from which the system draws for outgoing connections, so no other process is
-//! given one in the meantime; they differ from each other and from those that are taken.
-//! Elsewhere: who binds them (`node`).
+//! A port is written to `member.toml` some time before the member binds it. Ports are therefore
+//! chosen below the ephemeral range, so that the kernel does not give one to an outgoing connection
+//! in the meantime.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,13 +13,13 @@ use rand::rngs::SysRng;
 
 use super::failure::Failure;
 
-/// The lowest port that is chosen.
+/// The lowest port to choose, which avoids most ports of well-known services.
 const LOWEST: u16 = 10_000;
-/// The lowest port of the system's own range where it does not say.
+/// The start of Linux's default ephemeral range, used if the actual range is unknown.
 const DRAWN_FROM: u16 = 32_768;
 
-/// Addresses for `count` members: one for members, one for clients each; none with a port of
-/// `spoken_for`, though nobody may listen there yet.
+/// Returns a peer address and an HTTP address for each of `count` members. Ports in `spoken_for`
+/// are skipped even if nothing listens on them yet.
 pub(crate) fn free_pairs(
     count: usize,
     spoken_for: &BTreeSet<u16>,
@@ -31,7 +30,7 @@ pub(crate) fn free_pairs(
     let (first, end) = (u64::from(LOWEST), u64::from(highest()));
     let span = end.saturating_sub(first).max(1);
     let start = u64::from_le_bytes(bytes) % span;
-    // All are held until all are found, so that none is found twice.
+    // Keep every listener open until the end, so that no port is chosen twice.
     let mut held = Vec::new();
     for step in 0..span {
         if held.len() == 2 * count {
@@ -41,7 +40,7 @@ pub(crate) fn free_pairs(
         if spoken_for.contains(&port) {
             continue;
         }
-        // An overlay takes the same number for its datagrams.
+        // An overlay may use the same port number for UDP.
         let address = (Ipv4Addr::LOCALHOST, port);
         if let (Ok(listener), Ok(_)) = (TcpListener::bind(address), UdpSocket::bind(address)) {
             held.push(listener);
@@ -62,7 +61,7 @@ pub(crate) fn free_pairs(
     Ok(pairs.collect())
 }
 
-/// Whether `address` can be bound now.
+/// Returns whether `address` can be bound now.
 pub(crate) fn is_free(address: SocketAddr) -> bool {
     TcpListener::bind(address).is_ok()
 }

@@ -1,9 +1,8 @@
-//! Member processes of one ledger on this machine: made, started, waited for, ended.
+//! Starts and stops the member processes of a ledger on this machine, for `dev` and `bench`.
 //!
-//! Source: `docs/reference/command-line.md`, dev. In: a folder. Out: running members.
-//! Holds: a member ends when the process that started it does, since its standard input ends then;
-//! it is asked to end first, and killed after [`END_LIMIT`].
-//! Elsewhere: what a member does (`start`), the table (`dev`).
+//! Each member runs `start --until-input-ends` with a pipe as its standard input. Closing the pipe
+//! asks it to stop, so members also stop if this process is killed. A member that has not stopped
+//! after [`END_LIMIT`] is killed.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
@@ -28,28 +27,28 @@ use crate::committee::Sizes;
 use crate::node::init::Founding;
 use crate::node::shell_quoting::word;
 
-/// Until members that were asked to end are ended.
+/// How long members get to stop before they are killed.
 const END_LIMIT: Duration = Duration::from_secs(8);
-/// Until the first transaction can be committed.
+/// How long the ledger gets to become ready.
 const READY_LIMIT: Duration = Duration::from_secs(30);
-/// What each process adds to that, and to [`END_LIMIT`]: they share this machine.
+/// Added to both limits for each process, because they all share this machine.
 const PROCESS_LIMIT: Duration = Duration::from_secs(1);
-/// Between two looks at members that start, for each four of them.
+/// The interval between readiness checks, per four members.
 const READY_PAUSE: Duration = Duration::from_millis(20);
-/// Processes that start together. Thousands of handshakes at once would all run out of time.
+/// How many processes start at once. With more, their thousands of TLS handshakes would time out.
 const AT_ONCE: usize = 16;
-/// What a later one is given for each process that it has to meet, before the next starts.
+/// The pause after starting each further process, per running process that it must connect to.
 const HANDSHAKE_PAUSE: Duration = Duration::from_millis(5);
-/// How long those beyond a quorum are waited for.
+/// How long to wait for the remaining members once a quorum is ready.
 const LATE_LIMIT: Duration = Duration::from_secs(3);
-/// Members of a ledger for which no number was given.
+/// The default number of members.
 pub(crate) const MEMBERS_USUAL: usize = 4;
-/// Settings in our environment that are meant for every member.
+/// The `CONSORTIUM_*` variables that members inherit.
 const PASSED_ON: [&str; 2] = ["CONSORTIUM_LOG_LEVEL", "CONSORTIUM_DATAGRAM_LOSS_PERCENT"];
-/// What a member says goes there.
+/// The file in a member's directory that receives its standard error.
 const LOG_FILE: &str = "member.log";
 
-/// What a ledger on this machine is made of.
+/// The settings of a new local ledger.
 #[derive(Clone, Debug)]
 pub(crate) struct LedgerOptions {
     pub(crate) members: u16,
@@ -61,7 +60,7 @@ pub(crate) struct LedgerOptions {
 }
 
 impl LedgerOptions {
-    /// So many members with every default.
+    /// Returns the default settings for a ledger of `members`.
     pub(crate) fn plain(members: u16, tables: Tables) -> Self {
         Self {
             members,
@@ -73,7 +72,7 @@ impl LedgerOptions {
         }
     }
 
-    /// What the flags of `dev` say; every name must be of this binary and fit its place.
+    /// Validates the options of `dev` and returns them as settings.
     pub(crate) fn of(args: &DevArgs) -> Result<Self, Failure> {
         let founding = args.founding.founding()?;
         let given = Some(args.members).filter(|given| usize::from(*given) != MEMBERS_USUAL);
@@ -95,7 +94,7 @@ impl LedgerOptions {
     }
 }
 
-/// Members that run.
+/// The member processes of one ledger.
 pub(crate) struct Processes {
     pub(crate) dir: PathBuf,
     pub(crate) cluster: Cluster,
@@ -106,7 +105,7 @@ struct Process {
     name: String,
     dir: PathBuf,
     child: Child,
-    /// Its end ends the member.
+    /// Dropping this pipe stops the member.
     input: Option<ChildStdin>,
     pid: Option<u32>,
     has_seat: bool,
@@ -114,7 +113,7 @@ struct Process {
 }
 
 impl Processes {
-    /// Starts the ledger in `dir`, which is made where it is absent or empty.
+    /// Starts the first members of the ledger in `dir`, creating it if `dir` is missing or empty.
     pub(crate) fn start(dir: &Path, ledger_options: &LedgerOptions) -> Result<Self, Failure> {
         let cluster = match known(dir)? {
             Some(cluster) => {
@@ -161,7 +160,7 @@ impl Processes {
         Ok(processes)
     }
 
-    /// Starts one more; whether there was one.
+    /// Starts the next member, and returns whether there was one.
     fn start_next(&mut self) -> Result<bool, Failure> {
         let (number, seats) = (self.running.len(), self.cluster.members.len());
         let Some(member) = self.cluster.all_mut().nth(number) else {
@@ -173,8 +172,7 @@ impl Processes {
         Ok(true)
     }
 
-    /// Starts the rest, and waits until a transaction can be committed, and a little for those
-    /// beyond a quorum.
+    /// Starts the remaining members and waits until a quorum is ready, then briefly for the others.
     pub(crate) async fn ready(&mut self) -> Result<(), Failure> {
         while self.start_next()? {
             sleep(HANDSHAKE_PAUSE * self.count()).await;
@@ -246,7 +244,7 @@ impl Processes {
         Failure::refused(what, next)
     }
 
-    /// Says which members ended since the last look.
+    /// Reports the members that have exited since the last call.
     pub(crate) fn look_for_ended(&mut self) {
         for process in self.running.iter_mut().filter(|process| !process.has_ended) {
             if let Ok(Some(status)) = process.child.try_wait() {
@@ -261,7 +259,7 @@ impl Processes {
         }
     }
 
-    /// Waits until a member that runs ends.
+    /// Waits until any running member exits.
     pub(crate) async fn one_ends(&mut self) {
         let running = self.running.iter_mut().filter(|p| !p.has_ended);
         let waits: Vec<_> = running
@@ -273,7 +271,7 @@ impl Processes {
         let _which = futures_util::future::select_all(waits).await;
     }
 
-    /// Writes `cluster.json`; who ended has no process there.
+    /// Writes `cluster.json`, with the process ids of the members that are still running.
     pub(crate) fn write(&mut self) -> Result<(), Failure> {
         for (member, process) in self.cluster.all_mut().zip(&self.running) {
             member.pid = process.pid.filter(|_| !process.has_ended);
@@ -281,7 +279,7 @@ impl Processes {
         self.cluster.write(&self.dir)
     }
 
-    /// Asks every member to end, waits, and ends those that do not.
+    /// Stops every member, and kills those that do not stop in time.
     pub(crate) async fn end(mut self) {
         self.running
             .iter_mut()
@@ -308,7 +306,7 @@ impl Processes {
 }
 
 impl Process {
-    /// Takes its process out of `cluster.json`, unless the member was started again since.
+    /// Removes this process id from `cluster.json`, unless the member was restarted under another.
     fn note_end(&self, folder: &Path) {
         let ended = |pid: Option<u32>| pid.filter(|_| pid != self.pid);
         if let Err(failure) = Cluster::note_pid(folder, &self.dir, ended) {
@@ -317,10 +315,11 @@ impl Process {
     }
 }
 
-/// The ledger that `dir` holds already; nothing where it is absent or empty.
+/// Returns the existing ledger in `dir`, or `None` if `dir` is missing or empty.
 fn known(dir: &Path) -> Result<Option<Cluster>, Failure> {
     if let Some(cluster) = Cluster::read(dir)? {
-        // Of a copy the file still names the members of the first folder, which are not to start.
+        // In a copied directory, `cluster.json` still points to the original members, which must
+        // not start.
         let place = dir.canonicalize();
         let place = place.map_err(|error| Failure::file(dir, &error))?;
         let is_here = |member: &ClusterMember| member.dir.parent() == Some(&place);
@@ -371,7 +370,7 @@ fn make(dir: &Path, ledger_options: &LedgerOptions) -> Result<Cluster, Failure> 
     describe(dir)
 }
 
-/// `cluster.json` as it follows from the members' folders.
+/// Rebuilds `cluster.json` from the members' directories.
 fn describe(dir: &Path) -> Result<Cluster, Failure> {
     let dir = dir
         .canonicalize()
@@ -418,7 +417,7 @@ fn spawn(member: &ClusterMember, has_seat: bool) -> Result<Process, Failure> {
         .stdout(Stdio::null())
         .stderr(log)
         .kill_on_drop(true);
-    // What was meant for us would override every member's own settings.
+    // Our own variables would override every member's settings.
     for (name, _) in std::env::vars_os() {
         let is_passed_on = PASSED_ON.iter().any(|passed| name == *passed);
         if name.to_string_lossy().starts_with("CONSORTIUM_") && !is_passed_on {

@@ -1,7 +1,8 @@
-//! Who signs for a verb: a key of `$CONSORTIUM_HOME`, or a member by its identity key.
+//! Chooses the key that signs a transaction.
 //!
-//! Source: `docs/reference/command-line.md`. In: `--key`, `--as`, `--dir`. Out: a secret key.
-//! Holds: an identity key signs only where its folder is named. Elsewhere: key files (`client`).
+//! It is either a client key in `$CONSORTIUM_HOME` or a member's identity key. An identity key is
+//! only ever read from `--dir` (by default the working directory) or from a member of the `dev`
+//! ledger there.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -16,19 +17,19 @@ use super::target::{Cluster, QUICK, Targets};
 use crate::client::Keystore;
 use crate::crypto::SecretKey;
 
-/// The flags that say who signs.
+/// The options that choose the signer.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Signing {
-    /// The client's key: a file in $CONSORTIUM_HOME, made on first use.
+    /// Sign with this client key in $CONSORTIUM_HOME, which is created on first use.
     #[arg(long, value_name = "NAME")]
     pub(crate) key: Option<String>,
-    /// Signs with the identity key of this member, whose folder is --dir or in it; not with --key.
+    /// Sign with the identity key of this member, which must be in --dir.
     #[arg(long = "as", value_name = "MEMBER")]
     pub(crate) member: Option<String>,
 }
 
 impl Signing {
-    /// The key that is named; the one called `default` where none is.
+    /// Returns the key that the options name, or the client key called `default`.
     pub(crate) fn secret(&self, common: &Common) -> Result<SecretKey, Failure> {
         if let Some(name) = &self.member {
             if self.key.is_some() {
@@ -44,8 +45,8 @@ impl Signing {
         }
     }
 
-    /// The key that is named; else that of the member in `--dir`, which in a folder of `dev` is
-    /// `preferred` or the first.
+    /// Returns the key that the options name, or else the identity key in `--dir`. In a `dev`
+    /// ledger that is the key of `preferred`, or of the first member.
     pub(crate) fn or_member(
         &self,
         common: &Common,
@@ -69,7 +70,7 @@ impl Signing {
         identity(folder)
     }
 
-    /// `common`, whose `--dir` is the folder of the member that `--as` names.
+    /// Returns `common` with `--dir` narrowed to the member that `--as` names.
     pub(crate) fn of_member(&self, common: &Common) -> Result<Common, Failure> {
         let named = self.member.as_ref().map(|name| folder_of(common, name));
         Ok(Common {
@@ -122,11 +123,11 @@ fn identity(folder: &Path) -> Result<SecretKey, Failure> {
     node_access::identity(folder).map_err(|failure| failure.about(folder))
 }
 
-/// The members whose keys are at hand, with their folders.
+/// Returns the name and directory of each member whose identity key is under `--dir`.
 fn members(common: &Common) -> Result<Vec<(String, PathBuf)>, Failure> {
     let folder = common.dir.as_deref().unwrap_or(Path::new("."));
     if let Some(cluster) = Cluster::read(folder)? {
-        // Also in a folder that was moved as a whole.
+        // The paths in `cluster.json` are stale if the directory was moved.
         let here = |dir: &Path| folder.join(dir.file_name().unwrap_or_default());
         let members = cluster.members.into_iter();
         return Ok(members.map(|it| (it.name, here(&it.dir))).collect());

@@ -1,8 +1,7 @@
-//! `submit`: operations as words or lines, each with its promise.
+//! The `submit` command for a single operation. `submit_lines` handles standard input.
 //!
-//! Source: `docs/reference/command-line.md`. In: words. Out: what became of them.
-//! Holds: lines are submitted in their order; an operation that executed without doing what it says
-//! is exit 1, with the answer printed. Elsewhere: signing, grouping, sending (`client`).
+//! A transaction that executed but was rejected still has its result printed, and then exits
+//! with 1.
 
 use std::process::ExitCode;
 
@@ -117,12 +116,12 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     Ok(ExitCode::SUCCESS)
 }
 
-/// The operation that `words` say.
+/// Encodes an operation such as `["put", "KEY", "VALUE"]`.
 pub(crate) fn operation_of(words: &[String], is_absent: bool) -> Result<Bytes, Failure> {
     operation_in(words, is_absent, false)
 }
 
-/// As [`operation_of`], where keys and values may be hex digits.
+/// Like [`operation_of`], but reads keys and values as hexadecimal if `is_hex`.
 fn operation_in(words: &[String], is_absent: bool, is_hex: bool) -> Result<Bytes, Failure> {
     let parts = words.iter().skip(1).map(|word| key_of(word, is_hex));
     let parts = parts.collect::<Result<Vec<_>, _>>()?;

@@ -1,9 +1,8 @@
-//! `submit -`: an operation a line, each with its promise.
+//! `submit -`, which reads one operation per line from standard input.
 //!
-//! Source: `docs/reference/command-line.md`. In: standard input. Out: an answer for each line, in
-//! their order. Holds: of a file nothing is sent before all of it was read and understood; of a
-//! pipe every line that was sent has its answer before a wrong one ends the verb.
-//! Elsewhere: what a line says (`submit_line`), sending (`client`).
+//! Many lines are in flight at once, and their results are printed in input order. A file is parsed
+//! completely before anything is sent. A pipe cannot be, so after an invalid line the command waits
+//! for the results of all lines that were already sent, and then fails.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -29,18 +28,19 @@ use crate::application::records::Space;
 use crate::blocks::{Chance, WithChance, saved_text};
 use crate::client::{Client, ClientError, Keystore};
 
-/// Lines that are submitted and not answered yet, at most.
+/// The maximum number of lines in flight.
 const UNDER_WAY_MAX: usize = 4_096;
 
-/// Where lines are sent, and what names them.
+/// The client and the options that apply to every line.
 pub(crate) struct Sender {
     pub(crate) client: Client,
     pub(crate) wait: Wait,
-    /// What each answer names, where finality is probabilistic.
+    /// The error probability to print with each result, if finality is probabilistic.
     pub(crate) chance: Option<Chance>,
-    /// Reads the lines that are JSON.
+    /// The name of the application that parses JSON lines.
     pub(crate) application: String,
-    /// Line n is submitted under this text and n, so the same lines may be given again.
+    /// The `--id` prefix. Line n gets the id `PREFIX:n`, so the same input can safely be submitted
+    /// again.
     pub(crate) named: Option<(Keystore, String)>,
 }
 
@@ -57,15 +57,15 @@ impl Sender {
     }
 }
 
-/// A line that was understood.
+/// A parsed input line.
 struct Line {
     number: u64,
     operation: Bytes,
-    /// The forgettable spaces, as far as they concern it.
+    /// The forgettable spaces that its keys may be in.
     spaces: Arc<[Space]>,
 }
 
-/// Submits every line of standard input; one answer a line, in the lines' order.
+/// Submits every line of standard input and prints one result per line.
 pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode, Failure> {
     let output = Output::new(common);
     let mut source = Source::open(&sender.application).await?;
@@ -73,7 +73,8 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
     let (mut code, mut failure) = (ExitCode::SUCCESS, None);
     let mut known = KnownSpaces::default();
     let mut rejections = Rejections::default();
-    // A line that goes alone waits for those before it, and those behind it wait for its answer.
+    // A line that must be sent alone waits for the earlier lines, and later lines wait for its
+    // result.
     let (mut waiting, mut is_alone) = (None, false);
     loop {
         if under_way.is_empty() {
@@ -97,7 +98,7 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
                         }
                     }
                     Err(error) => {
-                        // Those behind it may be executed: they are waited for and told.
+                        // Later lines may still execute, so keep waiting for their results.
                         let error = at_line(line.number, error.into());
                         match &failure {
                             None => failure = Some(error),
@@ -160,11 +161,11 @@ fn at_line(number: u64, failure: Failure) -> Failure {
     }
 }
 
-/// Lines and their numbers, counted from 1.
+/// The input, with line numbers that start at 1.
 enum Source {
-    /// All of them, understood.
+    /// A file, which has been parsed completely.
     Whole(VecDeque<(u64, Bytes)>),
-    /// As a program prints them.
+    /// A pipe, with the number of lines read so far.
     Pipe(Split<BufReader<Stdin>>, u64),
 }
 
@@ -203,7 +204,7 @@ impl Source {
         Ok(Self::Whole(lines))
     }
 
-    /// The next operation; may be dropped and called again.
+    /// Returns the next operation and its line number. This is cancellation safe.
     async fn next(&mut self, application: &str) -> Result<Option<(u64, Bytes)>, Failure> {
         let (pieces, number) = match self {
             Self::Whole(lines) => return Ok(lines.pop_front()),
@@ -226,8 +227,8 @@ impl Source {
     }
 }
 
-/// `text`, unless it is several lines that end as those of old Macs: a pipe is cut at line feeds,
-/// and behind a comment the others would be lost.
+/// Rejects input whose lines end with a bare carriage return. A pipe is split at line feeds, so
+/// such input arrives as one piece, and a leading comment would silently hide all of it.
 fn one_line(text: &str) -> Result<&str, Failure> {
     match text.trim_end().contains('\n') {
         false => Ok(text),

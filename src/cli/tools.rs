@@ -1,8 +1,5 @@
-//! The small verbs: overlays, applications, completions, man.
-//!
-//! Source: `docs/reference/command-line.md`. In: the grammar, the registries. Out: text.
-//! Holds: what is listed is what this binary can run.
-//! Elsewhere: the grammar (`args`), engines (`engines`).
+//! The `overlays`, `applications`, `completions` and `man` commands, and validation of plug-in
+//! names.
 
 use std::process::ExitCode;
 
@@ -15,11 +12,11 @@ use crate::application::Registry;
 use crate::blocks::ViewRules;
 use crate::membership::{self, Overlay, OverlayChoice, OverlayParameter};
 
-/// Something that a genesis document or a member's file can name.
+/// A plug-in that a genesis file or `member.toml` can name.
 #[derive(Clone, Debug, Serialize)]
 struct Plug {
     name: &'static str,
-    /// What it may be chosen for.
+    /// The purposes for which it can be chosen.
     roles: Vec<&'static str>,
     about: &'static str,
 }
@@ -47,7 +44,7 @@ struct Parameter {
 }
 
 impl Overlays {
-    /// The overlays, and below them their parameters.
+    /// Formats one table of overlays and one of their parameters.
     fn table(&self) -> String {
         let (mut overlays, mut parameters) = (Vec::new(), Vec::new());
         for OverlayPlug {
@@ -115,12 +112,12 @@ pub(crate) fn applications(common: &Common) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// An overlay of this binary, with parameters that it takes.
+/// Returns `text` if it names an overlay of this program with valid parameters.
 pub(crate) fn known_overlay(text: &str) -> Result<String, Failure> {
     specimen(text).map(|_| text.to_owned())
 }
 
-/// The overlay that `text` names, to ask it about itself.
+/// Creates an instance of the overlay that `text` names, only to query its properties.
 pub(crate) fn specimen(text: &str) -> Result<Box<dyn Overlay>, Failure> {
     membership::overlays().map_err(twice)?;
     let found = OverlayChoice::parse(text).and_then(|choice| choice.specimen());
@@ -132,7 +129,7 @@ pub(crate) fn specimen(text: &str) -> Result<Box<dyn Overlay>, Failure> {
     })
 }
 
-/// The name of an application of this binary.
+/// Returns `name` if this program has such an application.
 pub(crate) fn known_application(name: &str) -> Result<String, Failure> {
     let registry = Registry::standard().map_err(twice)?;
     let found = registry.get(name);
@@ -142,7 +139,7 @@ pub(crate) fn known_application(name: &str) -> Result<String, Failure> {
     Ok(found.name.to_owned())
 }
 
-/// Two plug-ins share a name.
+/// Returns the failure for two plug-ins that were registered under the same name.
 pub(crate) fn twice(error: impl ToString) -> Failure {
     Failure::refused(
         error.to_string(),
@@ -193,7 +190,7 @@ pub(crate) fn man(common: &Common, args: &ManArgs) -> Result<ExitCode, Failure> 
     Ok(ExitCode::SUCCESS)
 }
 
-/// The rules of views that a genesis document starts with.
+/// Validates the options for views and returns them as rules.
 pub(crate) fn view_rules(args: &ViewsOfGenesis) -> Result<ViewRules, Failure> {
     let rules = ViewRules {
         rotation_blocks: args.rotation_blocks,

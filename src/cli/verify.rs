@@ -1,9 +1,8 @@
-//! `verify`: a proof file, a member's folder, an archive or the view chain, against a genesis
-//! document and nothing else.
+//! The `verify` command, which checks a proof, a member's directory or an archive.
 //!
-//! Source: `docs/reference/command-line.md`, `docs/reference/formats.md`. In: files. Out: what they
-//! show, or exit 4. Holds: nothing is written; nothing is asked of anybody but for the view chain.
-//! Elsewhere: the checks (`blocks::proof`, `node`), the view chain (`views`).
+//! The genesis file is the only thing that is trusted. The command writes nothing, contacts no
+//! member except for `--views`, and exits with 4 if a check fails. The checks themselves are in
+//! `blocks::proof` and `node::verify`. See `docs/use/proofs.md`.
 
 use std::fs::File;
 use std::io::Read;
@@ -34,23 +33,23 @@ use crate::crypto::{Digest, PublicKey};
 use crate::node::Legacy;
 use crate::storage::without_secrets;
 
-/// What a check found.
+/// The output of `verify`.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Report {
     pub(crate) ok: bool,
-    /// How final a block of this ledger is.
+    /// Whether finality rests on a certificate or is probabilistic.
     pub(crate) finality: String,
-    /// The bound in the last view that was looked at, where that is probabilistic.
+    /// The error probability in the last verified view, if finality is probabilistic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) chance: Option<Chance>,
-    /// What that bound rests on.
+    /// The assumptions behind `chance`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) assumes: Option<&'static str>,
-    /// How many members that view lists; none stands for the founders.
+    /// The number of members in that view, or `None` for the number of founders.
     #[serde(skip)]
     pub(crate) members: Option<usize>,
     pub(crate) height: Height,
-    /// The time of the header that a proof file has certified.
+    /// The time of the certified block in a proof file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) time: Option<String>,
     pub(crate) digest: Digest,
@@ -59,44 +58,44 @@ pub(crate) struct Report {
     pub(crate) views: u64,
     pub(crate) checkpoints: u64,
     pub(crate) signatures: u64,
-    /// Rounds of `quorum-broadcast` whose signatures a folder keeps.
+    /// The number of `quorum-broadcast` rounds whose signatures are stored in the directory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) finished_rounds: Option<u64>,
     pub(crate) seconds: f64,
     pub(crate) faults: Vec<Found>,
-    /// What to do about a proof file that does not hold.
+    /// Advice for an invalid proof file.
     #[serde(skip)]
     pub(crate) next: Option<&'static str>,
-    /// What a proof file shows.
+    /// The statement that a proof file proves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) proof: Option<ProofReport>,
-    /// Where the view chain leads.
+    /// The view that the view chain ends in.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) view: Option<ViewReport>,
-    /// The ledger that this one goes on from.
+    /// The predecessor of this ledger, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) successor_of: Option<Link>,
 }
 
-/// Where a successor goes on from, and how far that was looked at.
+/// The point at which a successor continues its predecessor, and how thoroughly that was checked.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Link {
     #[serde(flatten)]
     predecessor: Predecessor,
-    /// `named`, by the genesis document alone; `document`, that one was compared; `replayed`, a
-    /// folder of it was read whole and leads there.
+    /// `named` if the link was not checked, `document` if the predecessor's genesis file matches,
+    /// or `replayed` if its whole chain was verified and ends at that point.
     followed: &'static str,
 }
 
-/// The newest view of a chain that was walked.
+/// The newest view of a verified view chain.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct ViewReport {
     pub(crate) id: ViewId,
-    /// By seat.
+    /// The committee, in the order of its seats.
     pub(crate) committee: Vec<SeatReport>,
 }
 
-/// Who sits, and with which key.
+/// A committee member and its consensus key.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct SeatReport {
     pub(crate) id: MemberId,
@@ -104,7 +103,7 @@ pub(crate) struct SeatReport {
     pub(crate) key: Option<PublicKey>,
 }
 
-/// Something that is not what it says it is.
+/// A failed check.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Found {
     pub(crate) file: String,
@@ -112,18 +111,20 @@ pub(crate) struct Found {
     pub(crate) what: String,
 }
 
-/// What a proof file shows.
+/// The statement that a proof file proves.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ProofReport {
     Transaction {
         client: String,
-        /// The founder whose identity key that is. No proof shows the names of other keys.
+        /// The name of the founder that has this identity key. A proof cannot show the names of
+        /// other keys.
         signer: Option<String>,
         #[serde(flatten, with = "crate::api::exact_numbers::sequence")]
         sequence: u64,
         height: Height,
-        /// The time of its block where that is the certified one; else it was before that.
+        /// The time of the transaction's block if that is the certified block, or `None` if it is
+        /// earlier.
         time: Option<String>,
         ledger_sequence: u64,
         operation: String,
@@ -199,7 +200,7 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<ExitCode, Failur
     })
 }
 
-/// The document alone, for who follows its link.
+/// Returns the report for a genesis file alone, when only the link to its predecessor is checked.
 fn of_genesis(genesis: &Genesis) -> Report {
     let header = genesis.header();
     Report {
@@ -211,7 +212,7 @@ fn of_genesis(genesis: &Genesis) -> Report {
     }
 }
 
-/// Follows the link of a successor as far as the flags say; what does not hold is a fault.
+/// Checks the link to the predecessor as far as the options allow, and adds any fault to `report`.
 pub(crate) fn follow(
     common: &Common,
     args: &VerifyArgs,
@@ -265,7 +266,8 @@ pub(crate) fn follow(
     Ok(())
 }
 
-/// Where the flags say that the predecessor lies, and what is found there.
+/// Verifies the predecessor's directory or archive, if one was given, and returns its location and
+/// the results.
 fn predecessor_read(
     common: &Common,
     args: &VerifyArgs,
@@ -284,7 +286,7 @@ fn predecessor_read(
     })
 }
 
-/// How a folder or an archive of the predecessor ends otherwise than its successor says.
+/// Describes how the predecessor's actual end differs from what the successor names, if it does.
 fn differs(got: &Predecessor, want: &Predecessor) -> Option<String> {
     if got.height != want.height {
         let (got, want) = (got.height, want.height);
@@ -308,7 +310,7 @@ fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure> {
         file.take(most).read_to_end(&mut bytes)
     });
     read.map_err(|error| Failure::file(path, &error))?;
-    // What is no text is no proof either; the reader says so.
+    // Invalid UTF-8 is reported by the parser below, like any other malformed proof.
     let text = String::from_utf8_lossy(&bytes);
     let mut report = Report {
         finality: "certificate".into(),
@@ -349,8 +351,9 @@ const DISTRUST: &str = "do not trust this file; get a new proof from a member";
 const AS_WRITTEN: &str = "get an unmodified copy of the file, for example as an attachment, and do \
                           not save it from an editor";
 
-/// Why a file is no proof under `genesis`, and what to do: another program may have had it, or it
-/// is another document or another ledger's. Else what the reader says counts.
+/// Diagnoses an invalid proof file and returns the reason and advice. It recognizes harmless causes
+/// (an editor rewrote it, or it is another kind of file or belongs to another ledger) and otherwise
+/// keeps `what`.
 fn mistaken(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'static str) {
     let text = saved_text(bytes);
     let text = match &text {
@@ -384,14 +387,15 @@ fn mistaken(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'static 
     (what.into(), AS_WRITTEN)
 }
 
-/// Whether the member in `dir` has a genesis document of its own that founds another ledger.
+/// Returns whether the member in `dir` belongs to a different ledger than `genesis`.
 fn is_of_other(dir: &Path, genesis: &Genesis) -> bool {
     let own = node_access::genesis_file(dir).and_then(|path| read_genesis(&path));
     own.is_ok_and(|own| own.chain() != genesis.chain())
 }
 
-/// The founder whose identity key `key` is, if the view to which `steps` lead still lists it. What
-/// a later member is called no proof shows: it may have given itself the name of another.
+/// Returns the name of the founder with the identity `key`, if it is still a member after `steps`.
+/// Names of later members are never shown, because a proof cannot rule out that one copied
+/// another's name.
 fn founder_of(key: &PublicKey, genesis: &Genesis, steps: &[Step]) -> Option<String> {
     let founders = || genesis.founders.iter();
     let name = &founders().find(|it| it.identity == *key)?.name;
@@ -401,7 +405,7 @@ fn founder_of(key: &PublicKey, genesis: &Genesis, steps: &[Step]) -> Option<Stri
 }
 
 impl Report {
-    /// How the program ends; `next` is what to do where something does not hold.
+    /// Returns success, or the first fault as an error with the advice `next`.
     pub(crate) fn verdict(&self, next: impl Into<NextStep>) -> Result<ExitCode, Failure> {
         if self.ok {
             return Ok(ExitCode::SUCCESS);
@@ -414,7 +418,7 @@ impl Report {
         Err(Failure::violation(what, next))
     }
 
-    /// Says that finality is a chance, where the group engine makes it one.
+    /// Adds the error probability if the group engine makes finality probabilistic.
     pub(crate) fn name_chance(&mut self, genesis: &Genesis) {
         match chance::among(genesis, self.members.unwrap_or(genesis.founders.len())) {
             Ok(None) => {}

@@ -1,9 +1,7 @@
-//! `verify --views`: the view chain from the genesis document to the newest view that members show.
+//! `verify --views`, which verifies the chain of views from the genesis file to the newest view.
 //!
-//! Source: `docs/reference/command-line.md`. In: a genesis document, members' addresses.
-//! Out: the newest view, or exit 4. Holds: no member is believed in anything; each that is
-//! asked shows a chain that holds, or is named. Elsewhere: the walk (`client`), what a step must
-//! show (`blocks::view_chain`).
+//! No member is trusted. Each one continues the chain from where the previous one ended, and a
+//! member that serves an invalid step is reported as a fault.
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -17,7 +15,7 @@ use crate::blocks::{Genesis, ViewChain};
 use crate::client::{AskError, Doors, walk_views};
 use crate::committee::{Height, MemberId};
 
-/// Walks the chain that the members named by `common` show, and prints where it leads.
+/// Verifies the view chain of the selected members and prints the newest view.
 pub(crate) async fn verify(
     common: &Common,
     args: &VerifyArgs,
@@ -30,7 +28,7 @@ pub(crate) async fn verify(
     report.verdict("check that --genesis belongs to this ledger, then try another member")
 }
 
-/// What the members show, one after the other: each goes on where those before it ended.
+/// Extends the view chain with the steps of each member in turn.
 pub(super) async fn walked(targets: &Targets, genesis: &Genesis) -> Result<Report, Failure> {
     let start = Instant::now();
     let chain = ViewChain::of(genesis);
@@ -41,7 +39,7 @@ pub(super) async fn walked(targets: &Targets, genesis: &Genesis) -> Result<Repor
     };
     let (mut silent, mut shown_count) = (AskError::Silent, 0);
     let doors = Doors(targets.doors());
-    // Who shows nothing now is not waited for, one after the other.
+    // Probe all members in parallel first, so that unreachable ones do not each cost a timeout.
     let first = chain.newest().view.id().next();
     let begun = targets.every(async |api, limit| api.views(first, limit).await);
     let begun = begun.await.into_iter().zip(&targets.members).enumerate();
@@ -72,13 +70,13 @@ pub(super) async fn walked(targets: &Targets, genesis: &Genesis) -> Result<Repor
 }
 
 impl Report {
-    /// Takes over what a walk showed.
+    /// Fills in the newest view of `chain`.
     fn fill_views(&mut self, chain: &ViewChain, genesis: &Genesis) {
         let newest = chain.newest();
         let (view, opening) = (&newest.view, newest.view.opening());
         self.height = opening.height;
         self.digest = match opening.height {
-            Height(0) => genesis.header().digest(), // The founders' view is made by no block.
+            Height(0) => genesis.header().digest(), // No block opens the first view.
             _ => opening.digest,
         };
         self.views = view.id().0 + 1;

@@ -1,9 +1,7 @@
-//! A cluster of etcd on this machine, to be loaded as the ledger is.
+//! Runs a local etcd cluster for `bench --beside etcd`.
 //!
-//! Source: `etcd --help`. In: the program of etcd. Out: three members that run.
-//! Holds: they listen on loopback, keep their data in a folder of their own, and end with this
-//! process, even where it is killed; every setting is etcd's default.
-//! Elsewhere: how a record is put (`etcd_client`), the load (`load`).
+//! Its three members listen on loopback, use a temporary directory and keep etcd's default
+//! settings. If `setpriv` is installed, they stop even when this process is killed.
 
 use std::fs::{self, File};
 use std::io;
@@ -22,30 +20,30 @@ use super::load::{Records, Service};
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::ports;
 
-/// Members of the cluster: with them it bears one that is down, as four of the ledger do.
+/// Three etcd members tolerate one failure, as four members of the ledger do.
 pub(crate) const MEMBERS: usize = 3;
-/// Until the first record can be put.
+/// How long the cluster gets to accept its first write.
 const READY_LIMIT: Duration = Duration::from_secs(30);
-/// Between two tries.
+/// The interval between attempts at that write.
 const READY_PAUSE: Duration = Duration::from_millis(50);
-/// Ends a process with the one that started it.
+/// A command prefix that kills the child when its parent dies.
 const TIED: [&str; 4] = ["setpriv", "--pdeathsig", "KILL", "--"];
 const HOW_TO_GET_IT: &str =
     "install etcd with `apt-get install etcd-server`, or give its path with --etcd FILE";
 
-/// Members that run.
+/// A running etcd cluster.
 pub(crate) struct Etcd {
     running: Vec<Child>,
     clients: Vec<SocketAddr>,
     connections: Vec<Connection>,
     records: Records,
-    /// Until an answer is given up.
+    /// The timeout of each write.
     limit: Duration,
-    // The last field: it goes when the processes have.
+    // Declared last, so that the directory is removed after the processes are killed.
     folder: Folder,
 }
 
-/// Whether `program` runs; gives its version.
+/// Runs `program --version` and returns the etcd version.
 pub(crate) fn version(program: &Path) -> Result<String, Failure> {
     let told = Tool::new(program).arg("--version").output();
     let told = told.map_err(|error| {
@@ -69,7 +67,7 @@ pub(crate) fn version(program: &Path) -> Result<String, Failure> {
 }
 
 impl Etcd {
-    /// Starts the cluster; records have `size` bytes.
+    /// Starts the cluster for records of `size` bytes.
     pub(crate) fn start(program: &Path, size: usize, limit: Duration) -> Result<Self, Failure> {
         let records = Records::new(size)?;
         let folder = Folder::make("bench-etcd")?;
@@ -100,7 +98,7 @@ impl Etcd {
                 .stdout(Stdio::null())
                 .stderr(log)
                 .kill_on_drop(true);
-            // What is meant for another etcd would settle this one.
+            // Variables that are meant for another etcd would reconfigure this one.
             for (name, _) in std::env::vars_os() {
                 let text = name.to_string_lossy();
                 if text.starts_with("ETCD_") && text != "ETCD_UNSUPPORTED_ARCH" {
@@ -122,7 +120,7 @@ impl Etcd {
         })
     }
 
-    /// Connects to every member, and waits until each takes a record.
+    /// Connects to every member and waits until each accepts a write.
     pub(crate) async fn ready(&mut self) -> Result<(), Failure> {
         let deadline = Instant::now() + READY_LIMIT;
         for number in 0..MEMBERS {
@@ -148,7 +146,7 @@ impl Etcd {
         Ok(())
     }
 
-    /// What a member said that ended.
+    /// Returns an error with the last log line of a member that has exited, if there is one.
     fn ended(&mut self) -> Option<Failure> {
         let mut members = self.running.iter_mut().enumerate();
         let (number, status) = members.find_map(|(number, child)| {
@@ -165,12 +163,11 @@ impl Etcd {
         ))
     }
 
-    /// The processes.
     pub(crate) fn pids(&self) -> Vec<u32> {
         self.running.iter().filter_map(Child::id).collect()
     }
 
-    /// Ends them all; nothing of theirs is needed again.
+    /// Kills all members. Their data is not needed again.
     pub(crate) async fn end(mut self) {
         join_all(self.running.iter_mut().map(Child::kill)).await;
     }
@@ -180,7 +177,7 @@ impl Service for Etcd {
     const NAME: &'static str = "etcd";
     type Named = ();
 
-    /// Members take turns, as with any client of etcd that is given all of them.
+    /// Sends the writes to the members in turn, as etcd's own client does.
     fn put(&self, number: u64) -> impl Future<Output = Result<(), String>> + Send + 'static {
         let index = usize::try_from(number).unwrap_or(0) % self.connections.len();
         let (connection, limit) = (self.connections[index].clone(), self.limit);
@@ -206,7 +203,7 @@ fn log_file(dir: &Path) -> PathBuf {
     dir.with_extension("log")
 }
 
-/// `program`, killed with us where the system has the tool for that.
+/// Returns a command for `program` that dies with this process, if `setpriv` is available.
 fn tied(program: &Path) -> Command {
     let [tool, words @ ..] = TIED;
     let has_tool = Tool::new(tool).args(words).arg("true").status();

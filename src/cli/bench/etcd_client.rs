@@ -1,8 +1,7 @@
-//! Puts records into etcd as its own clients do: gRPC over kept HTTP/2 connections.
+//! A minimal gRPC client for etcd's `KV.Put` (see `rpc.proto` in etcd).
 //!
-//! Source: etcd's `rpc.proto`, `KV.Put`; 'gRPC over HTTP2'. In: an address, a key, a value.
-//! Out: whether etcd took it. Holds: an answer counts once its trailers say 0.
-//! Elsewhere: etcd's processes (`etcd`), the load (`load`).
+//! Like etcd's own client, it uses persistent HTTP/2 connections. A write has succeeded if the
+//! response has `grpc-status: 0`.
 
 use std::net::SocketAddr;
 
@@ -13,43 +12,37 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, TE};
 use hyper::{Request, StatusCode};
 use tokio::net::TcpStream;
 
-/// The one call.
 const PUT: &str = "/etcdserverpb.KV/Put";
-/// Field 1 of `PutRequest`, bytes.
+/// The protobuf tag of field 1 of `PutRequest`.
 const KEY: u8 = 0x0a;
-/// Field 2 of `PutRequest`, bytes.
+/// The protobuf tag of field 2 of `PutRequest`.
 const VALUE: u8 = 0x12;
 
-/// What frames below 256 bytes may take that nobody has read yet, 256 for each. Every answer comes
-/// in one, and by default a connection ends at 128 of them.
+/// The budget that `h2` allows for unread small frames, each of which counts as 256 bytes. Every
+/// response is such a frame, and the default would close the connection at 128 of them.
 const SMALL_FRAMES_BYTES: usize = 16 << 20;
 
-/// Why etcd did not take a record.
+/// Why a write to etcd failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EtcdError {
-    /// It is not reached.
     #[error("etcd: {0}")]
     Connect(#[from] std::io::Error),
-    /// The connection or the request broke.
     #[error("etcd: {0}")]
     Http2(#[from] h2::Error),
-    /// The request cannot be written.
     #[error("etcd: {0}")]
     Request(#[from] hyper::http::Error),
-    /// No gRPC server answers there.
+    /// The server does not speak gRPC.
     #[error("etcd answers with HTTP status {0}")]
     Status(StatusCode),
-    /// It says no.
     #[error("etcd refuses with gRPC status {code}: {message}")]
     Refused {
-        /// The status; `none` where it told none.
+        /// The gRPC status, or `none` if the response had none.
         code: String,
-        /// Its words.
         message: String,
     },
 }
 
-/// One connection to one member; clones share it.
+/// A connection to one etcd member, which clones share.
 #[derive(Clone)]
 pub(crate) struct Connection {
     sender: SendRequest<Bytes>,
@@ -57,9 +50,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Connects to a member's address for clients. Must be called inside a tokio runtime.
-    ///
-    /// Errors: nobody listens there, or speaks no HTTP/2.
+    /// Connects to a member's client address. It must be called on a Tokio runtime.
     pub(crate) async fn open(address: SocketAddr) -> Result<Self, EtcdError> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
@@ -67,7 +58,7 @@ impl Connection {
             .data_frame_budget(SMALL_FRAMES_BYTES)
             .handshake(stream)
             .await?;
-        // Who waits for an answer is told when it breaks.
+        // A connection error also reaches every pending request, so it can be ignored here.
         tokio::spawn(async move { connection.await.ok() });
         Ok(Self {
             sender,
@@ -75,7 +66,7 @@ impl Connection {
         })
     }
 
-    /// Sets `key` to `value`; etcd answers once a quorum has it on its disks.
+    /// Sets `key` to `value`. etcd responds once a quorum has written it to disk.
     pub(crate) async fn put(&self, key: &[u8], value: &[u8]) -> Result<(), EtcdError> {
         let request = Request::post(&self.url)
             .header(CONTENT_TYPE, "application/grpc")
@@ -89,12 +80,12 @@ impl Connection {
             return Err(EtcdError::Status(head.status));
         }
         let trailers = read_out(&mut answer).await?;
-        // What is refused at once has no body, and its status among the first headers.
+        // An immediate rejection has no body, and its status is in the headers.
         check(&trailers.unwrap_or(head.headers))
     }
 }
 
-/// Reads the body, which tells nothing that is needed, and gives the trailers.
+/// Discards the body and returns the trailers.
 async fn read_out(answer: &mut RecvStream) -> Result<Option<HeaderMap>, h2::Error> {
     while let Some(data) = answer.data().await {
         let length = data?.len();
@@ -117,7 +108,7 @@ fn check(headers: &HeaderMap) -> Result<(), EtcdError> {
     }
 }
 
-/// A `PutRequest` as gRPC frames it: not compressed, its length, its fields.
+/// Encodes a `PutRequest` as an uncompressed gRPC message.
 fn put_frame(key: &[u8], value: &[u8]) -> Bytes {
     let mut message = BytesMut::with_capacity(key.len() + value.len() + 12);
     for (field, bytes) in [(KEY, key), (VALUE, value)] {
@@ -132,7 +123,7 @@ fn put_frame(key: &[u8], value: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// Seven bits a byte, the lowest first; the highest bit says that more follow.
+/// Writes a protobuf varint.
 fn put_varint(out: &mut BytesMut, mut number: usize) {
     while number >= 0x80 {
         out.put_u8((number & 0x7f) as u8 | 0x80);

@@ -1,8 +1,4 @@
-//! A folder in the system's place for such, gone with its value.
-//!
-//! In: what it is for. Out: a path. Holds: whatever ends the command in order takes the folder
-//! away; who writes there has to end before.
-//! Elsewhere: folders that stay (`dev`).
+//! A temporary directory that is removed when it is dropped.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::cli::failure::Failure;
 use crate::cli::output::say;
 
-/// It removes itself.
+/// Processes that write to the directory must be stopped before this is dropped.
 pub(crate) struct Folder(PathBuf);
 
 impl Folder {

@@ -1,8 +1,4 @@
-//! The ledger as what is loaded: clients with keys of their own that submit and wait.
-//!
-//! Source: `docs/reference/command-line.md`, bench. In: a record. Out: its place in the order.
-//! Holds: a few keys submit for all clients, and the load is spread over them.
-//! Elsewhere: when records come (`load`), grouping and sending (`client`).
+//! Submits the benchmark's load to the ledger, spread over a few clients with random keys.
 
 use std::sync::Arc;
 
@@ -19,12 +15,12 @@ use crate::cli::target::Targets;
 use crate::client::{Client, Doors, Options, Rules};
 use crate::crypto::{PublicKey, SecretKey};
 
-/// Keys that submit, at most.
+/// The maximum number of client keys.
 const KEYS_MAX: u32 = 8;
-/// Groups under way, at most, which is what one member's door takes with some to spare.
+/// The maximum number of requests in flight, which stays a little below one member's limit.
 const CONNECTIONS_MAX: usize = 192;
 
-/// Clients of one ledger.
+/// The clients that submit to one ledger.
 pub(crate) struct Ledger {
     clients: Vec<Client>,
     records: Records,
@@ -83,7 +79,7 @@ fn clients(
     };
     let options = Options {
         group_transactions_max: per_group,
-        // At a rate with groups, one under way at a time is what makes groups form.
+        // Transactions form groups only while they wait, so batching needs few groups in flight.
         groups_under_way_max: match per_group {
             1 => under_way
                 .div_ceil(keys as usize)

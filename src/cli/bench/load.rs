@@ -1,11 +1,8 @@
-//! Puts load on a service: at a fixed rate whatever the answers do, or from clients that each wait
-//! for their answer.
+//! Generates the benchmark's load, in the same way for the ledger and for etcd.
 //!
-//! Source: `docs/reference/command-line.md`, bench.
-//! In: clients, a length. Out: what was acknowledged, and when.
-//! Holds: at a rate a transaction's time starts when it was due, not when it could be sent; every
-//! service gets the same records in the same way.
-//! Elsewhere: who takes them (`ledger`, `etcd`).
+//! An open loop sends at a fixed rate, and a closed loop keeps a fixed number of writes in flight.
+//! In an open loop, latency counts from the time at which a write was due, so that a stalled
+//! service cannot hide its delay by slowing the sender (coordinated omission).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,56 +17,56 @@ use crate::cli::args::{BenchArgs, Common};
 use crate::cli::failure::Failure;
 use crate::cli::output::Meter;
 
-/// Transactions under way at a rate, at most; beyond it they wait, and their time runs.
+/// The maximum number of writes in flight in an open loop. Later ones wait, and that counts as
+/// latency.
 pub(crate) const UNDER_WAY_MAX: usize = 16_384;
-/// Transactions under way where neither a rate nor a number of clients is given.
+/// The default number of writes in flight in a closed loop.
 const CLIENTS: u32 = 64;
-/// Bytes of an operation beside its padding: kind, two lengths, and a key of 40 bytes.
+/// The size of a `put` without its value: the opcode, two lengths and a 40-byte key.
 const FRAME_BYTES: usize = 9 + 40;
 
-/// What takes the load.
+/// A system under test.
 pub(crate) trait Service {
-    /// Its name, for people.
+    /// The name to show in progress reports.
     const NAME: &'static str;
-    /// What an acknowledged transaction is called.
+    /// The identifier of an acknowledged write.
     type Named: Send + 'static;
 
-    /// Puts record `number`, and waits until that is durable.
+    /// Writes record `number` and waits for its acknowledgement.
     fn put(
         &self,
         number: u64,
     ) -> impl Future<Output = Result<Self::Named, String>> + Send + 'static;
 }
 
-/// When transactions are sent.
+/// The schedule on which writes are sent.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Pace {
-    /// So many a second.
+    /// This many writes per second.
     Rate(f64),
-    /// So many at once.
+    /// This many writes in flight.
     Closed(u32),
 }
 
-/// Records of the size asked for, under keys that no other run uses.
+/// Generates records of a fixed size, under keys that are unique to this run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Records {
     run: u64,
     value_bytes: usize,
 }
 
-/// What came of it.
+/// The results of one run.
 #[derive(Debug)]
 pub(crate) struct Outcome<T> {
     pub(crate) submitted: u64,
     pub(crate) committed: Vec<T>,
-    /// Sorted.
+    /// In ascending order.
     pub(crate) latencies_us: Vec<u64>,
     pub(crate) failed: u64,
     pub(crate) first_failure: Option<String>,
 }
 
 impl Pace {
-    /// What the flags say.
     pub(crate) fn of(args: &BenchArgs) -> Result<Self, Failure> {
         match (args.rate, args.clients) {
             (Some(rate), _) if rate > 0.0 && rate <= 1e6 => Ok(Pace::Rate(rate)),
@@ -84,7 +81,7 @@ impl Pace {
 }
 
 impl Records {
-    /// So long that an operation of the ledger has `size` bytes.
+    /// Sizes the values so that each encoded `put` has `size` bytes.
     pub(crate) fn new(size: usize) -> Result<Self, Failure> {
         if size <= FRAME_BYTES {
             let what = format!("--size {size} is too small");
@@ -99,14 +96,14 @@ impl Records {
         })
     }
 
-    /// The key and the value of record `number`.
+    /// Returns the key and value of record `number`.
     pub(crate) fn get(&self, number: u64) -> (String, Vec<u8>) {
         let key = format!("bench/{:016x}/{number:017x}", self.run);
         (key, vec![b'a' + (number % 26) as u8; self.value_bytes])
     }
 }
 
-/// Loads `service` for `length`, with the records from number `first` on.
+/// Sends load to `service` for `length`, starting with record number `first`.
 pub(crate) async fn drive<S: Service>(
     service: &S,
     common: &Common,
@@ -191,7 +188,7 @@ impl<T> Outcome<T> {
     }
 }
 
-/// Fills `bytes` at random.
+/// Fills `bytes` from the system's random number generator.
 pub(crate) fn draw(bytes: &mut [u8]) -> Result<(), Failure> {
     let drawn = SysRng.try_fill_bytes(bytes);
     drawn.map_err(Failure::no_randomness)

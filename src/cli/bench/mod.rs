@@ -1,12 +1,9 @@
-//! `bench`: a ledger under load, measured from outside.
+//! The `bench` command, which measures a ledger under load from the outside.
 //!
-//! Source: `docs/reference/command-line.md`; Schroeder et al., 'Open versus closed' (2006), for the
-//! open loop. In: a rate or a number of clients. Out: one document of figures for each ledger.
-//! Holds: at a rate, latency counts from the time at which a transaction was due, so a stalled
-//! ledger cannot hide; what was acknowledged is read back from the committed order; whatever ends
-//! the command ends the processes that it started.
-//! Elsewhere: load (`load`), who takes it (`ledger`, `etcd`), processes (`resource_usage`), a flame
-//! graph (`profile`), what is printed (`report`).
+//! It starts its own ledger unless `--api` or `--dir` selects one, warms it up, and then measures
+//! it with an open or a closed loop (Schroeder et al., "Open Versus Closed", 2006). Afterwards it
+//! reads the transactions back to check that every acknowledged one executed exactly once. The
+//! processes that it started are stopped however the command ends.
 
 mod etcd;
 mod etcd_client;
@@ -42,13 +39,13 @@ use super::reads::follow;
 use super::target::{QUICK, Targets, read_genesis, seconds};
 use crate::crypto::PublicKey;
 
-/// How long what was acknowledged may take to show in the order, beyond what was waited for.
+/// How long to wait for acknowledged transactions to appear in the event stream.
 const READ_BACK: Duration = Duration::from_secs(10);
-/// The load before anything is measured: a share of the time, and at most so long.
+/// The warm-up takes one fifth of the measured time, up to [`WARM_UP_MAX`].
 const WARM_UP_SHARE: u32 = 5;
 const WARM_UP_MAX: Duration = Duration::from_secs(2);
 
-/// What is asked for.
+/// The settings of one `bench` command.
 struct Bench<'a> {
     common: &'a Common,
     args: &'a BenchArgs,
@@ -57,7 +54,7 @@ struct Bench<'a> {
     profile: Option<Profile>,
 }
 
-/// What was seen of one service under load.
+/// The results of one run, with the resource usage before and after it.
 struct Measured<T> {
     outcome: Outcome<T>,
     before: Reading,
@@ -83,7 +80,7 @@ pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<ExitCode, F
         return Err(Failure::usage(what, "give a single number to --members"));
     }
     let mut signals = Signals::listen()?;
-    // Before anything is measured: nobody wants to hear afterwards that a tool is missing.
+    // Check the external tools first, so that a missing one does not waste a measurement.
     let version = { args.beside }
         .map(|Store::Etcd| etcd::version(&args.etcd))
         .transpose()?;
@@ -123,14 +120,14 @@ pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<ExitCode, F
         Ok(())
     };
     let done: Result<(), Failure> = done.await;
-    // What was measured before a failure is worth its time.
+    // Print the completed measurements even if a later one failed.
     print(common, args, &reports)?;
     done?;
     reports.iter().try_for_each(judge)?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// What `act` gives, unless the command is to end.
+/// Runs `act`, or fails if a signal arrives first.
 async fn until_signal<T>(
     signals: &mut Signals,
     act: impl Future<Output = Result<T, Failure>>,
@@ -159,7 +156,7 @@ fn refuse_other_modes(mode: BenchMode) -> Result<(), Failure> {
 }
 
 impl Bench<'_> {
-    /// Measures a new ledger, which is gone afterwards.
+    /// Starts a temporary ledger and measures it.
     async fn own(&self, members: u16, signals: &mut Signals) -> Result<Report, Failure> {
         let mut options = LedgerOptions::plain(members, self.args.tables);
         options.parameters.application = super::tools::known_application(&self.args.application)?;
@@ -183,7 +180,7 @@ impl Bench<'_> {
         measured
     }
 
-    /// Measures a ledger that runs.
+    /// Measures a running ledger.
     async fn ledger(&self, targets: &Targets) -> Result<Report, Failure> {
         let first = sequence(targets).await?;
         let ledger = Ledger::new(self.args, targets, self.pace)?;
@@ -194,7 +191,7 @@ impl Bench<'_> {
         Ok(self.report(targets.members.len(), &measured, (lost, duplicated)))
     }
 
-    /// Measures a new cluster of etcd, which is gone afterwards.
+    /// Starts a temporary etcd cluster and measures it.
     async fn etcd(&self, signals: &mut Signals) -> Result<Figures, Failure> {
         let limit = seconds(self.common.timeout, "--timeout")?;
         let mut etcd = Etcd::start(&self.args.etcd, self.args.size, limit)?;
@@ -208,7 +205,7 @@ impl Bench<'_> {
         Ok(measured?.figures())
     }
 
-    /// Loads `service`, first to warm it up.
+    /// Warms `service` up and then measures it.
     async fn measure<S: Service>(
         &self,
         service: &S,
@@ -273,7 +270,7 @@ impl<T> Measured<T> {
     }
 }
 
-/// The highest number of executed transactions that a member tells.
+/// Returns the highest count of executed transactions that any member reports.
 async fn sequence(targets: &Targets) -> Result<u64, Failure> {
     let asks = targets.members.iter().map(|m| m.api.status(QUICK));
     let answers = join_all(asks).await;
@@ -287,7 +284,8 @@ async fn sequence(targets: &Targets) -> Result<u64, Failure> {
     }
 }
 
-/// How many acknowledged transactions the committed order lacks, and how many stand in it twice.
+/// Counts the acknowledged transactions that are missing from the ledger, and those that executed
+/// twice.
 async fn read_back(
     targets: &Targets,
     first: u64,
@@ -316,7 +314,7 @@ async fn read_back(
     }
 }
 
-/// One document for one number of members, a list for several.
+/// Prints one report, or a list if several ledger sizes were requested.
 fn print(common: &Common, args: &BenchArgs, reports: &[Report]) -> Result<(), Failure> {
     let output = Output::new(common);
     match reports {
@@ -326,7 +324,7 @@ fn print(common: &Common, args: &BenchArgs, reports: &[Report]) -> Result<(), Fa
     }
 }
 
-/// Whether what was acknowledged is there, and anything was.
+/// Fails if a transaction was lost or duplicated, or if none was committed.
 fn judge(report: &Report) -> Result<(), Failure> {
     if report.lost > 0 || report.duplicated > 0 {
         let (lost, duplicated) = (report.lost, report.duplicated);

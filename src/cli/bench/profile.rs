@@ -1,9 +1,7 @@
-//! A flame graph of members under load, by thread.
+//! Records a flame graph of the members for `bench --profile`.
 //!
-//! Source: perf-record(1); Gregg, 'The Flame Graph' (2016). In: process ids, a load that runs.
-//! Out: an SVG file. Holds: `perf` records and `inferno` draws, as programs of their own, for the
-//! licence of `inferno` is not one that `deny.toml` allows; both are tried before anything is
-//! measured. Elsewhere: sums by thread without a tool (`threads`).
+//! `perf` takes the samples and `inferno` draws them. `inferno` runs as a separate program because
+//! `deny.toml` does not allow its licence.
 
 use std::fs::File;
 use std::io;
@@ -16,8 +14,7 @@ use tokio::process::{Child, Command};
 use super::folder::Folder;
 use crate::cli::failure::Failure;
 
-/// Samples of every thread that runs, with what called what; the odd rate keeps out of step with
-/// timers.
+/// Samples call stacks at 499 Hz. The odd rate avoids sampling in step with periodic timers.
 const RECORD: [&str; 7] = ["record", "-F", "499", "-e", "cpu-clock", "-g", "-o"];
 const FOLD: &str = "inferno-collapse-perf";
 const DRAW: &str = "inferno-flamegraph";
@@ -26,22 +23,22 @@ const GET_INFERNO: &str = "install it with `cargo install inferno`";
 const ALLOW: &str =
     "allow profiling with `sudo sysctl kernel.perf_event_paranoid=1`, or run as root";
 
-/// Where the graph goes; every tool for it is there.
+/// The destination of a flame graph, for which the tools are known to work.
 pub(crate) struct Profile {
     file: PathBuf,
     folder: Folder,
 }
 
-/// `perf` while it records.
+/// A running `perf record`.
 pub(crate) struct Recording<'a> {
     profile: &'a Profile,
     perf: Child,
 }
 
 impl Profile {
-    /// Tries the tools on a process of our own.
+    /// Checks that the tools are installed and that `perf` is allowed to record.
     pub(crate) async fn new(file: &Path) -> Result<Self, Failure> {
-        // It is known now whether the graph can be kept.
+        // Fail now if the file cannot be written.
         let opened = File::options().append(true).create(true).open(file);
         opened.map_err(|error| Failure::file(file, &error))?;
         let profile = Self {
@@ -63,7 +60,7 @@ impl Profile {
         self.folder.path().join("perf.data")
     }
 
-    /// Records `pids` until [`Recording::draw`].
+    /// Starts recording `pids`, until [`Recording::draw`] is called.
     pub(crate) fn record(&self, pids: &[u32]) -> Result<Recording<'_>, Failure> {
         if pids.is_empty() {
             let what = "--profile found no member process on this machine";
@@ -92,13 +89,13 @@ impl Profile {
 }
 
 impl Recording<'_> {
-    /// Ends the recording and draws it.
+    /// Stops recording and writes the flame graph.
     pub(crate) async fn draw(mut self) -> Result<(), Failure> {
         let pid = self
             .perf
             .id()
             .and_then(|pid| Pid::from_raw(pid.cast_signed()));
-        // One that ended already has said why, and has written no samples.
+        // If `perf` has already exited, it wrote no samples and the next step fails.
         if let Some(pid) = pid {
             kill_process(pid, Signal::INT).map_err(io::Error::from)?;
         }
@@ -123,14 +120,14 @@ impl Recording<'_> {
     }
 }
 
-/// Runs `tool` with its output in `file`.
+/// Runs `tool` with its standard output redirected to `file`.
 async fn into(file: &Path, mut tool: Command, next: &str) -> Result<(), Failure> {
     let out = File::create(file).map_err(|error| Failure::file(file, &error))?;
     tool.stdout(out);
     run(tool, next, next).await
 }
 
-/// Runs `tool`; says `get` where it is missing and `next` where it fails.
+/// Runs `tool`. The advice is `get` if it is not installed, and `next` if it fails.
 async fn run(mut tool: Command, get: &str, next: &str) -> Result<(), Failure> {
     let name = tool.as_std().get_program().to_string_lossy().into_owned();
     tool.stdin(Stdio::null())

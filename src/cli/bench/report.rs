@@ -1,8 +1,6 @@
-//! What `bench` tells: figures, what a transaction costs by stage, and another store beside it.
+//! The output of `bench`: throughput, latency, costs per transaction, and a comparison with etcd.
 //!
-//! Source: `docs/reference/command-line.md`, bench. In: what was acknowledged, two readings.
-//! Out: a document, as text or JSON. Holds: what cannot be seen from outside is null; a ratio is
-//! ours to theirs. Elsewhere: what is read (`resource_usage`, `threads`).
+//! A figure that cannot be observed from outside the members is `null`.
 
 use std::time::Duration;
 
@@ -13,10 +11,10 @@ use super::resource_usage::Reading;
 use super::threads;
 use crate::cli::output::{pairs, table};
 
-/// Threads below this share of the processor time stand in one row of the text.
+/// Threads that use less than this share of the processor time are merged into one row.
 const SHARE_MIN: f64 = 0.01;
 
-/// One run on the ledger.
+/// The results for one ledger.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Report {
     pub(crate) mode: &'static str,
@@ -29,7 +27,7 @@ pub(crate) struct Report {
     pub(crate) fsyncs_per_second: Option<f64>,
     pub(crate) lost: u64,
     pub(crate) duplicated: u64,
-    /// Answers of 4xx: under load those that say `busy`.
+    /// The number of 4xx responses, which under load are mostly `busy`.
     pub(crate) refusals: Option<f64>,
     pub(crate) leader_changes: Option<f64>,
     pub(crate) per_tx: PerTransaction,
@@ -37,7 +35,7 @@ pub(crate) struct Report {
     pub(crate) beside: Option<Beside>,
 }
 
-/// What can be told of every store.
+/// The figures that can be measured for both the ledger and etcd.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Figures {
     pub(crate) seconds: f64,
@@ -47,9 +45,9 @@ pub(crate) struct Figures {
     pub(crate) latency_ms: Latency,
     pub(crate) cpu_us_per_tx: Cpu,
     pub(crate) rss_max_mib: Option<f64>,
-    /// Submissions that were refused or not answered in time.
+    /// The number of submissions that were rejected or timed out.
     pub(crate) failed: u64,
-    /// What the first of them met.
+    /// The error of the first failed submission.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) first_failure: Option<String>,
 }
@@ -68,7 +66,7 @@ pub(crate) struct Cpu {
     clients: Option<f64>,
 }
 
-/// What one committed transaction costs all members together.
+/// The cost of one committed transaction, summed over all members.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct PerTransaction {
     pub(crate) wake_ups: Option<f64>,
@@ -80,11 +78,11 @@ pub(crate) struct PerTransaction {
     bulk_bytes: Option<f64>,
     pub(crate) log_bytes: Option<f64>,
     pub(crate) table_bytes: Option<f64>,
-    /// The costliest first.
+    /// Sorted by processor time, highest first.
     threads: Vec<Stage>,
 }
 
-/// Threads of one name.
+/// The usage of all threads that have the same name.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 struct Stage {
     name: String,
@@ -92,7 +90,7 @@ struct Stage {
     wake_ups: f64,
 }
 
-/// The same load on another store.
+/// The results of the same load on another system.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Beside {
     pub(crate) name: &'static str,
@@ -103,7 +101,7 @@ pub(crate) struct Beside {
     pub(crate) ratios: Ratios,
 }
 
-/// Ours divided by theirs.
+/// The ledger's figures divided by those of the other system.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(crate) struct Ratios {
     committed_per_second: Option<f64>,
@@ -150,7 +148,7 @@ impl Latency {
     }
 }
 
-/// The smallest value that `share` of `sorted` do not exceed; 0 of nothing.
+/// Returns the nearest-rank percentile, or 0 if `sorted` is empty.
 fn percentile(sorted: &[u64], share: f64) -> u64 {
     let rank = (share * sorted.len() as f64).ceil() as usize;
     let index = rank.clamp(1, sorted.len().max(1)) - 1;
@@ -162,7 +160,7 @@ fn per_tx(committed: u64, from: Option<f64>, to: Option<f64>) -> Option<f64> {
     (committed > 0).then(|| grown / committed as f64)
 }
 
-/// What came to a sum between two readings.
+/// Returns the increase of a counter between two readings.
 pub(crate) fn grown(from: Option<f64>, to: Option<f64>) -> Option<f64> {
     Some(to? - from?)
 }
@@ -232,7 +230,7 @@ impl Stage {
     }
 }
 
-/// Three digits that count.
+/// Formats a number with about three significant digits.
 fn number(value: Option<f64>) -> String {
     match value {
         None => "-".into(),
@@ -242,7 +240,7 @@ fn number(value: Option<f64>) -> String {
     }
 }
 
-/// What is compared, from most to least important: its name in text, and where it stands.
+/// The name of a compared figure, and how to read it.
 type Compared = (&'static str, fn(&Figures) -> Option<f64>);
 const COMPARED: [Compared; 5] = [
     ("committed_per_second", |f| Some(f.committed_per_second)),
@@ -277,7 +275,7 @@ fn ratio(ours: Option<f64>, theirs: Option<f64>) -> Option<f64> {
 }
 
 impl Report {
-    /// Everything, for people.
+    /// Formats the whole report as text.
     pub(crate) fn text(&self) -> String {
         let mut text = format!("{}\n\n{}", self.pairs(), self.per_tx.text());
         if let Some(beside) = &self.beside {
@@ -339,7 +337,7 @@ impl Report {
     }
 }
 
-/// A row for each number of members, and one for the store beside them.
+/// Formats one row per ledger size, and one for the compared system.
 pub(crate) fn by_members(reports: &[Report]) -> String {
     let heads = [
         "members",

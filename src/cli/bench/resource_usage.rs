@@ -1,8 +1,6 @@
-//! What servers and this process used: processor time, memory, disk, syncs.
+//! Reads the processor time, memory and disk usage of the servers from `/proc` and `/metrics`.
 //!
-//! Source: proc(5). In: process ids, folders, `/metrics`. Out: a [`Reading`].
-//! Holds: what cannot be read is absent, never zero.
-//! Elsewhere: single threads (`threads`), what is made of it (`report`).
+//! A value that cannot be read is `None`, so that it is not mistaken for zero.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,17 +12,17 @@ use super::threads::{self, Threads};
 use crate::cli::target::Targets;
 use crate::client::Api;
 
-/// Microseconds of one tick of processor time; Linux counts a hundred a second for everybody.
+/// The length of a clock tick in `/proc`. Linux always reports 100 ticks per second to user space.
 pub(crate) const TICK_US: f64 = 10_000.0;
 
-/// Where to look.
+/// The processes, directories and HTTP addresses to read from.
 pub(crate) struct Gauge {
     pids: Vec<u32>,
     dirs: Vec<PathBuf>,
     doors: Vec<Api>,
 }
 
-/// Sums over all servers, at one moment.
+/// The counters of all servers at one instant, summed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reading {
     pub(crate) members_us: Option<f64>,
@@ -34,21 +32,22 @@ pub(crate) struct Reading {
     pub(crate) table_bytes: Option<f64>,
     pub(crate) syncs: Option<f64>,
     pub(crate) hashed_bytes: Option<f64>,
-    /// Proposals, votes and acknowledgements, once for each member that they went to.
+    /// Proposals, votes and acknowledgements, counted once per recipient.
     pub(crate) vote_frames: Option<f64>,
-    /// Bytes that members sent each other on the connections for votes, and on the others.
+    /// Bytes sent on the connections for votes. `bulk_bytes` counts the other connections.
     pub(crate) vote_bytes: Option<f64>,
     pub(crate) bulk_bytes: Option<f64>,
-    /// Requests that were answered with a status of 4xx.
+    /// Responses with a 4xx status.
     pub(crate) refusals: Option<f64>,
-    /// The highest height and regency that a member tells.
+    /// The highest height that any member reports, and likewise for `regency`.
     pub(crate) height: Option<f64>,
     pub(crate) regency: Option<f64>,
     pub(crate) threads: Threads,
 }
 
 impl Gauge {
-    /// Looks at the members of `targets` as far as they are on this machine.
+    /// Observes the members of `targets`. Processes and directories are known only in a `dev`
+    /// ledger.
     pub(crate) fn of(targets: &Targets) -> Self {
         let known = targets.members.iter().filter_map(|m| m.known.as_ref());
         let runs = |pid: &u32| {
@@ -62,7 +61,7 @@ impl Gauge {
         }
     }
 
-    /// Looks at servers that are not the ledger's.
+    /// Observes only these processes.
     pub(crate) fn of_processes(pids: Vec<u32>) -> Self {
         Self {
             pids,
@@ -71,12 +70,10 @@ impl Gauge {
         }
     }
 
-    /// The processes that are on this machine.
     pub(crate) fn pids(&self) -> &[u32] {
         &self.pids
     }
 
-    /// Reads everything now.
     pub(crate) async fn read(&self) -> Reading {
         let bytes = |part: fn(&Path) -> bool| {
             let sums = self
@@ -119,7 +116,7 @@ impl Gauge {
     }
 }
 
-/// What all members that answer counted together.
+/// Sums a counter over the metrics of all members that responded.
 fn sum(texts: &[String], word: &str, label: &str) -> Option<f64> {
     let counts = texts.iter().map(|text| counted(text, word, label));
     { counts }
@@ -127,7 +124,7 @@ fn sum(texts: &[String], word: &str, label: &str) -> Option<f64> {
         .filter(|_| !texts.is_empty())
 }
 
-/// The highest value of the gauge `name` that a member tells.
+/// Returns the highest value of the gauge `name` among the members.
 fn most(texts: &[String], name: &str) -> Option<f64> {
     let lines = texts.iter().flat_map(|text| text.lines());
     let values = lines.filter_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
@@ -138,12 +135,13 @@ fn is_log(path: &Path) -> bool {
     path.components().any(|part| part.as_os_str() == "log")
 }
 
-/// User and system time of the process whose `stat` is at `path`.
+/// Returns the user and system time in the `stat` file at `path`.
 fn processor_us(path: &str) -> Option<f64> {
     ticks(&fs::read_to_string(path).ok()?).map(|ticks| ticks * TICK_US)
 }
 
-/// The fields utime and stime; the name before them is in brackets and may hold anything.
+/// Returns `utime + stime` from a `stat` line. The process name in parentheses can contain any
+/// character.
 pub(crate) fn ticks(stat: &str) -> Option<f64> {
     let (_, fields) = stat.rsplit_once(") ")?;
     let fields: Vec<&str> = fields.split_whitespace().collect();
@@ -159,7 +157,7 @@ fn rss_max_mib(pid: u32) -> Option<f64> {
     Some(kib / 1_024.0)
 }
 
-/// Bytes that files below `dir` take on the disk, of those that `part` picks.
+/// Returns the disk space that is allocated to the files under `dir` for which `part` is true.
 fn disk_bytes(dir: &Path, part: fn(&Path) -> bool) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let Ok(entries) = fs::read_dir(dir) else {
@@ -170,15 +168,15 @@ fn disk_bytes(dir: &Path, part: fn(&Path) -> bool) -> u64 {
         match entry.metadata() {
             Ok(found) if found.is_dir() => disk_bytes(&path, part),
             Ok(found) if part(&path) => found.blocks() * 512,
-            // A file that went in the meantime takes nothing.
+            // The file may have been deleted since it was listed.
             Ok(_) | Err(_) => 0,
         }
     });
     sizes.sum()
 }
 
-/// The sum of the counters whose name holds `word` and whose labels hold `label`, in Prometheus
-/// text.
+/// Sums the counters in Prometheus text whose name contains `word` and whose labels contain
+/// `label`.
 fn counted(text: &str, word: &str, label: &str) -> Option<f64> {
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     let found = lines.filter_map(|line| {

@@ -1,19 +1,17 @@
-//! What the threads of members used: processor time and wake-ups, by name.
+//! Reads the processor time and wake-ups of the members' threads from `/proc/PID/task`.
 //!
-//! Source: proc(5), `task`. In: process ids. Out: sums over all members.
-//! Holds: threads that share work and differ by their number alone count as one; what a thread used
-//! that has ended since is left out.
-//! Elsewhere: whole processes (`resource_usage`).
+//! Threads of a pool, whose names differ only by a number, are added up. A thread that exits during
+//! the measurement is not counted.
 
 use std::collections::BTreeMap;
 use std::fs;
 
 use super::resource_usage::{TICK_US, ticks};
 
-/// Every thread at one moment, by process and thread.
+/// The threads at one instant, by process id and thread id.
 pub(crate) type Threads = BTreeMap<(u32, u32), Thread>;
 
-/// What one thread used since it started.
+/// The usage of one thread since it started.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Thread {
     name: String,
@@ -21,15 +19,15 @@ pub(crate) struct Thread {
     wake_ups: f64,
 }
 
-/// What threads of one name used.
+/// The usage of all threads that have the same name.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Used {
     pub(crate) processor_us: f64,
-    /// How often they slept and were woken: voluntary context switches.
+    /// The number of voluntary context switches.
     pub(crate) wake_ups: f64,
 }
 
-/// Every thread of `pids` now; what cannot be read is left out.
+/// Reads every thread of `pids`, skipping those that cannot be read.
 pub(crate) fn read(pids: &[u32]) -> Threads {
     let mut threads = Threads::new();
     for &pid in pids {
@@ -47,7 +45,7 @@ pub(crate) fn read(pids: &[u32]) -> Threads {
     threads
 }
 
-/// What was used between two moments, by name.
+/// Returns the usage between two readings, by thread name.
 pub(crate) fn used(before: &Threads, after: &Threads) -> BTreeMap<String, Used> {
     let mut by_name: BTreeMap<String, Used> = BTreeMap::new();
     for (id, now) in after {

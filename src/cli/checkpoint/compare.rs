@@ -1,11 +1,9 @@
-//! `checkpoint verify --api`: the manifests of all members side by side.
+//! `checkpoint verify` for running members, which compares their snapshots segment by segment.
 //!
-//! Source: `docs/operate/checkpoints.md`. In: members' addresses.
-//! Out: who holds another snapshot than the others, with the first segment that differs, and exit
-//! 4; who was not compared, and exit 1. Holds: a manifest is what its segments make, not what a
-//! member says; all is well only where every member that was named shares a height with another.
-//! Elsewhere: who is right (`judge`), what a manifest is (`checkpoint`), a folder by itself
-//! (`node::verify`).
+//! Each manifest is recomputed from the segments that the member lists, so its summary is not
+//! trusted. A member whose snapshot differs from the agreed one (see `judge`) causes exit code 4.
+//! The command succeeds only if every member was compared with another at some height, and exits
+//! with 1 otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -27,40 +25,40 @@ use crate::checkpoint::{Leaf, MANIFEST_LEAVES_MAX, Manifest, Section};
 use crate::client::{Api, AskError};
 use crate::committee::{Height, MemberId};
 
-/// What the comparison found.
+/// The output of the comparison.
 #[derive(Default, Serialize)]
 struct Compared {
     ok: bool,
-    /// Heights that at least two members hold.
+    /// The snapshots that at least two members have.
     checkpoints: Vec<Equal>,
-    /// Members that gave an answer.
+    /// The members that responded.
     members: Vec<String>,
     faults: Vec<Difference>,
-    /// Heights at which members differ, and nobody can say who is wrong.
+    /// The heights at which members differ and too few agree to tell which one is wrong.
     disputed: Vec<Dispute>,
     uncompared: Vec<Uncompared>,
 }
 
-/// A member of which nothing was compared, or not one of its snapshots.
+/// A member, or one of its snapshots, that could not be compared.
 #[derive(Serialize)]
 struct Uncompared {
     member: String,
-    /// The one snapshot that was not; none where nothing was.
+    /// The height of the snapshot, or `None` if this concerns the whole member.
     height: Option<Height>,
     why: String,
     #[serde(skip)]
     remedy: Remedy,
 }
 
-/// A member that answered.
+/// The response of one member.
 struct Voice {
     id: MemberId,
     name: String,
     api: Api,
     holds: Vec<CheckpointEntry>,
-    /// Members that may be faulty, as it says.
+    /// The number of faulty members that the ledger tolerates, according to this member.
     liars_max: u64,
-    /// Whether it says why it takes no part.
+    /// Whether its status explains why it is not participating.
     has_note: bool,
 }
 
@@ -134,7 +132,7 @@ pub(super) async fn run(common: &Common) -> Result<ExitCode, Failure> {
     compared.verdict(is_alone)
 }
 
-/// What each member holds; who is silent is noted.
+/// Fetches each member's snapshots and status, and records the members that do not respond.
 async fn hear(targets: &Targets, compared: &mut Compared) -> Result<Vec<Voice>, Failure> {
     let limit = targets.limit.min(QUICK);
     let members = targets.members.iter();
@@ -177,8 +175,7 @@ async fn hear(targets: &Targets, compared: &mut Compared) -> Result<Vec<Voice>, 
     }
 }
 
-/// How many members may lie. Of what they say the one in the middle counts, the higher of two: no
-/// minority moves it.
+/// Returns f as the upper median of what the members report, which a minority cannot shift.
 fn liars_max(heard: &[Voice]) -> usize {
     let mut said: Vec<u64> = heard.iter().map(|voice| voice.liars_max).collect();
     said.sort_unstable();
@@ -186,7 +183,7 @@ fn liars_max(heard: &[Voice]) -> usize {
     usize::try_from(middle).unwrap_or(usize::MAX)
 }
 
-/// Snapshots of heights that more than one member holds.
+/// Returns the snapshots by height, for the heights that more than one member has.
 fn shared(heard: &[Voice]) -> BTreeMap<Height, Vec<(&Voice, &CheckpointEntry)>> {
     let mut by_height: BTreeMap<Height, Vec<(&Voice, &CheckpointEntry)>> = BTreeMap::new();
     for voice in heard {
@@ -204,10 +201,10 @@ fn shared(heard: &[Voice]) -> BTreeMap<Height, Vec<(&Voice, &CheckpointEntry)>> 
     by_height
 }
 
-/// What a member shows of a snapshot, or how it contradicts what it says of it.
+/// The segment list of a snapshot, or how it contradicts the member's own summary.
 type Shown = Result<Vec<Leaf>, String>;
 
-/// Every leaf of a snapshot, page by page.
+/// Fetches all pages of a snapshot's segment list and checks them against its manifest.
 async fn leaves(
     api: &Api,
     entry: &CheckpointEntry,
@@ -250,7 +247,7 @@ async fn leaves(
 }
 
 impl Compared {
-    /// A copy to compare, or why there is none.
+    /// Returns a snapshot that can be compared, or records why it cannot.
     fn take(
         &mut self,
         voice: &Voice,
@@ -273,11 +270,12 @@ impl Compared {
                 segment: None,
                 what,
             }),
-            // It was given up since it was listed.
+            // The member deleted the snapshot after listing it.
             Err(AskError::Problem(problem)) if problem.status == 404 => {
                 say(format!("note: {member} no longer has snapshot {height}"));
             }
-            // What it holds is not known: nobody is to wipe a member for that.
+            // This is not a fault, because an operator might wipe a member that is reported as
+            // faulty.
             Err(error) => {
                 self.uncompared.push(Uncompared {
                     member,
@@ -290,10 +288,11 @@ impl Compared {
         None
     }
 
-    /// Notes who answered and is not among those that `met` another at some height.
+    /// Records the members that responded but are not in `met`, the set of those that were
+    /// compared.
     fn miss(&mut self, heard: &[Voice], met: &BTreeSet<MemberId>) {
         if heard.iter().all(|voice| voice.holds.is_empty()) {
-            return; // The first snapshot is still to come.
+            return; // The ledger has no snapshot yet.
         }
         for voice in heard.iter().filter(|voice| !met.contains(&voice.id)) {
             let is_named = self.faults.iter().any(|fault| fault.member == voice.name)
@@ -319,7 +318,7 @@ impl Compared {
         }
     }
 
-    /// What the shell is told.
+    /// Returns the exit code, or the most serious finding as an error.
     fn verdict(&self, is_alone: bool) -> Result<ExitCode, Failure> {
         if let Some(first) = self.faults.first() {
             let next = "stop that member and download its data again with `consortium rejoin --dir \

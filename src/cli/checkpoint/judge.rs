@@ -1,10 +1,8 @@
-//! Compares members' snapshots of one height, and finds those that differ.
+//! Decides which members are wrong if their snapshots of one height differ.
 //!
-//! Source: `docs/operate/checkpoints.md`. In: what each member says of its own.
-//! Out: the common copy and who has another, or what each says where none is common.
-//! Holds: one member's word outweighs nobody: a copy that members differ from is the common
-//! one only where more of them have it than may lie.
-//! Elsewhere: how members are asked (`compare`).
+//! A snapshot counts as correct only if more than f members have it, because at least one of them
+//! is then honest. One member alone never outweighs another. If no snapshot has enough support, the
+//! height is reported as disputed and no member is blamed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,17 +14,17 @@ use crate::checkpoint::Leaf;
 use crate::committee::{Height, MemberId};
 use crate::crypto::Digest;
 
-/// A member's snapshot of one height.
+/// One member's snapshot at one height.
 #[derive(Clone)]
 pub(super) struct Held {
     pub(super) id: MemberId,
-    /// How it is called.
+    /// The member's name for display.
     pub(super) member: String,
     pub(super) entry: CheckpointEntry,
     pub(super) leaves: Vec<Leaf>,
 }
 
-/// A height that was compared, as the most members have it.
+/// The agreed snapshot at one height, and the members that have it.
 #[derive(Debug, Serialize)]
 pub(super) struct Equal {
     pub(super) height: Height,
@@ -36,49 +34,49 @@ pub(super) struct Equal {
     pub(super) members: Vec<String>,
 }
 
-/// A member whose snapshot is not that of the others.
+/// A member whose snapshot differs from the agreed one.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Difference {
     pub(super) member: String,
     pub(super) height: Height,
-    /// The first segment that differs; none where only the state digest or the header does.
+    /// The first segment that differs, or `None` if only the state digest or the header does.
     pub(super) segment: Option<u32>,
     pub(super) what: String,
 }
 
-/// A height at which members differ, and too few of them agree to say who is wrong.
+/// A height at which members differ and too few agree to tell which one is wrong.
 #[derive(Debug, Serialize)]
 pub(super) struct Dispute {
     pub(super) height: Height,
     copies: Vec<Claim>,
 }
 
-/// What some members say of one height.
+/// One version of a disputed snapshot, and the members that have it.
 #[derive(Debug, Serialize)]
 struct Claim {
     digest: Digest,
     manifest: Digest,
     state_digest: Digest,
-    /// Whether one of them calls it certified.
+    /// Whether any of these members reports it as certified.
     certified: bool,
     members: Vec<String>,
 }
 
-/// What became of one height.
+/// The result of comparing one height.
 #[derive(Debug)]
 pub(super) enum Judged {
-    /// One copy is the common one; who has another is named.
+    /// There is an agreed snapshot, and these members differ from it.
     Settled(Equal, Vec<Difference>),
-    /// Nobody can be blamed.
+    /// No snapshot has enough support.
     Open(Dispute),
 }
 
-/// Copies of which the same is said.
+/// Snapshots with identical digests.
 type Alike<'a> = Vec<&'a Held>;
 
-/// Holds the copies of one height against each other, where up to `liars_max` members may lie.
+/// Compares the snapshots of one height, assuming that up to `liars_max` members lie.
 ///
-/// Gives nothing where fewer than two members have one.
+/// Returns `None` if fewer than two members have one.
 pub(super) fn judge(copies: &[Held], liars_max: usize) -> Option<Judged> {
     if voices(copies) < 2 {
         return None;
@@ -113,13 +111,13 @@ pub(super) fn judge(copies: &[Held], liars_max: usize) -> Option<Judged> {
     ))
 }
 
-/// The copy that nobody differs from, or that more members have than may lie. Members of two
-/// versions may make two such copies: then the one that more than may lie call certified.
+/// Returns the only snapshot, or the one that more than f members have. Members that run two
+/// different versions can produce two such snapshots, in which case certification decides.
 fn common<'a, 'b>(groups: &'a [Alike<'b>], liars_max: usize) -> Option<&'a Alike<'b>> {
     if let [all] = groups {
         return Some(all);
     }
-    // A ledger that bears no liar is not told by one member either.
+    // Even with f = 0, a single member does not decide.
     let outweighs = |count: usize| count > liars_max.max(1);
     let is_backed = |group: &&Alike<'_>| outweighs(voices(group.iter().copied()));
     let is_certified = |group: &&Alike<'_>| {
@@ -130,12 +128,12 @@ fn common<'a, 'b>(groups: &'a [Alike<'b>], liars_max: usize) -> Option<&'a Alike
     only(backed.clone()).or_else(|| only(backed.filter(is_certified)))
 }
 
-/// The one thing there is; nothing where there are more.
+/// Returns the item if there is exactly one.
 fn only<T>(mut things: impl Iterator<Item = T>) -> Option<T> {
     things.next().filter(|_| things.next().is_none())
 }
 
-/// Members behind the copies: who is named by two addresses has one voice.
+/// Counts distinct members, so that one that is listed under two addresses counts once.
 pub(super) fn voices<'a>(copies: impl IntoIterator<Item = &'a Held>) -> usize {
     let ids: BTreeSet<&MemberId> = copies.into_iter().map(|copy| &copy.id).collect();
     ids.len()
@@ -145,7 +143,7 @@ fn names(copies: &[&Held]) -> Vec<String> {
     copies.iter().map(|copy| copy.member.clone()).collect()
 }
 
-/// How one copy is not the common one.
+/// Describes the first difference between `copy` and the agreed snapshot.
 fn differs(copy: &Held, common: &Held) -> Difference {
     let most = copy.leaves.len().max(common.leaves.len());
     let mut places = 0..most;
@@ -201,7 +199,7 @@ impl Dispute {
         }
     }
 
-    /// What each says.
+    /// Formats each version of the snapshot with its members.
     pub(super) fn worded(&self) -> String {
         let claims = self.copies.iter().map(|claim| {
             let certified = if claim.certified { ", certified" } else { "" };

@@ -1,8 +1,7 @@
-//! `lab engines`: what a block costs under each group engine, by members and by loss.
+//! `lab engines`, which measures the cost per block of each group engine.
 //!
-//! Source: `docs/use/choose-an-engine.md`. In: engines, sizes, losses. Out: a table or JSON, CSV, a
-//! picture. Holds: all but processor time follows from the seed.
-//! Elsewhere: the simulated members (`consensus::conformance`), drawing (`picture`).
+//! The engines run in the harness of `consensus::conformance`. The seed determines every figure
+//! except processor time.
 
 mod picture;
 
@@ -25,17 +24,16 @@ pub(super) const HELP: &str = "\
 The engines run without a ledger, with real signatures, over simulated links with a 10 ms delay.
 Example:  consortium lab engines --members 4,7,10 --loss 0,10 --svg engines.svg";
 
-/// `lab engines`.
 #[derive(Debug, Args)]
 pub(crate) struct EnginesArgs {
-    /// Engines to compare, as NAME or NAME:KEY=VALUE,…; without it every group engine.
+    /// Engines to compare, as NAME[:KEY=VALUE,…] [default: all group engines].
     #[arg(long, value_name = "CHOICE", num_args = 1..)]
     group_engine: Vec<String>,
-    /// Sizes of the group.
+    /// Numbers of members, separated by commas.
     #[arg(long, value_delimiter = ',', default_value = "4,7,10")]
     #[arg(value_parser = value_parser!(u16).range(1..=1000))]
     members: Vec<u16>,
-    /// Per cent of all messages that are lost.
+    /// Percentages of messages to drop, separated by commas.
     #[arg(
         long,
         value_name = "PERCENT",
@@ -44,16 +42,16 @@ pub(crate) struct EnginesArgs {
     )]
     #[arg(value_parser = value_parser!(u32).range(0..=50))]
     loss: Vec<u32>,
-    /// Blocks that each row is the mean of.
+    /// Number of blocks to average over.
     #[arg(long, default_value_t = 10, value_parser = value_parser!(u64).range(1..=10_000))]
     blocks: u64,
-    /// Where all chance comes from.
+    /// Seed of the random number generator.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Writes the rows there as CSV too.
+    /// Also write the rows to FILE as CSV.
     #[arg(long, value_name = "FILE")]
     csv: Option<PathBuf>,
-    /// Draws the rows there.
+    /// Also draw the results to FILE as SVG.
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
 }
@@ -76,7 +74,7 @@ pub(super) fn run(common: &Common, args: &EnginesArgs) -> Result<ExitCode, Failu
     let mut heads = vec!["engine", "members", "loss_percent"];
     heads.extend(FIGURES.map(|(head, _)| head));
     let cells: Vec<_> = report.engines.iter().map(Row::cells).collect();
-    // Printed first: a wrong path does not cost the measurement.
+    // Print first, so that the results are not lost if a file cannot be written.
     Output::new(common).document(&report, |_| format!("{TITLE}\n{}", table(&heads, &cells)))?;
     if let Some(path) = &args.csv {
         write(path, &csv(&heads, &cells))?;
@@ -91,7 +89,7 @@ pub(super) fn run(common: &Common, args: &EnginesArgs) -> Result<ExitCode, Failu
     Ok(ExitCode::SUCCESS)
 }
 
-/// Every engine at every size and loss; a wrong choice is refused before anything runs.
+/// Returns every combination of engine, size and loss, so that invalid ones fail before any runs.
 fn trials(args: &EnginesArgs) -> Result<Vec<(&str, EngineChoice<'_>, Trial)>, Failure> {
     let texts = match args.group_engine.is_empty() {
         true => Role::Group.engines()?,
@@ -121,7 +119,7 @@ struct Report<'a> {
     engines: Vec<Row<'a>>,
 }
 
-/// Means for one block.
+/// The average cost of one block.
 #[derive(Serialize)]
 struct Row<'a> {
     engine: &'a str,
@@ -135,7 +133,7 @@ struct Row<'a> {
     latency_ms: f64,
 }
 
-/// The name of a number, and where a row has it.
+/// The name of a figure, and how to read it from a row.
 type Figure = (&'static str, fn(&Row<'_>) -> f64);
 
 const FIGURES: [Figure; 6] = [
@@ -176,7 +174,7 @@ impl<'a> Row<'a> {
     }
 }
 
-/// Of all threads: an engine may have some of its own.
+/// Returns the processor time of the whole process, because an engine may start its own threads.
 fn processor_ms() -> f64 {
     let used = clock_gettime(ClockId::ProcessCPUTime);
     used.tv_sec as f64 * 1e3 + used.tv_nsec as f64 / 1e6

@@ -1,8 +1,8 @@
-//! `lab swim` and its like: the experiments of an overlay's papers, our figure beside theirs.
+//! `lab swim` and the other overlay experiments, which print our results next to the published
+//! ones.
 //!
-//! Source: `docs/reference/command-line.md`. In: which experiments, and how large.
-//! Out: a table or JSON, CSV, pictures. Holds: a missed target is printed and is no failure.
-//! Elsewhere: the experiments themselves (`lab`).
+//! The experiments themselves are in `crate::lab`. A missed target is shown but does not fail the
+//! command.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -16,30 +16,30 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{Meter, Output, table};
 use crate::lab::{self, Chart, Experiment, Figure, Options};
 
-/// The flags that the experiments of all overlays share.
+/// The options that all overlay experiments share.
 #[derive(Debug, Args)]
 pub(crate) struct OverlayArgs {
-    /// Numbers of the experiments to run; without it all.
+    /// Experiments to run, separated by commas [default: all].
     #[arg(long, value_name = "NUMBER", value_delimiter = ',')]
     experiment: Vec<u32>,
-    /// No world has more members; without it they are as large as in the papers, or larger.
+    /// Limit the number of simulated members [default: at least as many as in the paper].
     #[arg(long, value_parser = value_parser!(u32).range(8..))]
     members: Option<u32>,
-    /// No figure is of more trials or seeds.
+    /// Limit the number of trials per result.
     #[arg(long, value_parser = value_parser!(u64).range(1..))]
     trials: Option<u64>,
-    /// Where all chance comes from.
+    /// Seed of the random number generator.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Writes the rows there as CSV too.
+    /// Also write the rows to FILE as CSV.
     #[arg(long, value_name = "FILE")]
     csv: Option<PathBuf>,
-    /// Draws the pictures into this folder, each with its points as CSV.
+    /// Write each chart to DIR as SVG, with its data as CSV.
     #[arg(long, value_name = "DIR")]
     pictures: Option<PathBuf>,
 }
 
-/// What `--help` says below the flags of `lab VERB`.
+/// Returns the list of experiments and the example for the `--help` of `lab COMMAND`.
 pub(super) fn help(verb: &str, experiments: &[Experiment]) -> String {
     let line = |one: &Experiment| format!("  {:>2}  {}\n", one.number, one.title);
     let lines: String = experiments.iter().map(line).collect();
@@ -68,7 +68,7 @@ pub(super) fn run(
 
     let figures = &findings.figures;
     let rows: Vec<_> = figures.iter().map(Figure::cells).collect();
-    // Printed first: a wrong path does not cost the measurement.
+    // Print first, so that the results are not lost if a file cannot be written.
     Output::new(common).document(&Report { figures }, |_| table(&Figure::HEADS, &rows))?;
     if let Some(path) = &args.csv {
         write(path, &csv(&Figure::HEADS, &rows))?;
@@ -79,7 +79,7 @@ pub(super) fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-/// The experiments of these numbers; all for none.
+/// Returns the experiments with these numbers, or all of them if `numbers` is empty.
 fn choose<'a>(numbers: &[u32], all: &'a [Experiment]) -> Result<Vec<&'a Experiment>, Failure> {
     let is_unknown = |number: &&u32| all.iter().all(|one| one.number != **number);
     if let Some(number) = numbers.iter().find(is_unknown) {

@@ -1,8 +1,7 @@
-//! `lab scale`: what ledgers of several sizes would do under load, by a cost model.
+//! `lab scale`, which predicts the performance of ledgers of several sizes.
 //!
-//! Source: `docs/internals/simulator.md`. In: sizes, loads and prices. Out: tables or JSON.
-//! Holds: figures are printed with the prices that they follow from.
-//! Elsewhere: the simulated ledger (`sim::scale`), measuring a real one (`bench`).
+//! `sim::scale` runs real replicas and charges simulated time for each signature, frame and sync.
+//! The assumed costs are printed with the results. See `docs/internals/simulator.md`.
 
 use std::ops::RangeInclusive;
 use std::process::ExitCode;
@@ -23,14 +22,13 @@ pub(super) const HELP: &str = "\
 Real replicas run in the simulator, each with its own simulated processor and disk.
 Example:  consortium lab scale --members 4,31 --clients 1024 --link-us 5000 -o json";
 
-/// Steps of progress for each member of each ledger: a run takes about as long as it is large.
+/// Progress units per member, because the time of a run grows with the size of the ledger.
 const STEPS_PER_MEMBER: usize = 100;
 
-/// `lab scale`.
 #[derive(Debug, Args)]
 #[command(allow_negative_numbers = true)]
 pub(crate) struct ScaleArgs {
-    /// Sizes of the ledgers; every member has a seat.
+    /// Ledger sizes, separated by commas. Every member is on the committee.
     #[arg(
         long,
         value_delimiter = ',',
@@ -38,25 +36,25 @@ pub(crate) struct ScaleArgs {
         value_parser = clap::value_parser!(u16).range(4..=SEATS_MAX as i64)
     )]
     members: Vec<u16>,
-    /// Loads: 1 or 32 clients with a signature each, 1024 with 32 under one.
+    /// Loads: 1 or 32 clients that sign individually, or 1024 with 32 transactions per signature.
     #[arg(long, value_delimiter = ',', default_value = "1,32,1024", value_parser = load)]
     clients: Vec<Load>,
-    /// Simulated seconds that are measured of each ledger and load.
+    /// Simulated seconds to measure for each size and load.
     #[arg(long, default_value_t = 1.0, value_parser = seconds)]
     seconds: f64,
-    /// Microseconds of processor time to make a signature.
+    /// Microseconds of processor time to create a signature.
     #[arg(long, default_value_t = Costs::STANDARD.sign_us, value_parser = price)]
     sign_us: f64,
-    /// Microseconds of processor time to check a signature.
+    /// Microseconds of processor time to verify a signature.
     #[arg(long, default_value_t = Costs::STANDARD.check_us, value_parser = price)]
     check_us: f64,
-    /// Microseconds of processor time for a frame, at either end.
+    /// Microseconds of processor time to send or receive a frame.
     #[arg(long, default_value_t = Costs::STANDARD.frame_us, value_parser = price)]
     frame_us: f64,
-    /// Microseconds of processor time for a KiB that is sent, received or logged.
+    /// Microseconds of processor time per KiB sent, received or logged.
     #[arg(long, default_value_t = Costs::STANDARD.kib_us, value_parser = price)]
     kib_us: f64,
-    /// Microseconds of processor time for a sync of the log.
+    /// Microseconds of processor time to sync the log.
     #[arg(long, default_value_t = Costs::STANDARD.sync_us, value_parser = price)]
     sync_us: f64,
     /// Microseconds of processor time to execute a transaction.
@@ -65,7 +63,7 @@ pub(crate) struct ScaleArgs {
     /// Microseconds that a sync waits for the disk.
     #[arg(long, default_value_t = Costs::STANDARD.sync_wait_us, value_parser = price)]
     sync_wait_us: f64,
-    /// Microseconds that a link takes, one way.
+    /// One-way network delay in microseconds.
     #[arg(long, default_value_t = Costs::STANDARD.link_us, value_parser = delay)]
     link_us: f64,
 }
@@ -84,7 +82,7 @@ impl ScaleArgs {
         }
     }
 
-    /// Every size under every load, with the timeouts that members have by default.
+    /// Returns every combination of size and load, with the members' default timeouts.
     fn experiments(&self) -> impl Iterator<Item = Experiment> {
         self.clients.iter().flat_map(move |&load| {
             self.members.iter().map(move |&members| Experiment {
@@ -115,7 +113,7 @@ struct Report {
     ledgers: Vec<Figures>,
 }
 
-/// The head of a column, and the cell that it makes of a row.
+/// The heading of a column, and how to format its cell.
 type Column<T> = (&'static str, fn(&T) -> String);
 
 const SPEED: [Column<Figures>; 6] = [
@@ -182,7 +180,7 @@ impl Report {
         )
     }
 
-    /// A row for each ledger: which it is, and `columns` of one `part` of its figures.
+    /// Formats one row per ledger, with `columns` taken from `part` of its figures.
     fn table<T>(&self, columns: &[Column<T>], part: fn(&Figures) -> &T) -> String {
         let mut heads = vec!["clients", "members"];
         heads.extend(columns.iter().map(|(head, _)| *head));
@@ -209,7 +207,7 @@ fn price(text: &str) -> Result<f64, String> {
     within(text, 0.0..=1e6, "microseconds")
 }
 
-/// Never 0, so that time passes whatever the prices are.
+/// Parses a delay. It must be positive so that simulated time advances even if all costs are 0.
 fn delay(text: &str) -> Result<f64, String> {
     within(text, 1.0..=1e6, "microseconds")
 }

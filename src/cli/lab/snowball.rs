@@ -1,7 +1,6 @@
-//! `lab snowball`: how often sampling decides wrongly, beside the bound that the engine states.
+//! `lab snowball`, which counts wrong decisions and prints them next to the engine's error bound.
 //!
-//! Source: `docs/use/choose-an-engine.md`. In: parameters, sizes, liars, forks. Out: a table, JSON,
-//! CSV. Holds: every row follows from the seed. Elsewhere: the experiment (`consensus::snowball`).
+//! The experiment is in `consensus::snowball`. The seed determines every result.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -22,20 +21,19 @@ Example:  consortium lab snowball --members 1000 --byzantine 10 --split 50 --dec
 
 const NEXT: &str = "see `consortium lab snowball --help`";
 
-/// Decisions between two words about progress.
+/// The number of decisions between progress reports.
 const STEP_DECISIONS: u64 = 20_000;
 
-/// `lab snowball`.
 #[derive(Debug, Args)]
 pub(crate) struct SnowballArgs {
-    /// Parameters of the engine, as in k=20,alpha=15,beta=12.
+    /// Engine parameters, for example k=20,alpha=15,beta=12.
     #[arg(long)]
     parameters: Option<String>,
-    /// Sizes of the group.
+    /// Numbers of members, separated by commas.
     #[arg(long, value_delimiter = ',', default_value = "100,1000")]
     #[arg(value_parser = value_parser!(u16).range(1..=10_000))]
     members: Vec<u16>,
-    /// Per cent of the members that lie.
+    /// Percentages of members that are Byzantine.
     #[arg(
         long,
         value_name = "PERCENT",
@@ -44,7 +42,7 @@ pub(crate) struct SnowballArgs {
     )]
     #[arg(value_parser = value_parser!(u8).range(0..=50))]
     byzantine: Vec<u8>,
-    /// Per cent of the correct members that begin with a second block.
+    /// Percentages of correct members that start out preferring a competing block.
     #[arg(
         long,
         value_name = "PERCENT",
@@ -53,13 +51,13 @@ pub(crate) struct SnowballArgs {
     )]
     #[arg(value_parser = value_parser!(u32).range(0..=100))]
     split: Vec<u32>,
-    /// Decisions of single members for each row, at least.
+    /// Minimum number of individual decisions per row.
     #[arg(long, default_value_t = 10_000, value_parser = value_parser!(u64).range(1..=1 << 32))]
     decisions: u64,
-    /// Where all chance comes from.
+    /// Seed of the random number generator.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Writes the rows there as CSV too.
+    /// Also write the rows to FILE as CSV.
     #[arg(long, value_name = "FILE")]
     csv: Option<PathBuf>,
 }

@@ -1,8 +1,5 @@
-//! `event`: user events, which reach every member that runs and are kept by no ledger.
-//!
-//! Source: `docs/operate/overlay.md`. In: a name and a text, a member's identity key.
-//! Out: an order to that member, or the events that one has heard.
-//! Elsewhere: what an event may be (`membership`), which orders are taken (`node`).
+//! The `event` commands. User events are gossiped to running members and are not stored on the
+//! ledger.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -19,25 +16,24 @@ use crate::cli::target::Targets;
 use crate::client::Api;
 use crate::membership::UserEvent;
 
-/// How often `--follow` asks.
+/// How often `--follow` polls.
 const FOLLOW_EVERY: Duration = Duration::from_millis(250);
 
-/// `event`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum EventVerb {
-    /// Has the member in --dir tell all others; in a folder of `dev` the first does.
+    /// Broadcast an event from the member in --dir (in a `dev` ledger, the first member).
     #[command(after_help = "Example:  consortium event send deploy v2 --dir ledger/alice")]
     Send {
-        /// Up to 64 letters, digits and any of - _ . : /
+        /// Name of the event: up to 64 letters, digits and the characters `-_.:/`.
         name: String,
-        /// One line of up to 512 bytes.
+        /// One line of text, up to 512 bytes.
         #[arg(default_value = "")]
         text: String,
     },
-    /// Prints the newest 512 events that one member has heard since its start.
+    /// Print the last 512 events that one member has received since it started.
     #[command(after_help = "Example:  consortium event list --follow -o json")]
     List {
-        /// Goes on printing them as they come, until that member stops.
+        /// Keep printing new events until that member stops.
         #[arg(long)]
         follow: bool,
     },
@@ -73,7 +69,7 @@ async fn send(common: &Common, name: &str, text: &str) -> Result<(), Failure> {
 
 async fn list(common: &Common, follows: bool) -> Result<(), Failure> {
     let (targets, output) = (Targets::find(common)?, Output::new(common));
-    // Each member numbers them its own way, so one is asked from here on.
+    // Each member numbers events differently, so all later requests go to the same member.
     let ask = async |api: Api, limit| Ok((api.user_events(0, limit).await?, api));
     let (mut heard, api) = targets.first(ask).await?;
     if !follows {

@@ -1,8 +1,8 @@
-//! `keyring`: the keys under which datagrams are encrypted.
+//! The `keyring` commands, which manage the shared keys that encrypt datagrams.
 //!
-//! Source: `docs/operate/overlay.md`. In: keys and their ids. Out: members' files of keys.
-//! Holds: no secret goes over HTTP; no change is made that would lock a member out whom the
-//! running member hears, unless it is forced. Elsewhere: what a keyring allows (`net::keyring`).
+//! They edit the keyring file in the member's directory, so no secret is sent over HTTP. Unless
+//! `--force` is given, a change is rejected if the running member knows of a peer that it would
+//! lock out. See `docs/operate/overlay.md`.
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -24,65 +24,63 @@ use crate::net::keyring::{Key, KeyId, Keyring, KeyringError};
 use crate::node::NodeError;
 use crate::node::keys::{self, keyring_file};
 
-/// How long others may take to read a change and tell of it.
+/// How long to wait for other members to reload their keyrings and gossip the result.
 const TOLD_WITHIN: Duration = Duration::from_secs(8);
-/// How often the member is asked meanwhile.
+/// How often the member is polled during that wait.
 const ASK_EVERY: Duration = Duration::from_millis(200);
-/// Bytes of standard input that are read for a key, at most.
+/// The limit on a key that is read from standard input.
 const INPUT_BYTES_MAX: usize = 256;
 
-/// `keyring`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyringVerb {
-    /// Prints a fresh key, and installs it nowhere.
+    /// Print a new random key without installing it.
     #[command(after_help = "Example:  consortium keyring generate >new.key")]
     Generate,
-    /// Adds a key that decrypts; the only one encrypts as well.
+    /// Install a key for decryption. The first key is also used for encryption.
     #[command(after_help = "Example:  consortium keyring install - --dir alice <new.key")]
     Install {
-        /// The key, or - to read it from standard input, where no other user sees it.
+        /// The key, or - to read it from standard input, which hides it from other users.
         key: String,
     },
-    /// Makes an installed key the one that encrypts, once every other member has it.
+    /// Encrypt with an installed key, provided that every other member has it.
     #[command(after_help = "Example:  consortium keyring use ID --dir alice")]
     Use(ChangeArgs),
-    /// Removes a key, once no member encrypts with it.
+    /// Remove a key, provided that no member encrypts with it.
     #[command(after_help = "Example:  consortium keyring remove ID --dir alice")]
     Remove(ChangeArgs),
-    /// Prints the ids of a member's keys, who else has them, and how often each was used.
+    /// List the installed keys, how many members have each, and how often it was used.
     #[command(after_help = "Example:  consortium keyring list --dir alice")]
     List,
 }
 
-/// `keyring use` and `keyring remove`.
 #[derive(Debug, Args)]
 pub(crate) struct ChangeArgs {
-    /// The key's id as `keyring list` prints it, or the key.
+    /// The id that `keyring list` shows, or the key itself.
     id: String,
-    /// Does it though other members are locked out: their messages take the links then.
+    /// Proceed even if this locks out other members, whose messages then fall back to TCP.
     #[arg(long)]
     force: bool,
 }
 
-/// What `keyring generate` prints.
+/// The output of `keyring generate`.
 #[derive(Serialize)]
 struct Generated<'a> {
     id: String,
     key: &'a str,
 }
 
-/// What the other verbs print.
+/// The output of the other `keyring` commands.
 #[derive(Serialize)]
 struct Listed {
     keys: Vec<Row>,
 }
 
-/// One key; the numbers are there where the member runs and has read it.
+/// One installed key. The counts are present only if the member is running and has loaded it.
 #[derive(Serialize)]
 struct Row {
     id: String,
     encrypts: bool,
-    /// Members that have it, of those that have told their keys.
+    /// How many members have the key, out of those that have reported their keys.
     members: Option<(usize, usize)>,
     encrypted: Option<u64>,
     decrypted: Option<u64>,
@@ -142,7 +140,7 @@ fn generate(common: &Common) -> Result<(), Failure> {
     Output::new(common).document(&generated, |generated| generated.key.into())
 }
 
-/// The key of the command line or of standard input.
+/// Parses the key in `text`, or reads it from standard input if `text` is `-`.
 fn given(text: &str) -> Result<Key, Failure> {
     if text != "-" {
         return text.parse().map_err(refusal);
@@ -154,7 +152,8 @@ fn given(text: &str) -> Result<Key, Failure> {
     text.trim().parse().map_err(refusal)
 }
 
-/// The keyring of each folder after `change`; nothing is written, so all take it or none.
+/// Returns each member's keyring after `change`. Nothing is written yet, so that a rejection leaves
+/// all of them unchanged.
 fn changed(
     common: &Common,
     change: &dyn Fn(&Keyring) -> Result<Keyring, KeyringError>,
@@ -166,9 +165,8 @@ fn changed(
     folders(common)?.into_iter().map(of).collect()
 }
 
-/// Waits a moment until no other member has keys that `is_locked_out` by the change.
-///
-/// Errors: `what` with the names of those who have, and what to do `next`.
+/// Waits briefly until `is_locked_out` is false for the keys of every other member. If it is not,
+/// fails with `what` followed by the names of those members.
 async fn spare(
     common: &Common,
     args: &ChangeArgs,
@@ -201,7 +199,7 @@ async fn spare(
     Ok(())
 }
 
-/// What a member that runs knows.
+/// Fetches the overlay status from the first member that responds.
 async fn status(common: &Common) -> Option<OverlayStatus> {
     let ask = async |api: Api, limit: Duration| api.overlay(limit).await;
     Targets::find(common).ok()?.first(ask).await.ok()

@@ -1,7 +1,5 @@
-//! What `member list` adds where the overlay knows more than the links do.
-//!
-//! Source: `docs/operate/overlay.md`. In: one member's word. Out: a table. Holds: the list of the
-//! chain is printed whether or not anybody answers here. Elsewhere: that list (`member`).
+//! The extra table of `member list`, which shows liveness and routes as one member's overlay sees
+//! them.
 
 use std::time::Duration;
 
@@ -11,14 +9,15 @@ use crate::cli::output::table;
 use crate::cli::target::{QUICK, Targets};
 use crate::client::Api;
 
-/// What the first member that answers knows, unless its overlay only broadcasts.
+/// Fetches one member's overlay status. Returns `None` if no member responds, or if the overlay
+/// only broadcasts and so has nothing to add.
 pub(crate) async fn known(targets: &Targets) -> Option<OverlayStatus> {
     let ask = async |api: Api, limit: Duration| api.overlay(limit.min(QUICK)).await;
     let status = targets.first(ask).await.ok();
     status.filter(|status| status.offers != ["broadcast"])
 }
 
-/// Everybody, as that member sees them.
+/// Formats the members as a table.
 pub(crate) fn shown(status: &OverlayStatus) -> String {
     let row = |member: &OverlayMember| {
         let tags = member

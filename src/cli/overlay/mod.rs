@@ -1,7 +1,7 @@
-//! The verbs of a member's overlay: `event`, `keyring`, `tags`, and its part of `member list`.
+//! The commands that use the overlay (the gossip layer between members): `event`, `keyring` and
+//! `tags`.
 //!
-//! Source: `docs/operate/overlay.md`. In: members' folders. Out: their files, or what they say.
-//! Holds: none of it is ordered by the ledger. Elsewhere: each verb (its file).
+//! None of them creates a transaction. See `docs/operate/overlay.md`.
 
 mod event;
 mod keyring;
@@ -21,19 +21,18 @@ use super::failure::Failure;
 use super::node_access;
 use super::target::Cluster;
 
-/// Verbs about what members tell each other beside the ledger.
 #[derive(Debug, Subcommand)]
 pub(crate) enum OverlayVerb {
-    /// Tells every member that something happened, beside the ledger, or shows what was told.
+    /// Broadcast an event to all members outside the ledger, or list received events.
     #[command(
         subcommand,
         after_help = "Example:  consortium event send deploy v2 --dir ledger/alice"
     )]
     Event(EventVerb),
-    /// Changes the keys under which a member's datagrams are encrypted, also while it runs.
+    /// Manage the shared keys that encrypt datagrams between members.
     #[command(subcommand, after_help = KEYRING_HELP)]
     Keyring(KeyringVerb),
-    /// Sets, deletes and prints what a member tells others of itself, also while it runs.
+    /// Set, delete or print the tags that a member advertises.
     #[command(after_help = "Example:  consortium tags zone=north --delete rack --dir alice")]
     Tags(TagsArgs),
 }
@@ -55,7 +54,8 @@ pub(crate) async fn run(common: &Common, verb: &OverlayVerb) -> Result<ExitCode,
     Ok(ExitCode::SUCCESS)
 }
 
-/// The folder of one member, or those of everybody in a folder of `dev`; at least one.
+/// Returns the member directory in `--dir`, or all of them in a `dev` ledger. The list is never
+/// empty.
 fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
     let dir = common.dir.as_deref().unwrap_or(Path::new("."));
     let folders: Vec<PathBuf> = match Cluster::read(dir)? {
@@ -74,7 +74,7 @@ fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
     }
 }
 
-/// What others wrote, such that a terminal shows it as text; a dash for nothing.
+/// Formats untrusted text for a table, with a dash for empty text.
 fn printable(text: &str) -> String {
     match text {
         "" => "-".into(),

@@ -1,7 +1,4 @@
-//! `tags`: what a member tells others of itself.
-//!
-//! Source: `docs/operate/overlay.md`. In: names and values. Out: the member's file of tags.
-//! Holds: tags that break a bound are not written. Elsewhere: who reads the file (`node`).
+//! The `tags` command, which edits the member's tag file. A running member picks up the change.
 
 use std::collections::BTreeSet;
 
@@ -15,13 +12,12 @@ use crate::membership::Tags;
 use crate::node::NodeError;
 use crate::node::overlay::files::{read_tags, write_tags};
 
-/// `tags`.
 #[derive(Debug, Args)]
 pub(crate) struct TagsArgs {
-    /// Tags to set; without any they are only printed.
+    /// Tags to set. Without any, the current tags are printed.
     #[arg(value_name = "NAME=VALUE")]
     set: Vec<String>,
-    /// Tags to delete, with commas.
+    /// Tags to delete, separated by commas.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     delete: Vec<String>,
 }

@@ -1,8 +1,4 @@
-//! The verbs of the application `records`, and their flags.
-//!
-//! Source: `docs/use/records.md`. In: words. Out: a query or an operation for the verb's file.
-//! Holds: every key can be written, as text or with `--hex`.
-//! Elsewhere: reading (`read`), spaces (`space`), what is printed (`show`).
+//! The commands of the `records` application and their options. See `docs/use/records.md`.
 
 mod read;
 pub(super) mod show;
@@ -21,83 +17,82 @@ use super::failure::Failure;
 use super::forgettable::{self, ForgetArgs};
 use crate::application::records::{LIMIT_MAX, Moment, Query, Range};
 
-/// Verbs that need a ledger of `records`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RecordsVerb {
-    /// Makes, shows and changes spaces: prefixes with an owner and rules.
+    /// Manage spaces, which are key prefixes with an owner, writers and rules.
     #[command(subcommand, after_help = space::HELP)]
     Space(SpaceVerb),
-    /// Prints the entries whose keys begin with a prefix, all of one state.
+    /// List the keys that start with a prefix, with their values.
     #[command(after_help = "Example:  consortium list invoices/ --at 2026-12-31 --certified")]
     List {
-        /// Without it, all keys.
+        /// The prefix to list [default: all keys].
         #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
-        /// The lowest key to print.
+        /// Start at this key.
         #[arg(long, value_name = "KEY")]
         from: Option<String>,
-        /// As they were then; a time is UTC unless it has an offset.
+        /// List the entries as of this block height or time (UTC unless it has an offset).
         #[arg(long, value_name = "HEIGHT|TIME")]
         at: Option<Moment>,
         #[command(flatten)]
         how: Reading,
     },
-    /// Prints the versions of a key with height, time and signer, the newest first.
+    /// Show the versions of a key with their times and signers, newest first.
     #[command(after_help = "Example:  consortium history invoices/17 --proof history.proof")]
     History {
-        /// The key.
+        /// The key whose versions to show.
         key: String,
-        /// The highest version to print.
+        /// Start at this version and continue with older ones.
         #[arg(long, value_name = "VERSION", conflicts_with = "at")]
         from: Option<u64>,
-        /// Only the versions up to then.
+        /// Show only the versions up to this block height or time.
         #[arg(long, value_name = "HEIGHT|TIME")]
         at: Option<Moment>,
         #[command(flatten)]
         how: Reading,
     },
-    /// Prints the keys that changed between two heights or times, before and after.
+    /// Show the keys that changed between two block heights or times.
     #[command(after_help = "Example:  consortium diff 2026-12-01 2027-01-01 --prefix invoices/")]
     Diff {
-        /// A height or a time.
+        /// The earlier block height or time.
         #[arg(value_name = "FROM")]
         since: Moment,
-        /// Another one; without it, now.
+        /// The later block height or time [default: now].
         #[arg(value_name = "TO")]
         until: Option<Moment>,
-        /// Only keys that begin with it.
+        /// Show only keys that start with this prefix.
         #[arg(long, default_value = "", hide_default_value = true)]
         prefix: String,
-        /// The lowest key to print.
+        /// Start at this key.
         #[arg(long, value_name = "KEY")]
         from: Option<String>,
         #[command(flatten)]
         how: Reading,
     },
-    /// Has every value erased that a key of a forgettable space has held; by the space's owner.
+    /// Erase all past and current values of a key in a forgettable space (owner only).
     #[command(after_help = "Example:  consortium forget people/17 --as alice")]
     Forget(ForgetArgs),
 }
 
-/// What every read of pages understands.
+/// The options that all paginated reads share.
 #[derive(Debug, Default, Args)]
 pub(crate) struct Reading {
-    /// Prints at most so many; without it, all.
+    /// Print at most N items [default: all].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
-    /// Insists on the genesis document; where one is at hand, every page is checked anyway.
+    /// Fail if no genesis file is available. Results are always verified when there is one.
     #[arg(long)]
     certified: bool,
-    /// Prints one page, of at most 1,000, and writes its offline proof there.
+    /// Print only the first page (up to 1,000 items) and write its proof to FILE.
     #[arg(long, value_name = "FILE")]
     proof: Option<PathBuf>,
-    /// Keys and prefixes are given in hex digits.
+    /// Read keys and prefixes as hexadecimal.
     #[arg(long)]
     hex: bool,
 }
 
 impl Reading {
-    /// Items to ask for, after `count` of them.
+    /// Returns how many items to request after `count` have been received.
     fn page_limit(&self, count: usize) -> u16 {
         let left = self.limit.map(|limit| limit.saturating_sub(count as u64));
         left.map_or(LIMIT_MAX, |left| left.min(LIMIT_MAX.into()) as u16)
@@ -112,7 +107,7 @@ impl Reading {
     }
 }
 
-/// The bytes of a key or prefix that was given as `word`.
+/// Converts a key, prefix or value from the command line to bytes.
 pub(super) fn key_of(word: &str, is_hex: bool) -> Result<Bytes, Failure> {
     let wrong = |why| {
         Failure::usage(

@@ -1,7 +1,4 @@
-//! Pages of `records` as tables for people.
-//!
-//! In: a query and its answer. Out: text. Holds: nothing that a user wrote can move the cursor,
-//! begin a row or turn the text around. Elsewhere: the same as JSON (`application::records`).
+//! Formats the results of `records` queries as tables.
 
 use super::super::output::{short, table};
 use super::super::terminal;
@@ -9,10 +6,10 @@ pub(crate) use super::super::terminal::{bytes as text, is_plain};
 use crate::application::records::{Answer, Difference, Entry, Keep, Query, Space, Version};
 use crate::blocks::time;
 
-/// Characters of a value in a table, at most; JSON and `get` have all.
+/// Longer values are truncated in tables. `get` and JSON output show them in full.
 const VALUE_MAX: usize = 60;
 
-/// What a state of the time `time_us` was asked, in words.
+/// Describes a query that was answered from the state at `time_us`.
 pub(crate) fn question(query: &Query, time_us: u64) -> String {
     match query.looks_beyond(time_us) {
         true => format!(
@@ -45,7 +42,7 @@ fn words(query: &Query) -> String {
     format!("{words}, prefix {prefix}{}", from.unwrap_or_default())
 }
 
-/// The items of `answer`, a row each.
+/// Formats `answer` with one row per item.
 pub(crate) fn page(query: &Query, answer: &Answer) -> String {
     let entries = answer.entries.iter();
     match query {

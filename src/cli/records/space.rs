@@ -1,8 +1,7 @@
-//! `space`: makes, shows and changes spaces.
+//! The `space` commands, which create, show, change and remove spaces.
 //!
-//! Source: `docs/use/records.md`. In: words. Out: the space as it is afterwards.
-//! Holds: a refusal says what to do next; `create` says whether values can ever be erased.
-//! Elsewhere: who may do what (`application::records`), ballots (`member`).
+//! The ledger enforces who may do what (see `application::records`). A change that needs the
+//! members' approval is submitted as a ballot instead. See `docs/use/records.md`.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -31,69 +30,68 @@ Examples:
   consortium space change invoices/ --add-writers carol
   consortium space show";
 
-/// What `space` does.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SpaceVerb {
-    /// Makes a space of a prefix that has no entries; the signer owns it.
+    /// Create a space on a prefix that has no entries. The signer becomes its owner.
     #[command(
         after_help = "Example:  consortium space create invoices/ --writers alice,bob --once"
     )]
     Create {
-        /// Every key that begins with it is in the space.
+        /// The space contains every key that starts with this prefix.
         prefix: String,
-        /// Who may put and delete, with commas.
+        /// Who may write and delete entries, separated by commas.
         #[arg(long, value_name = "WHO", value_delimiter = ',', required = true)]
         writers: Vec<Who>,
-        /// Values travel beside the ledger, and the owner can have them erased everywhere.
+        /// Keep values out of the blocks, so that the owner can erase them with `forget`.
         #[arg(long, conflicts_with = "grow")]
         forgettable: bool,
         #[command(flatten)]
         terms: Terms,
     },
-    /// Prints the spaces that have keys of a prefix.
+    /// List the spaces that overlap a prefix.
     #[command(
         alias = "list",
         after_help = "Example:  consortium space show invoices/"
     )]
     Show {
-        /// Without it, all spaces.
+        /// The prefix to look at [default: all spaces].
         #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
         #[command(flatten)]
         how: Reading,
     },
-    /// Hands a space over, changes its writers, or tightens it; loosening takes --vote.
+    /// Change the owner, writers or rules of a space. Relaxing its rules requires --vote.
     #[command(after_help = "Example:  consortium space change invoices/ --add-writers carol")]
     Change {
         /// The prefix of the space.
         prefix: String,
-        /// Its next owner.
+        /// Transfer the space to this owner.
         #[arg(long, value_name = "WHO")]
         owner: Option<Who>,
-        /// Who may write from now on.
+        /// Writers to add, separated by commas.
         #[arg(long, value_name = "WHO", value_delimiter = ',')]
         add_writers: Vec<Who>,
-        /// Who may not any more.
+        /// Writers to remove, separated by commas.
         #[arg(long, value_name = "WHO", value_delimiter = ',')]
         remove_writers: Vec<Who>,
-        /// Entries may change and go again.
+        /// Allow entries to be changed and deleted again, undoing --once or --grow.
         #[arg(long, conflicts_with_all = ["once", "grow"])]
         changeable: bool,
-        /// Puts the change to the members' vote.
+        /// Put the change to a vote of the members.
         #[arg(long)]
         vote: bool,
         #[command(flatten)]
         terms: Terms,
     },
-    /// Ends a space in which nothing was written; with --vote another, whose entries are then open.
+    /// Remove an unused space. With --vote, remove a used one and leave its entries unprotected.
     #[command(after_help = "Example:  consortium space remove drafts/")]
     Remove {
         /// The prefix of the space.
         prefix: String,
-        /// Puts it to the members' vote.
+        /// Put the removal to a vote of the members.
         #[arg(long)]
         vote: bool,
-        /// The prefix is given in hex digits.
+        /// Read PREFIX as hexadecimal.
         #[arg(long)]
         hex: bool,
         #[command(flatten)]
@@ -101,22 +99,23 @@ pub(crate) enum SpaceVerb {
     },
 }
 
-/// What `create` and `change` both understand.
+/// The options that `create` and `change` share.
 #[derive(Debug, Args)]
 pub(crate) struct Terms {
-    /// An entry stays as it was first written.
+    /// Write-once: an entry can never be changed or deleted.
     #[arg(long, conflicts_with = "grow")]
     once: bool,
-    /// An entry stays, and each value begins with the one before.
+    /// Append-only: a new value must start with the previous one, and entries cannot be deleted.
     #[arg(long)]
     grow: bool,
-    /// Keeps so many of a key's newest versions; 0 is all, as in a new space.
+    /// Keep only the newest N versions of each key, or all with 0.
     #[arg(long, value_name = "N")]
     keep_versions: Option<u32>,
-    /// Keeps a version so long after it was replaced, such as 90days; 0 is for ever.
+    /// Keep a replaced version this long, such as 90days or 6months (6m is minutes), or 0 for
+    /// always.
     #[arg(long, value_name = "AGE", value_parser = seconds)]
     keep_for: Option<u32>,
-    /// The prefix is given in hex digits.
+    /// Read PREFIX as hexadecimal.
     #[arg(long)]
     hex: bool,
     #[command(flatten)]
@@ -132,7 +131,7 @@ impl Terms {
 
 fn seconds(text: &str) -> Result<u32, String> {
     let age = humantime::parse_duration(text).map_err(|why| why.to_string())?;
-    // Less than a second must not become 0, which is for ever.
+    // Round up, because 0 would mean forever.
     let seconds = age.as_nanos().div_ceil(1_000_000_000).try_into();
     seconds.map_err(|_| "the maximum is 136 years; use 0 to keep versions forever".to_owned())
 }
@@ -208,7 +207,7 @@ pub(super) async fn run(common: &Common, verb: &SpaceVerb) -> Result<ExitCode, F
     }
 }
 
-/// Submits an operation on the space of `prefix`, or opens a ballot on it.
+/// Submits an operation on the space at `prefix`, or opens a ballot on it if `is_voted`.
 async fn decide(
     common: &Common,
     (prefix, operation): (Bytes, Operation),
@@ -220,7 +219,7 @@ async fn decide(
         submit(common, (prefix, operation), signing).await?;
         return Ok(ExitCode::SUCCESS);
     }
-    // Else only the last one who votes would learn it.
+    // Check the prefix now. Otherwise only the member that casts the last vote would see the error.
     let reader = Reader::find(common, false).await?;
     let found = reader
         .first(Query::Spaces(Range::of(prefix.clone())))
@@ -243,7 +242,7 @@ fn bytes_of(operation: &Operation) -> Result<Bytes, Failure> {
     operation.to_bytes().map(Bytes::from).map_err(wrong)
 }
 
-/// Submits an operation on the space of `prefix`, and prints the space.
+/// Submits an operation on the space at `prefix`, and prints the resulting space.
 async fn submit(
     common: &Common,
     (prefix, operation): (Bytes, Bytes),
@@ -251,7 +250,7 @@ async fn submit(
 ) -> Result<(), Failure> {
     let reader = Reader::find(common, false).await?;
     let query = Query::Spaces(Range::of(prefix));
-    // A ledger of another application says so here.
+    // This query also fails with a clear error if the ledger does not run `records`.
     let before = reader.first(query.clone()).await?.answer.spaces;
     note_unknown_names(&reader, &operation).await;
     let owner = before.first().and_then(|space| space.owner.member());

@@ -1,7 +1,7 @@
-//! Draws the comparison of engines: each figure against members, and against loss.
+//! Draws the results of `lab engines` as SVG, with each figure plotted against size and against
+//! loss.
 //!
-//! In: rows. Out: SVG. Holds: an engine has one colour throughout; figures are drawn by their
-//! logarithm, since engines lie powers of ten apart, so a zero is not drawn.
+//! The scale is logarithmic because engines differ by orders of magnitude, so zeros are left out.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ type DrawError = DrawingAreaErrorKind<std::io::Error>;
 
 const FONT: &str = "sans-serif";
 const WIDTH: u32 = 1560;
-/// The palette of Okabe and Ito, which the colour-blind tell apart.
+/// The Okabe-Ito palette, which colour-blind readers can tell apart.
 const COLOURS: [RGBColor; 6] = [
     RGBColor(0, 0, 0),
     RGBColor(213, 94, 0),
@@ -75,7 +75,7 @@ fn page(page: &Area<'_>, rows: &[Row<'_>]) -> Result<(), DrawError> {
     page.present()
 }
 
-/// Rows that differ in one thing, each with its value of that.
+/// A series of rows in which one parameter varies, each with its value of that parameter.
 struct Sweep<'a> {
     label: String,
     rows: Vec<(usize, &'a Row<'a>)>,
