@@ -303,7 +303,7 @@ fn what_cannot_work_is_refused_with_what_can() {
     refused(
         &place,
         &format!("keyring install {key} --dir nowhere"),
-        "no folder of a member",
+        "is not a member's directory",
     );
     let mut input = tempfile::tempfile().expect("a file");
     writeln!(input, "{key}").expect("written");

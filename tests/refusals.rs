@@ -17,6 +17,8 @@ use consortium::crypto::{Digest, SecretKey, Signature};
 use serde_json::Value;
 use support::{Place, code, err, with_changed};
 
+#[path = "refusals/advice.rs"]
+mod advice;
 #[expect(dead_code, reason = "each test file uses a part")]
 mod support;
 
@@ -285,7 +287,7 @@ fn another_ledgers_documents_are_called_that_and_cost_nobody_his_data() {
         assert_eq!(code(&output), exit, "{words:?}: {}", err(&output));
         let told = err(&output);
         let (what, next) = told.rsplit_once("next: ").expect("what to do");
-        for wrong in ["trust nothing", "rejoin", "consortium dev"] {
+        for wrong in ["do not trust", "rejoin", "consortium dev"] {
             assert!(!next.contains(wrong), "{words:?}: {told}");
         }
         (what.to_owned(), next.to_owned())

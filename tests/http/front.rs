@@ -79,7 +79,12 @@ async fn pass_on(
             return moved.body(Body::empty());
         }
     }
-    let Some(path) = target.strip_prefix(PREFIX) else {
+    let guarded = target.strip_prefix("/guarded");
+    if guarded.is_some() && !head.headers.contains_key("authorization") {
+        let denied = Response::builder().status(StatusCode::UNAUTHORIZED);
+        return denied.body(Body::from("<h1>who are you?</h1>"));
+    }
+    let Some(path) = guarded.or(target.strip_prefix(PREFIX)) else {
         let nothing = Response::builder().status(StatusCode::NOT_FOUND);
         return nothing.body(Body::from("<h1>nothing here</h1>"));
     };
@@ -138,6 +143,24 @@ fn redirections_are_followed_on_one_host(place: &Place, port: u16) {
     assert!(err(&refused).contains(&told), "{}", err(&refused));
 }
 
+fn a_proxy_that_wants_a_password_gets_that_advice(place: &Place, port: u16) {
+    let bare = format!("https://localhost:{port}/guarded");
+    let with_password = bare.replace("//", "//name:secret@");
+    for line in ["get a//b", "status", "faults", "tail", "submit put c d"] {
+        let words = |url| {
+            ["--ca", CA, "--api", url]
+                .into_iter()
+                .chain(line.split(' '))
+        };
+        let refused = place.run(&words(&bare).collect::<Vec<_>>());
+        let said = err(&refused);
+        assert_eq!(code(&refused), 1, "{line}: {said}");
+        let (_, next) = said.rsplit_once("next: ").expect(&said);
+        assert!(next.contains("NAME:PASSWORD@HOST"), "{line}: {said}");
+        place.done(&words(&with_password).collect::<Vec<_>>());
+    }
+}
+
 #[test]
 fn a_client_reaches_its_member_over_tls_below_a_path_and_through_a_proxy() {
     let place = Place::new();
@@ -163,6 +186,7 @@ fn a_client_reaches_its_member_over_tls_below_a_path_and_through_a_proxy() {
     assert_eq!(place.done(&tail).lines().count(), 1);
 
     redirections_are_followed_on_one_host(&place, port);
+    a_proxy_that_wants_a_password_gets_that_advice(&place, port);
 
     let with = |words: &[&str], variables: &[(&str, &str)]| {
         let mut program = place.program(words);
