@@ -76,7 +76,7 @@ pub(crate) struct Common {
     /// Output format.
     #[arg(short, long, global = true, value_enum, default_value_t)]
     pub(crate) output: Format,
-    /// How to report progress on standard error.
+    /// Progress reports (auto: a bar on a terminal, otherwise JSON).
     #[arg(long, global = true, value_enum, default_value_t)]
     pub(crate) progress: Progress,
     /// How long to wait for members to respond.
@@ -84,25 +84,24 @@ pub(crate) struct Common {
     pub(crate) timeout: f64,
 }
 
-/// The format of standard output.
+/// The format of standard output. Its variants, like those of [`Progress`], have no doc comments,
+/// because clap would then spread the global options of every `--help` over 45 lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// Aligned text for people.
     #[default]
     Table,
-    /// One JSON document, or one object per line for streams.
+
     Json,
 }
 
 /// The format of progress reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Progress {
-    /// A progress bar on a terminal, otherwise JSON lines.
     #[default]
     Auto,
-    /// JSON lines.
+
     Json,
-    /// No progress reports.
+
     None,
 }
 

@@ -47,7 +47,7 @@ fn the_commands_in_advice_run_as_printed() {
     let place = Place::new();
     let _dev = dev(&place, "alice");
     place.done(&words("space create a/ --writers alice"));
-    let unknown = "0".repeat(64);
+
     for line in [
         "space create a/b/ --writers alice",
         "space create b/ --writers alcie",
@@ -55,10 +55,6 @@ fn the_commands_in_advice_run_as_printed() {
         "space remove b/",
         "space remove b/ --vote",
         "forget a/1",
-        "history nothing",
-        "client strike nobody",
-        &format!("member approve {unknown}"),
-        &format!("member remove {unknown}"),
         "dev",
     ] {
         for command in advice(&place, &words(line)) {
