@@ -1,8 +1,8 @@
-//! Why work with a database ended: for a while, or until a person has done something.
+//! Classifies errors from the database and the ledger as transient or fatal.
 //!
-//! Source: PostgreSQL's appendix of error codes. In: errors of both sides. Out: [`Halt`].
-//! Holds: what passes is tried again from the stored position; what stops says what to do next.
-//! Elsewhere: exit codes (`cli`).
+//! After a transient error, the work restarts from its stored position. A fatal error needs an
+//! operator, and says what to do next. The codes are those in the appendix "PostgreSQL Error Codes"
+//! of the PostgreSQL manual.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -14,12 +14,12 @@ use tokio::time::{Instant, sleep};
 use super::lag::Report;
 use crate::client::{AskError, ClientError, OTHER_LEDGER_CODE};
 
-/// Beginnings of the codes that pass: connections, rollbacks, resources, an object in use, a lock,
-/// a server that ends or starts.
+/// The SQLSTATE prefixes of transient errors: connection failures, rollbacks, insufficient
+/// resources, an object in use, an unavailable lock, and a server that is stopping or starting.
 const PASSING: [&str; 8] = [
     "08", "40", "53", "55006", "55P03", "57P01", "57P02", "57P03",
 ];
-/// What to do about a code that stops.
+/// The advice for fatal errors, by SQLSTATE prefix. The first match is used.
 const NEXT: [(&str, &str); 5] = [
     (
         "28",
@@ -36,16 +36,16 @@ const NEXT: [(&str, &str); 5] = [
     ("25006", "name the primary server, not a standby"),
     ("", "the database's own log says more"),
 ];
-/// Between two tries, at first and at most.
+/// The initial delay between retries. It doubles up to `PAUSE_MOST`.
 const PAUSE_LEAST: Duration = Duration::from_millis(100);
 const PAUSE_MOST: Duration = Duration::from_secs(3);
 
-/// Why work ended.
+/// The reason why `share` or `apply` was interrupted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Halt {
-    /// It may go on by itself.
+    /// A transient error, after which the work is retried.
     Passing(String),
-    /// What happened, and what to do next.
+    /// A fatal error: what happened, and what the operator should do.
     Stop(String, String),
 }
 
@@ -58,7 +58,7 @@ impl Halt {
         Self::Stop(what.to_string(), next.to_string())
     }
 
-    /// The same, but if it stops, this is what to do.
+    /// Replaces the advice if this is a fatal error.
     pub(super) fn or_next(self, next: &str) -> Self {
         match self {
             Self::Stop(what, _) => Self::stop(what, next),
@@ -66,7 +66,7 @@ impl Halt {
         }
     }
 
-    /// What a server says with this code.
+    /// Classifies a server error by its SQLSTATE `code`.
     pub(super) fn of_server(code: &str, message: &str) -> Self {
         let what = format!("the database says: {}", plain(message));
         if PASSING.iter().any(|start| code.starts_with(start)) && code != "08P01" {
@@ -77,7 +77,8 @@ impl Halt {
     }
 }
 
-/// `text` as it may stand in a message: what another member wrote moves no cursor.
+/// Truncates `text` and escapes its control characters, so that another member's data cannot
+/// manipulate the terminal.
 pub(super) fn plain(text: &str) -> String {
     let shown = |letter: char| match letter.is_control() {
         true => letter.escape_debug().to_string(),
@@ -144,7 +145,7 @@ impl From<AskError> for Halt {
     }
 }
 
-/// Does `round` again whenever it ended for something that passes; gives what stopped it.
+/// Runs `round` again after every transient error, with backoff, and returns the first fatal error.
 pub(super) async fn persist(
     report: &dyn Report,
     mut round: impl AsyncFnMut() -> Result<Infallible, Halt>,

@@ -1,8 +1,8 @@
-//! Which member is asked for which value that is lacking here, and when.
+//! Schedules the requests for forgettable values that this member is missing.
 //!
-//! In: lacking values, answers, the time, who is connected. Out: questions.
-//! Holds: at most [`OPEN_MAX`] questions are open; a value is asked of one member after the other,
-//! and each round waits twice as long as the one before. Elsewhere: frames and files (`worker`).
+//! Each value is requested from one peer at a time. When all peers have been asked, the next round
+//! starts after a pause that doubles each time. At most [`OPEN_MAX`] requests are outstanding. This
+//! file does no I/O, which is left to `worker`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -12,18 +12,21 @@ use bytes::Bytes;
 use crate::crypto::Digest;
 use crate::net::PeerId;
 
-/// Values that are sought at a time; further ones are found again by a look at all keys.
+/// The maximum number of values that are being fetched. Further ones are found again by a later
+/// sweep of all keys.
 pub(super) const SOUGHT_MAX: usize = 8192;
-/// Questions without an answer: their values are 2 MiB at most, beside the batches in a lane.
+/// The maximum number of outstanding requests. Their values total at most 2 MiB, which leaves room
+/// for batches on the bulk lane.
 pub(super) const OPEN_MAX: usize = 16;
-/// Before the first round: the client that wrote the value is probably bringing it.
+/// The delay before the first round, because the writing client is probably about to upload the
+/// value.
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(500);
-/// After this a member that is silent counts as one that lacks the value.
+/// The timeout after which a peer is assumed not to have the value.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// Rounds after which a value is left to the next look at all keys.
+/// The number of rounds after which a value is left to the next sweep.
 pub(super) const ROUNDS_MAX: u32 = 7;
 
-/// A version whose bytes are lacking.
+/// A version whose value is missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Lacking {
     pub(super) key: Bytes,
@@ -34,24 +37,24 @@ pub(super) struct Lacking {
 struct Sought {
     lacking: Lacking,
     round: u32,
-    /// Members that were asked in this round.
+    /// The number of peers that have been asked in this round.
     asked: usize,
 }
 
-/// The values that are sought.
+/// The schedule of the values that are being fetched.
 #[derive(Default)]
 pub(super) struct Fetcher {
     sought: BTreeMap<Digest, Sought>,
-    /// Who waits for its turn, by when that is.
+    /// The values that are waiting for their next request, ordered by its time.
     due: BTreeSet<(Instant, Digest)>,
-    /// Who was asked for what, and until when.
+    /// The outstanding requests, each with its peer and deadline.
     open: BTreeMap<Digest, (PeerId, Instant)>,
-    /// Whether a lacking value is not sought, since this was last reset.
+    /// Whether a missing value has been dropped from the schedule since this flag was last reset.
     pub(super) has_left_out: bool,
 }
 
 impl Fetcher {
-    /// Seeks `lacking`, where there is room.
+    /// Starts fetching `lacking` if there is room.
     pub(super) fn seek(&mut self, now: Instant, lacking: Lacking) {
         let digest = lacking.digest;
         if let Some(sought) = self.sought.get_mut(&digest) {
@@ -69,12 +72,13 @@ impl Fetcher {
         }
     }
 
-    /// How many are sought.
+    /// Returns the number of values that are being fetched.
     pub(super) fn count(&self) -> usize {
         self.sought.len()
     }
 
-    /// Whether `from` was asked for `digest`; the next one is, unless it lacks no more by then.
+    /// Handles a response, and returns whether `from` was asked for `digest`. If so, the next
+    /// request becomes due, unless the caller then calls `found`.
     pub(super) fn answered(&mut self, now: Instant, from: &PeerId, digest: &Digest) -> bool {
         let is_asked = self.open.get(digest).is_some_and(|(peer, _)| peer == from);
         if is_asked {
@@ -84,13 +88,13 @@ impl Fetcher {
         is_asked
     }
 
-    /// Seeks `digest` no more, whose answer was just noted at `now`.
+    /// Stops fetching `digest`. `now` must be the time that was just passed to `answered`.
     pub(super) fn found(&mut self, now: Instant, digest: &Digest) {
         self.due.remove(&(now, *digest));
         self.sought.remove(digest);
     }
 
-    /// Whom of `peers` to ask for what now; `is_lacking` says whether a value still is.
+    /// Returns the requests to send now. `is_lacking` checks whether a value is still needed.
     pub(super) fn questions(
         &mut self,
         now: Instant,
@@ -108,7 +112,7 @@ impl Fetcher {
             if !is_lacking(&sought.lacking) {
                 self.sought.remove(&digest);
             } else if sought.asked < peers.len() {
-                // Values begin at different members, so that all of them share the work.
+                // Start at a peer that depends on the digest, to spread the load.
                 let peer = peers[(usize::from(digest.0[0]) + sought.asked) % peers.len()];
                 sought.asked += 1;
                 self.open.insert(digest, (peer, now + ANSWER_LIMIT));

@@ -1,7 +1,7 @@
-//! What members say to each other about forgettable values, on the bulk lane.
+//! The messages with which members fetch forgettable values from each other, on the bulk lane.
 //!
-//! In: payloads. Out: [`Frame`]s, and back. Holds: no message of the replica begins with [`MARK`];
-//! what decodes is within the bounds of keys and values. Elsewhere: who asks whom (`fetcher`).
+//! They start with [`MARK`], which no replica message does, so they can be routed past the replica.
+//! Decoding enforces the size limits of keys and values.
 
 use bytes::Bytes;
 
@@ -9,17 +9,17 @@ use super::files::Salted;
 use crate::application::kv::KEY_BYTES_MAX;
 use crate::crypto::Digest;
 
-/// Stands where a message of the replica has the number of its kind.
+/// The first bytes of a frame. A replica message has the number of its kind in this position.
 pub(crate) const MARK: [u8; 4] = [0xff; 4];
 
-/// One frame: [`MARK`], its kind u8, its fields.
+/// A message, which is encoded as [`MARK`], its kind (u8) and its fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
-    /// 0: the salted digest and the key of a value that the sender lacks.
+    /// Kind 0: a request for the value with this salted digest and key.
     Want(Digest, Bytes),
-    /// 1: such a value, as its file has it.
+    /// Kind 1: the requested value, in the same encoding as its file.
     Have(Salted),
-    /// 2: the sender cannot give the value of this digest.
+    /// Kind 2: the sender cannot provide the value with this digest.
     Lack(Digest),
 }
 

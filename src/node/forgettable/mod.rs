@@ -1,9 +1,9 @@
-//! The bytes of forgettable values, which travel beside the ledger and can be erased.
+//! Stores, fetches and erases forgettable values.
 //!
-//! Source: `docs/use/forgetting.md`. In: bytes from clients and members, what blocks touched.
-//! Out: files below `data/forgettable`, frames to members.
-//! Holds: no such byte enters the log, the tables, a snapshot or the replica.
-//! Elsewhere: which stand-ins a state has (`application::records`), HTTP (`http::forgettable`).
+//! For a key in a forgettable space, the ledger contains only a salted digest, called the
+//! *stand-in*. The client uploads the value itself, and members keep it under `data/forgettable`
+//! and fetch it from each other. The value never enters the replica, the log, the local database or
+//! a snapshot, so it can be erased without invalidating a proof. See `docs/use/forgetting.md`.
 
 mod fetcher;
 pub(super) mod files;

@@ -1,9 +1,8 @@
-//! Forgettable values on their way to a successor ledger: a folder beside its genesis document.
+//! Carries forgettable values over to a successor ledger.
 //!
-//! Source: `docs/use/forgetting.md`. In: a member's folder or an archive, the state that is carried
-//! over. Out: that folder; at the first start its values, and the folder no more.
-//! Holds: only what the carried state wants is written, and nothing stays where nobody erases it.
-//! Elsewhere: the state itself (`recovery::predecessor_state`).
+//! `restore` copies the values that the inherited state refers to into a directory next to the new
+//! genesis file. At its first start, a member moves them into its own data directory and erases
+//! that directory, so that no copy remains out of reach of a later `forget`.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -19,31 +18,29 @@ use crate::node::config::Config;
 use crate::node::verify::Legacy;
 use crate::storage::Objects;
 
-/// Where the values of the ledger before are.
+/// The source of the predecessor's values.
 pub(crate) enum Origin<'a> {
-    /// In the directory of a member.
+    /// A member's directory.
     Member(&'a Path),
-    /// In an archive.
+    /// An archive.
     Archive(&'a Objects),
 }
 
-/// What became of the values that the carried state wants.
+/// The outcome for the values that the inherited state refers to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Carried {
-    /// Those that were written.
+    /// The number of values that were copied.
     pub(crate) written: u64,
-    /// Those that the origin does not have.
+    /// The number of values that the source does not have.
     pub(crate) lacking: u64,
 }
 
-/// The folder beside the genesis document at `document`.
+/// Returns the directory of values for the genesis file at `document`.
 pub(crate) fn folder(document: &Path) -> PathBuf {
     document.with_extension(FOLDER)
 }
 
-/// Writes the values that `legacy` wants beside `document`.
-///
-/// Errors: the origin cannot be read, or the folder not be written.
+/// Copies the values that `legacy` refers to into the directory next to `document`.
 pub(crate) fn carry(origin: &Origin<'_>, legacy: &Legacy, document: &Path) -> io::Result<Carried> {
     if legacy.parameters.application != records::PLUGIN.name {
         return Ok(Carried::default());
@@ -91,7 +88,7 @@ fn copy(
                 continue;
             };
             let place = Place::of(key);
-            // The origin may know of a forgetting above the last block that it has.
+            // The source may have recorded an erasure that is newer than its last block.
             let floor = stand_ins.floor().max(Name::floor(&names(&place)?));
             for number in floor..=stand_ins.newest() {
                 let Some(digest) = stand_ins.digest(number) else {
@@ -109,7 +106,8 @@ fn copy(
     }
 }
 
-/// Has `holdings` take what it wants of `carried`, and erases all of that.
+/// Moves the values in `carried` that the state refers to into `holdings`, and erases all of
+/// `carried`.
 pub(super) fn take_over(carried: &Files, holdings: &Holdings) -> io::Result<()> {
     for place in carried.places() {
         let Ok(place) = place? else {
@@ -120,12 +118,12 @@ pub(super) fn take_over(carried: &Files, holdings: &Holdings) -> io::Result<()> 
                 match carried.read(&place, (number, digest)) {
                     Ok(Some(salted)) => _ = holdings.take(&salted)?,
                     Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
-                    Ok(None) | Err(_) => {} // Another founder may have it whole.
+                    Ok(None) | Err(_) => {} // Another founder may have an intact copy.
                 }
             }
             carried.erase(&place, name)?;
         }
-        // Each goes once it is empty; what is none of ours stays.
+        // Remove the directories that are now empty. Unrecognised files are left alone.
         for folder in carried.path(&place, Name::Work).ancestors().skip(1).take(3) {
             fs::remove_dir(folder).ok();
         }

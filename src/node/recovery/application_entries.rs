@@ -1,9 +1,6 @@
-//! The application's entries in the tables, as it reads them at a start.
+//! Iterates over the application's entries in the local database, for loading them at startup.
 //!
-//! In: tables, whether to go on. Out: entries by key, or why there are no more.
-//! Holds: some rows are in memory; each stretch asks whether to go on.
-//! Elsewhere: how they stand there (`state_runs`), what else a start takes out of the tables
-//! (`recovery`).
+//! Only a few rows are in memory at a time, and the iteration can be cancelled.
 
 use std::io;
 
@@ -13,12 +10,12 @@ use crate::node::store::sorted_run::Merged;
 use crate::node::store::state_runs;
 use crate::storage::{TableError, Tables};
 
-/// Entries that are read before it asks again whether to go on.
+/// The number of entries between two checks for cancellation.
 const STRETCH: u64 = 4096;
-/// What is said of tables that nobody wanted to be read to their end.
+/// The error text for a cancelled read.
 pub(crate) const UNREAD: &str = "they were not read to their end";
 
-/// The application's entries that count.
+/// An iterator over the application's live entries, in key order.
 pub(crate) struct ApplicationEntries<'a> {
     tables: &'a dyn Tables,
     go_on: &'a dyn Fn() -> bool,
@@ -27,9 +24,7 @@ pub(crate) struct ApplicationEntries<'a> {
 }
 
 impl<'a> ApplicationEntries<'a> {
-    /// Before the first one; they are read as long as `go_on` says so.
-    ///
-    /// Errors: what the tables said, or that they are damaged.
+    /// Creates the iterator, which yields an error once `go_on` returns false.
     pub(crate) fn new(
         tables: &'a dyn Tables,
         go_on: &'a dyn Fn() -> bool,
@@ -42,7 +37,7 @@ impl<'a> ApplicationEntries<'a> {
         })
     }
 
-    /// Bytes of what was read, with what does not count any more.
+    /// Returns the number of bytes read so far, including obsolete entries.
     pub(crate) fn read_bytes(&self) -> u64 {
         self.entries.passed_bytes()
     }
@@ -60,9 +55,9 @@ impl Iterator for ApplicationEntries<'_> {
             match self.entries.next(self.tables) {
                 Err(error) => return Some(Err(io::Error::other(error))),
                 Ok(None) => return None,
-                Ok(Some((_, None))) => {} // the key was removed
+                Ok(Some((_, None))) => {} // a tombstone
                 Ok(Some((key, Some(value)))) => {
-                    // Kept for long: one piece of memory is less than two.
+                    // The application keeps these for a long time, so use one allocation for both.
                     let mut both = Bytes::from([key, value].concat());
                     let value = both.split_off(key.len());
                     return Some(Ok((both, value)));

@@ -1,31 +1,30 @@
-//! Where a start begins: at the tables, at a snapshot, or at genesis.
+//! Chooses whether recovery starts from the local database, from a snapshot or from genesis.
 //!
-//! In: heights of what the disk has. Out: the place with the least to do from which nothing is
-//! missing.
-//! Elsewhere: doing it (`recovery`), filling tables from a snapshot (`restore_snapshot`).
+//! It picks the option that needs the least work and leaves no blocks missing.
 
 use crate::committee::Height;
 
-/// Where a start begins.
+/// The starting point of recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Beginning {
-    /// Every block is applied again.
+    /// Replay all blocks.
     Genesis,
-    /// Blocks above the tables are.
+    /// Replay the blocks above the height of the local database.
     Tables,
-    /// Tables are filled from the newest snapshot, and blocks above it are applied.
+    /// Restore the database from the newest snapshot, and replay the blocks above it.
     Snapshot,
 }
 
-/// Chooses by the height of the `tables`, none where they are empty, of the newest `snapshot` that
-/// a quorum certified, and of the last block of the `log`, none as long as it was not read.
+/// Chooses the starting point from the heights of the database (`None` if it is empty), of the
+/// newest certified `snapshot`, and of the last block in the `log` (`None` if it has not been read
+/// yet).
 pub(super) fn beginning(
     tables: Option<Height>,
     snapshot: Option<Height>,
     log: Option<Height>,
 ) -> Beginning {
     match (tables, snapshot, log) {
-        // The blocks between log and snapshot were never here.
+        // The snapshot was fetched, and we never had the blocks between the log and it.
         (_, Some(snapshot), Some(log)) if snapshot > log => Beginning::Snapshot,
         (Some(_), _, _) => Beginning::Tables,
         (None, Some(_), _) => Beginning::Snapshot,

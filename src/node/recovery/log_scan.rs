@@ -1,12 +1,12 @@
-//! Reads what the log holds and the tables do not.
+//! Scans the log at startup for everything that the local database does not contain.
 //!
-//! In: the records of a log, in order. Out: names with their places, promises, certificates.
-//! Holds: a record that the tables know is only read where a start needs it; one that cannot be
-//! read ends the start. Elsewhere: what follows from it (`recovery`).
+//! The scan starts at the file that the database records as *settled*. Records from earlier files
+//! that still matter (promises, payloads, decisions, faults, and the certificates that establish
+//! the current view) were saved again in or after that file before it became settled, so nothing is
+//! missed.
 //!
-//! Records come from the file on that the tables name as settled. What stands below and the tables
-//! do not hold (promises, payloads, decisions, faults, the certificates that say which view orders)
-//! was saved again at or above it before they said so, so nothing is lost with the older copies.
+//! Blocks and batches that the database has already indexed are skipped. Any other record that
+//! cannot be decoded makes the start fail.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ use crate::node::store::snapshot_store::SnapshotStore;
 use crate::node::store::table_writer::Files;
 use crate::storage::{LogError, Position, Record as LogRecord};
 
-/// Everything that the log holds and the tables do not.
+/// The records that the scan has found.
 pub(crate) struct LogScan {
     from: Position,
     chain: Digest,
@@ -58,9 +58,8 @@ impl LogScan {
         Ok(scan)
     }
 
-    /// Views whose blocks were pruned, or were never here, are known by the steps that led to them.
-    ///
-    /// Errors: [`NodeError`], [`NodeError::Ended`] among them.
+    /// Replays the certificates of the stored view chain between `above` and `upto`. They establish
+    /// the views whose blocks are not in the log.
     pub(crate) fn feed(
         &mut self,
         (snapshot_store, progress): (&SnapshotStore, &Progress),
@@ -77,10 +76,10 @@ impl LogScan {
         Ok(())
     }
 
-    /// The records that count above the block at `base`. Batches of the others are not open any
-    /// more, and their log files stay until they are pruned: a member may keep its blocks for ever.
+    /// Returns the records that are still relevant above the snapshot at `base`.
     ///
-    /// Errors: [`NodeError`], [`NodeError::Ended`] among them.
+    /// Batches that only blocks up to `base` refer to are no longer open. The files of those blocks
+    /// stay marked as needed until they are pruned, because a member may keep all of its blocks.
     pub(crate) fn above(
         &mut self,
         base: Height,
@@ -103,7 +102,7 @@ impl LogScan {
         };
         let mut named = named_by(&|height| height <= base)?;
         if !named.is_empty() {
-            // A faulty leader may have one named again above.
+            // A faulty leader may have referred to the same batch again in a later block.
             let above = named_by(&|height| height > base)?;
             named.retain(|digest| !above.contains(digest));
         }
@@ -167,7 +166,7 @@ impl LogScan {
     pub(crate) fn check(&mut self, opening: &Opening<'_>, end: Position) -> Result<(), NodeError> {
         let dir = opening.store.dir();
         if self.from >= end {
-            // The tables are written from durable records alone: the log lost some since.
+            // The database covers only durable records, so the log must have lost some.
             return Err(Unusable::Wiped { dir: dir.into() }.into());
         }
         match self.failure.take() {
@@ -183,12 +182,10 @@ impl LogScan {
     }
 }
 
-/// Whether the log files that a start reads are there, `first` being the lowest that is: pruning
-/// takes those below alone.
-///
-/// Errors: the lowest that is missing. What it promised is not known any more.
+/// Checks that the log files that startup must read exist, given that `first` is the lowest one on
+/// disk. Pruning never deletes them, and the promises in a missing file would be lost.
 pub(crate) fn reaches_back(files: &Files, first: u64) -> Result<(), LogError> {
-    // Tables that were filled from a snapshot and not committed since name no file.
+    // A database that was just restored from a snapshot has no settled file yet.
     let is_unnamed = files.settled == 0 && files.base.0 > Height(0);
     let file = files.settled.max(1);
     match first > file && !is_unnamed {

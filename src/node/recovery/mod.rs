@@ -1,9 +1,8 @@
-//! A start from the disk: tables or a snapshot give a recent state, the log gives the rest.
+//! Recovers a member's state from its data directory at startup.
 //!
-//! In: a member's data directory. Out: everything that the replica resumes with.
-//! Holds: the log is the truth: nothing that it promised is forgotten, whatever became of tables
-//! and snapshots.
-//! Elsewhere: where a start begins (`beginning`), reading the log after a crash (`storage`).
+//! The local database or a snapshot provides a recent state, and the blocks above it are replayed
+//! from the log. The log is the source of truth: the promises in it are restored even if the
+//! database and the snapshots have been lost.
 
 pub(super) mod application_entries;
 mod beginning;
@@ -45,30 +44,31 @@ use crate::storage::{
     damaged_tables,
 };
 
-/// What is opened and how.
+/// The inputs of recovery.
 pub(crate) struct Opening<'a> {
     /// The data directory.
     pub(crate) store: &'a Store,
-    /// The chain.
+    /// The genesis file.
     pub(crate) genesis: &'a Genesis,
-    /// The view of the start.
+    /// View 0, as the genesis file defines it.
     pub(crate) view: &'a View,
-    /// The engine of the tables, and its cache in bytes.
+    /// The storage engine of the local database, and its cache size in bytes.
     pub(crate) tables: (&'a str, u64),
-    /// Length of a log file in bytes.
+    /// The maximum size of a log file, in bytes.
     pub(crate) log_file_bytes: u32,
     /// Whether the settings ask for all blocks to be kept.
     pub(crate) keeps_history: bool,
-    /// Makes an application at height 0.
+    /// Creates an empty application.
     pub(crate) make: fn() -> Box<dyn Application>,
-    /// What the ledger starts from, where it is a successor.
+    /// The initial state, if the ledger is a successor.
     pub(crate) carried: Option<&'a PredecessorState>,
-    /// What is told how far it is.
+    /// Receives progress reports, and can cancel the recovery.
     pub(crate) progress: &'a Progress,
 }
 
 impl Opening<'_> {
-    /// An application at height 0, with room on this disk; a full one is no reason not to start.
+    /// Creates an empty application with a scratch file. If the file cannot be created, for example
+    /// on a full disk, the application runs without it.
     fn application(&self) -> Box<dyn Application> {
         let mut application = (self.make)();
         match Scratch::new(self.store.dir()) {
@@ -79,44 +79,43 @@ impl Opening<'_> {
     }
 }
 
-/// What the disk had.
+/// The result of recovery.
 pub(crate) struct Recovered {
     pub(crate) restored: Restored,
     pub(crate) application: Box<dyn Application>,
     pub(crate) table_writer: TableWriter,
     pub(crate) index: Arc<Index>,
     pub(crate) log: Log,
-    /// Whether the log held nothing.
+    /// Whether the log was empty.
     pub(crate) is_new: bool,
 }
 
-/// What the tables gave, or a snapshot.
+/// The state from which the log is replayed.
 pub(crate) struct Start {
     pub(crate) ledger: Ledger,
     pub(crate) application: Box<dyn Application>,
     pub(crate) saved: Position,
     pub(crate) files: Files,
-    /// Whether the tables hold nothing.
+    /// Whether the local database is empty.
     pub(crate) is_fresh: bool,
 }
 
 impl Start {
-    /// Where the tables are; none where they hold nothing.
+    /// Returns the height of the local database, or `None` if it is empty.
     fn tables(&self) -> Option<Height> {
         (!self.is_fresh).then(|| self.ledger.height())
     }
 }
 
-/// Opens tables and log and brings everything to the last block of the log.
-///
-/// Errors: [`NodeError`]; nothing was voted.
+/// Opens the local database and the log, and replays the log up to its last block.
 pub(crate) fn recover(
     opening: &Opening<'_>,
     secret: &dyn Fn(&View) -> Option<SecretKey>,
 ) -> Result<Recovered, NodeError> {
     let is_noted = || damaged_tables(&opening.store.tables_dir());
     match recover_as_opened(opening, secret) {
-        // It met rows that no opening reads. They are made anew as those that one does.
+        // Replay hit damaged rows that opening does not read. A second attempt rebuilds the
+        // database.
         Err(NodeError::Replay(_)) if is_noted() => recover_as_opened(opening, secret),
         found => found,
     }
@@ -137,7 +136,7 @@ fn recover_as_opened(
     let mut scan = LogScan::new(opening, &start, &snapshot_store)?;
     let (mut log, found) = read_log(opening, &start, &mut scan)?;
     if needs_snapshot && opening.keeps_history {
-        // Tables that are filled from a snapshot know nothing below it, so the log is preferred.
+        // A database that is restored from a snapshot has no rows below it, so prefer the log.
         if found.first_file <= 1 && scan.has_every_block() && snapshot <= Some(scan.top) {
             tracing::info!("rebuilding the tables from the whole log, because prune = false");
             clear_tables(&*tables)?; // An interrupted restore may have left rows.
@@ -156,7 +155,8 @@ fn recover_as_opened(
         let steps = (&*snapshot_store, opening.progress);
         scan.feed(steps, scan.top, start.ledger.height())?;
     }
-    // Whatever counts below the first file was read, or saved again: from now on none may be lost.
+    // Everything that mattered in earlier files has been saved again. Record that, so that a later
+    // start notices if one of the remaining files is missing.
     start.files.settled = start.files.settled.max(found.first_file);
     let base = start.ledger.height();
     let index = Index::new(
@@ -178,7 +178,7 @@ fn recover_as_opened(
         ledger: start.ledger,
         application: start.application,
         open,
-        // One above the log may have been unreadable: nothing begins there.
+        // A snapshot above the end of the log may have been unreadable, so ignore it here.
         base: { snapshot }
             .filter(|height| *height <= scan.top)
             .map_or(base, |height| height.max(base)),
@@ -195,9 +195,8 @@ fn recover_as_opened(
     })
 }
 
-/// Opens the log, and has `scan` read what the tables do not hold.
-///
-/// Errors: a file is missing or holds what cannot be read, or another chain's.
+/// Opens the log and passes its records to `scan`. Fails if a file is missing or unreadable, or
+/// belongs to another chain.
 fn read_log(
     opening: &Opening<'_>,
     start: &Start,
@@ -220,9 +219,8 @@ fn read_log(
     Ok((log, found))
 }
 
-/// The start out of the newest certified snapshot above `local` that can be read.
-///
-/// Errors: none of them can be read; the next start fetches one.
+/// Restores the newest readable certified snapshot above `local`. If none is readable, it fails and
+/// arranges for the next start to fetch one.
 fn from_snapshot(
     opening: &Opening<'_>,
     tables: &dyn Tables,
@@ -245,8 +243,9 @@ fn from_snapshot(
     Err(anew(opening.store.dir(), local, failure))
 }
 
-/// A snapshot makes no tables: the next start fetches it again. One that was not waited for, or for
-/// which the disk had no room, may make them then.
+/// Converts a failed restore into an error. If the snapshot is damaged, it also marks the data
+/// directory so that the next start fetches it again. A cancelled restore or a full disk does not
+/// need that.
 fn anew(data: &Path, local: Height, why: RestoreSnapshotError) -> NodeError {
     let is_whole = match &why {
         RestoreSnapshotError::Ended => true,
@@ -264,7 +263,8 @@ fn anew(data: &Path, local: Height, why: RestoreSnapshotError) -> NodeError {
     }
 }
 
-/// The records with those of open batches, in order, whose rows went when tables were filled anew.
+/// Prepends the records of open batches to `names`, because restoring a snapshot has deleted their
+/// rows.
 fn opened_again(start: &Start, names: Vec<(Name, Position)>) -> Vec<(Name, Position)> {
     let open = start.files.open.iter();
     let open = open.filter(|(_, position)| **position > start.saved);
@@ -276,10 +276,8 @@ fn opened_again(start: &Start, names: Vec<(Name, Position)>) -> Vec<(Name, Posit
     open
 }
 
-/// The table writer that goes on from `start` with these records, and the batches that no block
-/// names.
-///
-/// Errors: what the tables said.
+/// Creates the table writer for `start`, and adds the scanned records to it and to the index. Also
+/// returns the open batches.
 fn keep(
     opening: &Opening<'_>,
     index: &Arc<Index>,

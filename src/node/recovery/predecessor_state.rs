@@ -1,10 +1,10 @@
-//! What a successor ledger starts from: the application's state and the names that were used.
+//! The state file from which a successor ledger starts.
 //!
-//! Source: `docs/reference/formats.md`, state file. In: a member's ledger and application, or a
-//! file. Out: a file, or the start of a chain.
-//! Holds: a file that is read is the one that the genesis document names, whole; a name that the
-//! predecessor remembered executes nothing in the successor while it would have been remembered.
-//! Elsewhere: who reads the predecessor's folder (`verify`), what names it (`blocks::Predecessor`).
+//! It contains the application's entries and the *names* (client key and sequence number) of the
+//! predecessor's unexpired transactions. The successor does not execute a transaction with such a
+//! name until it would have expired, so nothing executes twice. The genesis file contains the
+//! digest of this state, which is checked whenever the file is loaded. `docs/reference/formats.md`
+//! specifies the format.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -23,57 +23,57 @@ use crate::crypto::{Digest, Domain, Hasher, PublicKey};
 
 /// The first bytes of a state file.
 const HEAD: &[u8] = b"consortium state 1\n";
-/// The version of its digest.
+/// The version of the digest's format.
 const VERSION: u8 = 1;
 
-/// What is carried over from a predecessor.
+/// The state that a successor ledger inherits from its predecessor.
 #[derive(Clone, Debug, Default)]
 pub struct PredecessorState {
-    /// Names that were used, and the last height of the successor at which they are remembered.
+    /// The names of unexpired transactions, each with its expiry as a height of the successor.
     names: Arc<BTreeMap<Name, Height>>,
     /// The application's entries.
     entries: Vec<(Bytes, Bytes)>,
 }
 
-/// Why a state file cannot be used. Nothing was changed.
+/// The reason why a state file cannot be used. No data was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum PredecessorStateError {
-    /// The file is not there.
+    /// The file does not exist.
     #[error("{path} is missing: this ledger goes on from another one's state")]
     Missing {
-        /// Where it was looked for.
+        /// The expected path.
         path: PathBuf,
     },
-    /// The file is not as it was written.
+    /// The file is malformed.
     #[error("{path} is no state file: {what}")]
     Damaged {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What is wrong.
+        /// What is wrong with it.
         what: String,
     },
-    /// It is another state.
+    /// The file contains a different state than the genesis file specifies.
     #[error("{path} holds state {got}, genesis.json names {want}")]
     Other {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// The digest of what it holds.
+        /// The digest of the state in the file.
         got: Digest,
-        /// What the genesis document names.
+        /// The digest in the genesis file.
         want: Digest,
     },
-    /// The environment failed.
+    /// The file could not be read or written.
     #[error("{path}: {source}")]
     Io {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
 }
 
 impl PredecessorState {
-    /// What a ledger leaves to its successor.
+    /// Captures the state that `ledger` would pass on to a successor.
     pub(crate) fn of(ledger: &Ledger, application: &dyn Application) -> Self {
         let tip = ledger.height();
         let left = |expiry: Height| Height(expiry.0.saturating_sub(tip.0));
@@ -85,15 +85,13 @@ impl PredecessorState {
         }
     }
 
-    /// The file beside the genesis document at `document`.
+    /// Returns the path of the state file for the genesis file at `document`.
     pub fn path(document: &Path) -> PathBuf {
         document.with_extension("state")
     }
 
-    /// What `genesis` goes on from, out of the file beside its `document`; nothing where it is no
-    /// successor.
-    ///
-    /// Errors: [`PredecessorStateError`].
+    /// Loads and verifies the state file next to the genesis file at `document`. Returns `None` if
+    /// the ledger is not a successor.
     pub(crate) fn load(
         genesis: &Genesis,
         document: &Path,
@@ -125,7 +123,7 @@ impl PredecessorState {
         }
     }
 
-    /// What names it in a genesis document.
+    /// Returns the digest that identifies this state in a genesis file.
     pub(crate) fn digest(&self, name: &str, application: &dyn Application) -> Digest {
         let mut hasher = Hasher::new(Domain::Carried);
         hasher.update(&[VERSION]);
@@ -141,27 +139,27 @@ impl PredecessorState {
         hasher.finish()
     }
 
-    /// Names that execute nothing up to a height.
+    /// Returns the names of the inherited transactions, with their expiries.
     pub(crate) fn names(&self) -> Arc<BTreeMap<Name, Height>> {
         Arc::clone(&self.names)
     }
 
-    /// The application's entries.
+    /// Returns the application's entries.
     pub(crate) fn entries(&self) -> &[(Bytes, Bytes)] {
         &self.entries
     }
 
-    /// Gives the entries to an application that stands at height 0.
-    ///
-    /// Errors: as [`Application::load`].
+    /// Loads the entries into an empty application.
     pub(crate) fn fill(&self, application: &mut dyn Application) -> Result<(), RestoreError> {
         let mut entries = self.entries.iter().cloned().map(Ok);
         application.load(&mut entries, 0)
     }
 
-    /// Writes the file, which must not be there.
+    /// Writes the state to a new file.
     ///
-    /// Errors: [`PredecessorStateError::Io`].
+    /// # Errors
+    ///
+    /// Returns [`PredecessorStateError::Io`] if the file exists or cannot be written.
     pub fn write(&self, path: &Path) -> Result<(), PredecessorStateError> {
         let write = || {
             let mut out = BufWriter::new(File::create_new(path)?);
@@ -189,8 +187,8 @@ fn failed(path: &Path, source: io::Error) -> PredecessorStateError {
     PredecessorStateError::Io { path, source }
 }
 
-/// Reads what [`PredecessorState::write`] wrote: nothing for any other bytes. No length is believed
-/// before the bytes are there.
+/// Parses the output of [`PredecessorState::write`], or returns `None` if it is malformed. No
+/// memory is allocated on the basis of an unchecked length.
 fn read(bytes: &Bytes) -> Option<PredecessorState> {
     let mut reader = Reader {
         rest: bytes.strip_prefix(HEAD)?,

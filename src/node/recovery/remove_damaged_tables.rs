@@ -1,26 +1,21 @@
-//! Damaged tables go, and are made anew: all that they hold is in the log and in snapshots.
+//! Removes a damaged local database, so that it is rebuilt from the log and the snapshots.
 //!
-//! Source: `docs/operate/checkpoints.md`. In: a folder of tables, what is wrong there. Out: an
-//! empty one.
-//! Holds: nothing else is removed; a disk that spoils them again and again is told as one that
-//! fails, and nobody makes tables in a circle.
-//! Elsewhere: who notices damage (`storage::tables`), making them (`recovery`, `restore_snapshot`).
+//! Repeated damage indicates a failing disk, so the number of rebuilds per day is limited.
 
 use std::path::Path;
 
 use crate::node::error::NodeError;
 use crate::storage::{remade_tables, remove_tables};
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::remake";
 
-/// How often damaged tables are made anew within a day. A disk that spoils them more often spoils
-/// the log as well, and that is the truth.
+/// The maximum number of rebuilds within a day. A disk that damages the database more often is
+/// likely to damage the log too, and the log cannot be rebuilt.
 const REMAKES_MAX: usize = 3;
 
-/// Removes the tables in `dir`, in which `why` was found.
-///
-/// Errors: [`NodeError::Failed`] where that was done too often; everything stays.
+/// Removes the database in `dir`, whose damage `why` describes. Fails without removing anything if
+/// it has been rebuilt too often.
 pub(crate) fn make_way(dir: &Path, why: &str) -> Result<(), NodeError> {
     let shown = dir.display();
     if remade_tables(dir) >= REMAKES_MAX {

@@ -1,9 +1,7 @@
-//! Applies the blocks of the log again, from where a start begins to the log's last one.
+//! Re-executes the log's blocks above the starting state, and assembles the replica's state.
 //!
-//! In: tables, ledger and application at one height. Out: what the replica resumes with.
-//! Holds: a block that is applied again has the header that it had, or the start ends and names
-//! the height.
-//! Elsewhere: where it begins (`beginning`), what an applied block is (`consortium::ledger`).
+//! Each block must produce the same header as before. Otherwise the start fails and reports the
+//! height.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -26,16 +24,16 @@ use crate::node::store::index::{Index, kept};
 use crate::node::store::table_writer::TableWriter;
 use crate::storage::Position;
 
-/// How often a long start says how far it is.
+/// The interval between progress lines in the log output.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
-/// Runs of the application's entries that come to those that were there before the tables are
-/// tidied: the member does that once it serves.
+/// The number of runs that replay may add before it starts merging them. Up to that number, merging
+/// is left until the member is running.
 const RUNS_ADDED_MAX: usize = 64;
-/// Steps of tidying them behind a commit.
+/// The maximum number of merge steps after each commit.
 const TIDIED_AT_ONCE: usize = 32;
 
-/// A start that applies the blocks above its tables.
+/// The state of a replay.
 pub(super) struct Replay<'a> {
     pub(super) opening: &'a Opening<'a>,
     pub(super) index: Arc<Index>,
@@ -43,12 +41,13 @@ pub(super) struct Replay<'a> {
     pub(super) ledger: Ledger,
     pub(super) application: Box<dyn Application>,
     pub(super) open: BTreeMap<Digest, Position>,
-    /// The newest snapshot at or below the start; blocks up to there may be pruned.
+    /// The height of the newest usable snapshot, or of the starting state if that is higher. Blocks
+    /// up to it may have been pruned.
     pub(super) base: Height,
 }
 
 impl Replay<'_> {
-    /// Applies every block up to `top` again.
+    /// Re-executes all blocks up to `top`.
     pub(super) fn run(&mut self, top: Height) -> Result<(), NodeError> {
         let (first, mut told) = (self.ledger.height(), Instant::now());
         let progress = self.opening.progress;
@@ -76,8 +75,7 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// As much as keeps up with commits that follow each other, where there are more runs than
-    /// `runs_max`.
+    /// Merges runs while there are more than `runs_max`, for a bounded number of steps.
     fn tidy(&mut self, runs_max: usize) -> Result<(), NodeError> {
         for _ in 0..TIDIED_AT_ONCE {
             if self.table_writer.runs() <= runs_max || self.table_writer.is_tidy() {
@@ -146,9 +144,8 @@ impl Replay<'_> {
         Ok(batch)
     }
 
-    /// All that the replica resumes with, and what stands beside it.
-    ///
-    /// Errors: a block on which the view rests is missing, or cannot be read.
+    /// Returns the replica's restored state, the application and the table writer. Fails if a block
+    /// that defines the current view is missing or unreadable.
     pub(super) fn restored(
         mut self,
         log_replay: LogReplay,
@@ -179,24 +176,24 @@ impl Replay<'_> {
         Ok((restored, self.application, self.table_writer))
     }
 
-    /// Logged batches that no applied block names.
+    /// Returns the batches that are in the log but not in any applied block.
     fn batches(&mut self) -> Result<Vec<Verified<CheckedBatch>>, ReplayError> {
         let mut batches = Vec::new();
         for digest in std::mem::take(&mut self.open).into_keys() {
             if let Some(bytes) = self.index.batch_of(&digest)? {
-                // Its signatures held when it was logged.
+                // Its signatures were verified before it was logged.
                 batches.push(Verified::vouch(self.decode(bytes)?));
             }
         }
         Ok(batches)
     }
 
-    /// Applied blocks from `certified` on, as the replica remembers them. Where it starts from a
-    /// snapshot those below are not here, and nobody asks for them.
+    /// Returns the replica's summary of each applied block from `certified` on. Blocks at or below
+    /// a snapshot may be missing, and are not needed.
     fn recent(&self, certified: Height) -> Result<Vec<(Height, Digest, bool)>, ReplayError> {
         let (tip, base) = (self.ledger.tip(), self.base);
         let mut recent = Vec::new();
-        // What a snapshot stands for may be many millions of heights, none of them in the tables.
+        // Skip the heights that a snapshot replaces, because there may be many millions of them.
         let first = self.index.first_block()?.unwrap_or(base).min(base.next());
         let first = first.max(certified).max(Height(1));
         for height in (first.0..=tip.height.0).map(Height) {

@@ -1,10 +1,8 @@
-//! Tables out of a snapshot: what a member starts from whose log does not reach back to genesis.
+//! Restores the ledger, the application and the local database from a certified snapshot.
 //!
-//! In: a certified snapshot in the snapshot store. Out: tables that stand at its height, the ledger
-//! and the application there.
-//! Holds: the tables say where they stand once everything else is in them, so a start that is cut
-//! off begins again; the state is the one that the checkpoint names.
-//! Elsewhere: what the log has above it (`recovery`).
+//! This is how a member starts if its log does not reach back to genesis. The restored state is
+//! checked against the checkpoint. The database's metadata is deleted first and written last, so an
+//! interrupted restore leaves a database that counts as empty, and is simply repeated.
 
 use std::collections::BTreeMap;
 
@@ -24,35 +22,34 @@ use crate::node::store::state_runs::StateRuns;
 use crate::node::store::table_writer::{Files, STANDING, Standing, thin_out};
 use crate::storage::{Batch, Position, Range, TableError, Tables};
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::rebase";
 
-/// Rows that are committed together, and bytes.
+/// The number of rows at which a commit is made. `BYTES_AT_ONCE` limits its size.
 const ROWS_AT_ONCE: usize = 8192;
 const BYTES_AT_ONCE: usize = 16 << 20;
-/// What one of the application's entries takes in memory beside its bytes.
+/// The memory overhead of one application entry.
 const ENTRY_BYTES: usize = 128;
 
-/// Why a snapshot makes no tables.
+/// The reason why a snapshot could not be restored.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RestoreSnapshotError {
-    /// The tables failed.
+    /// The local database failed.
     #[error(transparent)]
     Tables(#[from] TableError),
     /// The snapshot cannot be read.
     #[error(transparent)]
     Snapshot(#[from] UnreadableError),
-    /// It makes no ledger.
+    /// The snapshot does not describe a valid ledger.
     #[error(transparent)]
     Ledger(#[from] RestoreError),
-    /// The start was ended meanwhile; the tables say that they are empty, or are as they were.
+    /// The start was cancelled.
     #[error("ended before it was restored")]
     Ended,
 }
 
-/// Fills `tables` from the snapshot `held`; whatever they held is gone.
-///
-/// Errors: [`RestoreSnapshotError`]; the tables are as they were, or say that they are empty.
+/// Replaces the contents of `tables` with the snapshot `held`. After an error, the database is
+/// either unchanged or counts as empty.
 pub(crate) fn restore_snapshot(
     opening: &Opening<'_>,
     tables: &dyn Tables,
@@ -91,7 +88,7 @@ pub(crate) fn restore_snapshot(
     })
 }
 
-/// Errors: [`RestoreSnapshotError::Ended`].
+/// Fails if the start has been cancelled.
 fn waited_for(opening: &Opening<'_>) -> Result<(), RestoreSnapshotError> {
     match opening.progress.is_ended() {
         true => Err(RestoreSnapshotError::Ended),
@@ -105,7 +102,7 @@ fn base_of(content: &Content) -> (Height, u64) {
     (tip.height, tip.receipts.size)
 }
 
-/// The ledger that a snapshot's part makes.
+/// Builds the ledger from its part of a snapshot.
 fn ledger(opening: &Opening<'_>, content: Content) -> Result<(Ledger, Height), RestoreError> {
     let Content {
         parts,
@@ -121,13 +118,13 @@ fn ledger(opening: &Opening<'_>, content: Content) -> Result<(Ledger, Height), R
     Ok((ledger, height))
 }
 
-/// Deletes every row. After a crash in between, the tables count as empty.
+/// Deletes every row. If this is interrupted, the database counts as empty.
 pub(super) fn clear_tables(tables: &dyn Tables) -> Result<(), TableError> {
     let mut first = Batch::new();
     first.delete(index::META, STANDING);
     tables.commit(first)?;
     tables.flush()?;
-    // Nothing says any more where the tables stand: whatever a kill leaves goes at the next start.
+    // The metadata is gone, so the next start deletes any rows that a crash leaves here.
     let all = super::TABLES.map(|table| (table, Range::all()));
     thin_out(tables, all)?;
     let mut rest = Batch::new();
@@ -160,7 +157,8 @@ fn fill(
     let span = u64::from(opening.genesis.parameters.expiry_blocks_max);
     let mut results: BTreeMap<Height, Vec<Kept>> = BTreeMap::new();
     for ((client, client_sequence), executed) in &content.memory {
-        // Where a start looks for it as long as it is remembered, though it was repeated since.
+        // Startup reads only the last `span` blocks of results. Store the entry high enough that it
+        // is found until it expires, even if a repetition has extended its expiry.
         let at = executed.height.max(executed.expiry.minus(span));
         results.entry(at).or_default().push(Kept {
             client: *client,

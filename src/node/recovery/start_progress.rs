@@ -1,10 +1,8 @@
-//! How far a start is: one value that the start writes, and the door and the terminal read.
+//! The progress of a member's startup, which the HTTP API and the terminal display.
 //!
-//! In: stages, counts. Out: the same with a rate; whether to go on.
-//! Holds: reading never waits for the start; a start that is ended stops at its next step, and the
-//! disk is as after a kill there.
-//! Elsewhere: who writes it (`bootstrap`, `restore_snapshot`, `recovery`), how it is shown (`api`,
-//! `cli`).
+//! The starting thread updates it, and readers get a copy with a rate and an estimate of the
+//! remaining time. It also carries the request to cancel. A cancelled start stops at its next step,
+//! and leaves the disk as a crash at that point would.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,12 +15,12 @@ use crate::committee::Height;
 use crate::node::error::NodeError;
 use crate::node::http::metrics;
 
-/// A rate is measured over the last one to two of these.
+/// The rate is averaged over the last one to two windows of this length.
 const WINDOW: Duration = Duration::from_secs(5);
-/// A rate that was measured over less is none.
+/// No rate is reported until it has been measured for this long.
 const WINDOW_LEAST: Duration = Duration::from_millis(250);
 
-/// How far a start is.
+/// The progress of a start, and the means to cancel it.
 #[derive(Debug, Default)]
 pub struct Progress {
     now: Mutex<Now>,
@@ -56,10 +54,11 @@ impl Default for Now {
     }
 }
 
-/// How fast something grows.
+/// Measures the rate at which a counter grows.
 #[derive(Clone, Copy, Debug)]
 struct Pace {
-    /// When it was how much, at the beginnings of the last window and of this one.
+    /// The time and the count at the start of the previous window. `later` is the same for the
+    /// current window.
     earlier: (Instant, u64),
     later: (Instant, u64),
 }
@@ -80,7 +79,7 @@ impl Pace {
         }
     }
 
-    /// So much in a second; none where too little was measured.
+    /// Returns the growth per second, or `None` if too little time has passed.
     fn per_second(&self, now: Instant, done: u64) -> Option<f64> {
         let (since, before) = self.earlier;
         let span = now.duration_since(since);
@@ -90,7 +89,7 @@ impl Pace {
 }
 
 impl Progress {
-    /// How far it is now.
+    /// Returns the current progress.
     pub fn look(&self) -> Bootstrap {
         self.look_at(Instant::now())
     }
@@ -110,27 +109,27 @@ impl Progress {
         told
     }
 
-    /// The start is to stop at its next step.
+    /// Asks the start to stop at its next step.
     pub fn end(&self) {
         self.is_ended.store(true, Ordering::Release);
     }
 
-    /// Somebody shows a bar from now on: no line says the same.
+    /// Declares that a progress bar is being shown, which suppresses the equivalent log lines.
     pub fn show(&self) {
         self.is_shown.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a bar is shown.
+    /// Returns whether a progress bar is being shown.
     pub(crate) fn is_shown(&self) -> bool {
         self.is_shown.load(Ordering::Relaxed)
     }
 
-    /// Whether the start is to stop.
+    /// Returns whether the start has been cancelled.
     pub(crate) fn is_ended(&self) -> bool {
         self.is_ended.load(Ordering::Acquire)
     }
 
-    /// Errors: [`NodeError::Ended`] where the start is to stop.
+    /// Fails with [`NodeError::Ended`] if the start has been cancelled.
     pub(crate) fn go_on(&self) -> Result<(), NodeError> {
         match self.is_ended() {
             true => Err(NodeError::Ended),
@@ -138,7 +137,7 @@ impl Progress {
         }
     }
 
-    /// Another stage begins.
+    /// Starts a new stage.
     pub(crate) fn enter(&self, stage: BootstrapStage) {
         self.enter_at(Instant::now(), stage);
     }
@@ -150,7 +149,7 @@ impl Progress {
         now.pace = Pace::at(at, done);
     }
 
-    /// A newcomer's machine enters a stage.
+    /// Starts the stage that corresponds to a stage of the bootstrap state machine.
     pub(crate) fn entered(&self, stage: Stage) {
         match stage {
             Stage::Walk => self.enter(BootstrapStage::Walk),
@@ -161,7 +160,7 @@ impl Progress {
         }
     }
 
-    /// What is known now is what `note` makes of it.
+    /// Updates the progress with `note`.
     pub(crate) fn note(&self, note: impl FnOnce(&mut Bootstrap)) {
         self.note_at(Instant::now(), note);
     }
@@ -175,16 +174,17 @@ impl Progress {
         };
         match before == Some(of) {
             true => now.pace.advance(at, done),
-            // It is measured from here on: what an earlier try left came at no rate.
+            // The total has changed, so restart the measurement. Data that an earlier attempt left
+            // on disk must not count towards the rate.
             false => now.pace = Pace::at(at, done),
         }
     }
 
-    /// The segments that a newcomer gathers.
+    /// Updates the progress of the snapshot download.
     pub(crate) fn gathered(&self, assembler: &Assembler) {
         let (taken, tally) = (assembler.taken(), assembler.tally());
         let bytes = match tally.segments {
-            0 => 0, // Before the manifest is here nobody knows what is lacking.
+            0 => 0, // The size is not reported until the manifest has arrived.
             _ => taken.bytes,
         };
         self.note(|told| {
@@ -194,7 +194,7 @@ impl Progress {
         });
     }
 
-    /// Tables are made out of a snapshot of so many bytes.
+    /// Starts the stage that restores a snapshot of `bytes` bytes.
     pub(crate) fn log_replay(&self, height: Height, bytes: u64) {
         self.note(|told| {
             told.target_height = Some(height);
@@ -203,14 +203,13 @@ impl Progress {
         self.enter(BootstrapStage::Restore);
     }
 
-    /// So many bytes more are restored.
+    /// Records that `bytes` more have been restored.
     pub(crate) fn restored(&self, bytes: u64) {
         self.note(|told| told.bytes_held = told.bytes_held.saturating_add(bytes).min(told.bytes));
     }
 
-    /// Blocks up to `height` of those up to `top` are applied.
-    ///
-    /// Errors: [`NodeError::Ended`].
+    /// Records that replay has reached `height` out of `top`. Fails if the start has been
+    /// cancelled.
     pub(crate) fn replayed(&self, height: Height, top: Height) -> Result<(), NodeError> {
         self.note(|told| (told.height, told.target_height) = (Some(height), Some(top)));
         self.go_on()
@@ -221,14 +220,14 @@ impl Progress {
     }
 }
 
-/// Bytes of `bytes` that are here.
+/// Returns how many of a snapshot's `bytes` are already stored.
 fn held(bytes: u64, tally: &Tally) -> u64 {
     let missing = tally.bytes_needed + tally.bytes_wasted;
     let missing = missing.saturating_sub(tally.bytes_received);
     bytes.saturating_sub(missing)
 }
 
-/// A member that starts, as its door sees it.
+/// The HTTP backend of a member that is still starting.
 pub(crate) struct StartingMember {
     pub(crate) member: api::MemberName,
     pub(crate) progress: Arc<Progress>,

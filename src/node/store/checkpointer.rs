@@ -1,11 +1,15 @@
-//! The thread that takes snapshots and deletes what they make superfluous.
+//! The `checkpointer` thread, which writes snapshots and decides what to prune.
 //!
-//! In: states to cut, certified checkpoint blocks, what newcomers hold leases on.
-//! Out: snapshots in the snapshot store, our word on them, orders to prune.
-//! Holds: nothing below a snapshot is deleted before the snapshot and its proof, the view chain up
-//! to there and the tables are durable, and whatever else old log files hold is saved again.
-//! Elsewhere: the snapshot store itself (`snapshot_store`), rows and which log files are still
-//! needed (`table_writer`), deleting these (`storage`).
+//! When a snapshot is due, the thread cuts it into segments, stores them, and tells the replica to
+//! vote for it. When the checkpoint block is certified, it stores the proof with the snapshot. It
+//! then selects the snapshots to retain, including those that new members have leased, and asks
+//! `write_behind` to prune the blocks below them.
+//!
+//! Nothing below a snapshot is deleted until all of the following are durable:
+//! - the snapshot and its proof,
+//! - the view chain up to that point,
+//! - the local database, and
+//! - new copies of the records in old log files that are still needed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,29 +36,29 @@ use crate::node::status::{self, SharedStatus};
 use crate::node::sync::sync_server::SharedLeases;
 use crate::storage::PackError;
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::curator";
 
-/// Snapshots that are no checkpoint yet and are kept, at most.
+/// The maximum number of uncertified snapshots that are retained.
 const TRIES_KEPT: usize = 2;
-/// How long the notifier may take to note a block that was executed.
+/// How long to wait for the notifier to index a block that has been executed.
 const LAG_MAX: Duration = Duration::from_secs(60);
 const LAG_STEP: Duration = Duration::from_millis(5);
-/// A snapshot is cut with rests for one in so many parts of the time since the last one: done when
-/// the next is due it would count no more.
+/// A snapshot's pauses may add up to the time since the previous snapshot divided by this number. A
+/// snapshot that is still being written when the next one is due would be useless.
 const RESTS: u32 = 4;
 
-/// What a member keeps, by its settings.
+/// The retention settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Retention {
-    /// Checkpoints that are kept and served, at least 1.
+    /// The number of checkpoints to retain and serve, which is at least 1.
     pub(crate) checkpoints: usize,
-    /// Blocks below the oldest of them that are kept besides; all of them where it is `None`.
+    /// The number of blocks to retain below the oldest of them, or `None` to retain all blocks.
     pub(crate) blocks: Option<u64>,
 }
 
 impl Retention {
-    /// What the settings of a member say.
+    /// Extracts the retention settings from `resources`.
     pub(crate) fn of(resources: &Resources) -> Self {
         Self {
             checkpoints: resources.keep_checkpoints.max(1) as usize,
@@ -63,24 +67,24 @@ impl Retention {
     }
 }
 
-/// The checkpointer.
+/// The state of the `checkpointer` thread.
 pub(crate) struct Checkpointer {
     pub(crate) index: Arc<Index>,
     pub(crate) shared_status: Arc<SharedStatus>,
     pub(crate) to_replica: WakingSender<ToReplica>,
     pub(crate) notes: SyncSender<Vec<TableNote>>,
     pub(crate) rules: CheckpointRules,
-    /// Heights that an expiry may lie ahead.
+    /// How many blocks ahead a transaction's expiry may be.
     pub(crate) span: u64,
     pub(crate) retention: Retention,
-    /// What newcomers are fetching.
+    /// The leases on snapshots that new members are fetching.
     pub(crate) shared_leases: SharedLeases,
     pub(crate) clock: Clock,
-    /// When the last snapshot of this life was due.
+    /// When this process started its previous snapshot.
     pub(crate) last: Option<Instant>,
 }
 
-/// Why the checkpointer gives up on something; the next checkpoint tries again.
+/// The reason why a step failed. The work is retried at the next checkpoint.
 #[derive(Debug, thiserror::Error)]
 enum CheckpointerError {
     #[error(transparent)]
@@ -94,7 +98,7 @@ enum CheckpointerError {
 }
 
 impl CheckpointerError {
-    /// What went wrong, if it was not just the end of the process.
+    /// Returns the error, unless it only means that the member is shutting down.
     fn unless_ended(self) -> Result<(), Self> {
         match self {
             Self::SnapshotStore(SnapshotStoreError::Cut(CutError::Sink(PackError::Ended))) => {
@@ -108,7 +112,8 @@ impl CheckpointerError {
     }
 }
 
-/// What waits, without snapshots that a later one follows: no vote counts for those any more.
+/// Returns the queued work without all but the newest snapshot, because votes for the older ones no
+/// longer count.
 fn newest(waiting: impl Iterator<Item = CheckpointWork>) -> Vec<CheckpointWork> {
     let is_taken = |work: &CheckpointWork| matches!(work, CheckpointWork::Take(..));
     let mut waiting: Vec<CheckpointWork> = waiting.collect();
@@ -122,8 +127,8 @@ fn newest(waiting: impl Iterator<Item = CheckpointWork>) -> Vec<CheckpointWork> 
     waiting
 }
 
-/// Refuses a start with a snapshot that is another than the certified one. That was told before the
-/// restart, and nothing was mended since: this member must sign nothing.
+/// Fails if one of our snapshots differs from the certified one. The member's state has then
+/// diverged, and a restart must not let it sign again.
 pub(crate) fn fits_checkpoints(index: &Index, tip: &Header) -> Result<(), NodeError> {
     for (_, body) in unproved(index, tip) {
         let held = index.snapshot_store().at(body.height);
@@ -135,8 +140,9 @@ pub(crate) fn fits_checkpoints(index: &Index, tip: &Header) -> Result<(), NodeEr
     Ok(())
 }
 
-/// Checkpoint blocks that snapshots without proof may be of: from the newest of the chain that ends
-/// with `tip` downwards, as cutting a snapshot may take longer than later tries do.
+/// Returns the checkpoint blocks that could certify a stored snapshot that has no proof yet, newest
+/// first. The newest block is not enough, because writing a snapshot can take longer than a
+/// checkpoint period.
 fn unproved(index: &Index, tip: &Header) -> impl Iterator<Item = (Height, Checkpoint)> {
     let held = index.snapshot_store().held();
     let lowest = held.iter().find(|held| held.proof.is_none());
@@ -144,12 +150,13 @@ fn unproved(index: &Index, tip: &Header) -> impl Iterator<Item = (Height, Checkp
     let mut next = last_checkpoint(index, tip);
     std::iter::from_fn(move || {
         lowest.filter(|lowest| next > *lowest)?;
-        let (before, body) = checkpoint_at(index, next)?; // Else it is pruned.
+        let (before, body) = checkpoint_at(index, next)?; // The block may have been pruned.
         Some((std::mem::replace(&mut next, before), body))
     })
 }
 
-/// The height of the newest checkpoint block. Its own header names the one before.
+/// Returns the height of the newest checkpoint block. If that is `tip` itself, its header still
+/// refers to the previous one.
 fn last_checkpoint(index: &Index, tip: &Header) -> Height {
     match checkpoint_at(index, tip.height) {
         Some(_) => tip.height,
@@ -157,7 +164,7 @@ fn last_checkpoint(index: &Index, tip: &Header) -> Height {
     }
 }
 
-/// The checkpoint that the block at `height` holds, and where the one before stands.
+/// Returns the height of the previous checkpoint block, and the checkpoint at `height`.
 fn checkpoint_at(index: &Index, height: Height) -> Option<(Height, Checkpoint)> {
     let block = index.block_at(height).ok().flatten()?;
     match block.body {
@@ -168,7 +175,7 @@ fn checkpoint_at(index: &Index, height: Height) -> Option<(Height, Checkpoint)> 
 }
 
 impl Checkpointer {
-    /// Works until the replica is gone.
+    /// Processes work until all senders have stopped.
     pub(crate) fn run(mut self, works: &Receiver<CheckpointWork>) {
         self.resume();
         while let Ok(first) = works.recv() {
@@ -188,8 +195,8 @@ impl Checkpointer {
         }
     }
 
-    /// A snapshot that was taken before a restart may have its try open still, or was certified
-    /// since.
+    /// Resumes after a restart. The newest snapshot may have been certified meanwhile, or may still
+    /// need our vote.
     fn resume(&mut self) {
         if let Err(error) = self.settle() {
             tracing::error!(target: LOG_TARGET, %error, "a checkpoint is not used for pruning");
@@ -204,7 +211,7 @@ impl Checkpointer {
     }
 
     fn tell(&self, command: Command) {
-        // At the end of the process nobody listens.
+        // The replica may already have stopped during shutdown.
         self.to_replica.send(ToReplica::Command(command)).ok();
     }
 
@@ -241,7 +248,7 @@ impl Checkpointer {
         self.give_up_tries()
     }
 
-    /// Snapshots that became no checkpoint go, but for the newest.
+    /// Deletes uncertified snapshots, except for the newest ones.
     fn give_up_tries(&mut self) -> Result<(), CheckpointerError> {
         let held = self.snapshot_store().held();
         let tries = held.iter().filter(|held| held.proof.is_none()).count();
@@ -252,7 +259,8 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Waits until every block up to `height` is in the index; false where the process ends.
+    /// Waits until all blocks up to `height` are in the index. Returns false on timeout or
+    /// shutdown.
     fn await_noted(&self, height: Height) -> bool {
         let mut waited = Duration::ZERO;
         while self.shared_status.tip().header.height < height {
@@ -265,7 +273,7 @@ impl Checkpointer {
         true
     }
 
-    /// Keeps what proves our snapshots, as far as the chain is certified, and prunes.
+    /// Stores the proofs of snapshots that have been certified, and then starts pruning.
     fn settle(&mut self) -> Result<(), CheckpointerError> {
         let Some(newest) = self.shared_status.newest_certified() else {
             return Ok(());
@@ -275,7 +283,8 @@ impl Checkpointer {
             if held.is_none_or(|held| held.proof.is_some()) {
                 continue;
             }
-            // One that cannot be proved, say of a damaged record, hinders no other.
+            // A failure, for example because of a damaged record, must not block the other
+            // snapshots.
             match self.certify(block) {
                 Ok(true) => {
                     tracing::info!(target: LOG_TARGET, %snapshot, %block, "checkpoint certified")
@@ -292,10 +301,11 @@ impl Checkpointer {
         self.prune()
     }
 
-    /// Keeps what proves the checkpoint block at `height`, if its snapshot is here.
+    /// Stores the proof of the checkpoint block at `height`. Returns false if we do not have its
+    /// snapshot.
     fn certify(&self, height: Height) -> Result<bool, CheckpointerError> {
         let proof = self.proof(height)?;
-        // What proves it stands on the view chain.
+        // The proof can be verified only with the view chain that leads to it.
         self.keep_steps(proof.certificate.ballot.height)?;
         Ok(self.snapshot_store().certify(proof)?)
     }
@@ -320,8 +330,8 @@ impl Checkpointer {
         }
     }
 
-    /// Begins to prune: whatever else old files hold is saved again first. Where the log has
-    /// nothing to give up, older snapshots go all the same.
+    /// Starts pruning by asking the replica to save the live records of old log files again. If
+    /// there are no blocks to prune, it only deletes old snapshots.
     fn prune(&mut self) -> Result<(), CheckpointerError> {
         let first = self.index.first_block()?;
         let floor = self.floor().filter(|floor| first <= Some(*floor));
@@ -336,15 +346,16 @@ impl Checkpointer {
             receipts: header.receipts.size,
             before,
         };
-        // Whoever ends before this is done leaves more than is needed, log files until it starts.
+        // If we stop before this completes, we merely retain more data than necessary.
         if self.notes.send(vec![note]).is_ok() {
             self.tell(Command::Resave(before));
         }
         Ok(())
     }
 
-    /// The snapshots that are kept, and the oldest that newcomers may go on from; none where they
-    /// need every block.
+    /// Returns the heights of the snapshots to retain, and the oldest one from which a new member
+    /// may start. That is `None` if new members cannot use any of them yet and therefore need all
+    /// blocks.
     fn kept(&self) -> (BTreeSet<Height>, Option<Taken>) {
         let held = self.snapshot_store().held();
         let shared_leases = self.shared_leases.floor(self.clock.now());
@@ -354,7 +365,8 @@ impl Checkpointer {
         let proved: Vec<(&Arc<Held>, Height)> = proved.collect();
         let named = self.named();
         let offered = proved.iter().position(|(_, block)| *block <= named);
-        // Down to the one that newcomers take; all of them where they take none of these.
+        // Retain at least down to the snapshot that new members would choose, or all of them if
+        // they would choose none.
         let least = offered.map_or(proved.len(), |place| place + 1);
         let least = least.max(self.retention.checkpoints);
         let certified = proved.iter().enumerate();
@@ -368,21 +380,22 @@ impl Checkpointer {
         (heights.collect(), oldest.copied())
     }
 
-    /// The checkpoint block that newcomers take, as the newest certified header names it: the one
-    /// before, or 0 for none, while the checkpoint's own block is the last.
+    /// Returns the checkpoint block that new members would choose, which is the one that the newest
+    /// certified header refers to, or 0 if there is none. A checkpoint becomes visible in this way
+    /// only in the block after it.
     fn named(&self) -> Height {
         let newest = self.shared_status.newest_certified();
         newest.map_or(Height(0), |newest| newest.header.checkpoint.height)
     }
 
-    /// The height up to which nothing of the log is needed.
+    /// Returns the height up to which blocks can be pruned.
     fn floor(&self) -> Option<Height> {
         let (_, oldest) = self.kept();
         let floor = oldest?.height.minus(self.retention.blocks?);
         (floor > Height(0)).then_some(floor)
     }
 
-    /// Puts every step of the view chain below `top` in the snapshot store.
+    /// Copies the steps of the view chain below `top` into the snapshot store.
     fn keep_steps(&self, top: Height) -> Result<(), CheckpointerError> {
         let known: BTreeSet<Height> = self
             .snapshot_store()
@@ -399,14 +412,14 @@ impl Checkpointer {
             at = step.header.reconfiguration.height;
             steps.push(step);
         }
-        // From below, so that what a kill cuts off has no gap.
+        // Write the oldest first, so that a crash leaves no gap.
         for step in steps.iter().rev() {
             self.snapshot_store().add_step(step)?;
         }
         Ok(())
     }
 
-    /// The tables and the log are pruned: older snapshots go as well.
+    /// Deletes the snapshots that are no longer retained.
     fn give_up(&mut self) -> Result<(), CheckpointerError> {
         let (kept, _) = self.kept();
         let freed = self.snapshot_store().keep(&kept)?;

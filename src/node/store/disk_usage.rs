@@ -1,8 +1,6 @@
-//! How much of the disk a member takes, measured now and then.
+//! Measures and caches the disk space that a member uses, counting blocks as `du` does.
 //!
-//! In: the data directory. Out: bytes, as `du` counts them. Holds: a caller that asks for what is
-//! known never waits for the disk; one thread measures at a time.
-//! Elsewhere: what is kept there (`snapshot_store`, `storage`), who is told (`http::retention`).
+//! Reading the cached value never waits for the disk, and only one thread measures at a time.
 
 use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt;
@@ -13,11 +11,12 @@ use std::time::{Duration, Instant};
 use crate::api::Retained;
 use crate::node::forgettable;
 
-/// What was measured this long ago is measured again.
+/// The age at which a measurement is repeated.
 const AGE_MAX: Duration = Duration::from_secs(1);
-/// Forgettable values are a file each: their measure stands so many times as long as it took.
+/// Each forgettable value is a separate file, so measuring them can be slow. The result is reused
+/// for this multiple of the time that it took.
 const REST_FACTOR: u32 = 100;
-/// Bytes of a block of `stat`, whatever the file system's own are.
+/// The unit of `st_blocks`, which does not depend on the file system.
 const STAT_BLOCK_BYTES: u64 = 512;
 
 #[derive(Debug, Default)]
@@ -26,17 +25,17 @@ struct Known {
     is_measuring: bool,
 }
 
-/// The disk space of one member.
+/// The disk usage of one member.
 #[derive(Debug)]
 pub(crate) struct DiskUsage {
     data: PathBuf,
     known: Mutex<Known>,
-    /// Bytes of the forgettable values, and until when that is believed.
+    /// The size of the forgettable values, and when that measurement expires.
     forgettable: Mutex<Option<(u64, Instant)>>,
 }
 
 impl DiskUsage {
-    /// That of the data directory `data`.
+    /// Creates an empty cache for the data directory `data`.
     pub(crate) fn new(data: &Path) -> Self {
         Self {
             data: data.into(),
@@ -45,7 +44,7 @@ impl DiskUsage {
         }
     }
 
-    /// Bytes of everything below the data directory; what vanishes meanwhile is not counted.
+    /// Measures the data directory. Files that are deleted meanwhile are skipped.
     pub(crate) fn bytes(&self) -> u64 {
         let values = self.data.join(forgettable::FOLDER);
         let measure = |path: &Path, but: &Path| {
@@ -66,12 +65,12 @@ impl DiskUsage {
         bytes + measure(&self.data, &values)
     }
 
-    /// What was noted last.
+    /// Returns the last recorded measurement.
     pub(crate) fn last(&self) -> Option<Retained> {
         self.known().measured.map(|(_, retained)| retained)
     }
 
-    /// Notes what was measured.
+    /// Records a measurement.
     pub(crate) fn note(&self, retained: Retained) {
         *self.known() = Known {
             measured: Some((Instant::now(), retained)),
@@ -79,7 +78,8 @@ impl DiskUsage {
         };
     }
 
-    /// Whether it should be measured again: then it is the caller who does.
+    /// Returns whether a new measurement is due. If so, the caller must measure and then call
+    /// `note` or `give_up`.
     pub(crate) fn is_old(&self) -> bool {
         let mut known = self.known();
         let is_fresh = |(at, _): &(Instant, Retained)| at.elapsed() < AGE_MAX;
@@ -90,7 +90,7 @@ impl DiskUsage {
         true
     }
 
-    /// Nothing could be measured.
+    /// Records that the measurement failed, so that another caller can try.
     pub(crate) fn give_up(&self) {
         self.known().is_measuring = false;
     }

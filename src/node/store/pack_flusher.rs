@@ -1,29 +1,26 @@
-//! Packs that become durable while others are written.
+//! Syncs snapshot packs in the background while more segments are being stored.
 //!
-//! In: word that there is something to make durable.
-//! Out: the first failure. Holds: a caller that settles it has heard of every failure; it only
-//! saves time, and nothing counts as durable because of it.
-//! Elsewhere: what is durable (`storage::packs`), who stores (`bootstrap`).
+//! This only shortens the final sync. Nothing is considered durable because of it.
 
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread::{Scope, ScopedJoinHandle};
 
 use crate::storage::{PackError, Packs};
 
-/// Bytes that are stored between two syncs: the disk writes all the while.
+/// The number of bytes that are stored between two background syncs.
 const SYNC_BYTES: u64 = 32 << 20;
 
-/// A thread that syncs packs behind the one that stores.
+/// The handle of the thread that syncs the packs.
 pub(crate) struct PackFlusher<'scope> {
-    /// Bytes that were stored since the last word.
+    /// The number of bytes stored since the last sync was requested.
     bytes: u64,
-    /// One word at most waits: a sync takes all that was stored before it.
+    /// The sync requests. One pending request is enough, because a sync covers all earlier writes.
     words: SyncSender<()>,
     thread: ScopedJoinHandle<'scope, Result<(), PackError>>,
 }
 
 impl<'scope> PackFlusher<'scope> {
-    /// Starts it.
+    /// Starts the thread in `scope`.
     pub(crate) fn start<'env>(
         scope: &'scope Scope<'scope, 'env>,
         packs: &'env Packs,
@@ -37,7 +34,8 @@ impl<'scope> PackFlusher<'scope> {
         }
     }
 
-    /// So many bytes more are stored; false where it failed.
+    /// Records that `bytes` more were stored, and requests a sync if one is due. Returns false if
+    /// it finds that the thread has failed.
     pub(crate) fn stored(&mut self, bytes: u64) -> bool {
         self.bytes += bytes;
         if self.bytes < SYNC_BYTES {
@@ -47,9 +45,7 @@ impl<'scope> PackFlusher<'scope> {
         !matches!(self.words.try_send(()), Err(TrySendError::Disconnected(())))
     }
 
-    /// Waits for its end.
-    ///
-    /// Errors: its first failure.
+    /// Waits for the thread to finish, and returns its error if it failed.
     pub(crate) fn settle(self) -> Result<(), PackError> {
         drop(self.words);
         let ended = self.thread.join();

@@ -1,10 +1,9 @@
-//! The receipt log as it grows, for proofs to clients.
+//! Caches the recent part of the receipt log, from which clients' proofs are built.
 //!
-//! Source: RFC 6962 trees. In: applied blocks. Out: headers and paths, from memory where they are
-//! recent. Holds: nothing grows before somebody asked; then each leaf is hashed once. Memory has
-//! the newest headers, the nodes that the tables lack, and of others those of the newest leaves.
-//! Elsewhere: nodes in tables (`store::receipt_tiles`), what is proved with this (`proofs`,
-//! `group_proof`).
+//! The receipt log is a Merkle tree as in RFC 6962. This cache contains the newest headers, the
+//! nodes that are not in the local database yet, and the nodes on the paths of the newest leaves.
+//! Older nodes are read from `receipt_tiles`. The tree is built only when the first proof is
+//! requested, and is extended with each block after that.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,14 +19,15 @@ use crate::consortium::Applied;
 use crate::crypto::Digest;
 use crate::storage::Tables;
 
-/// Headers in memory; one proof needs no more.
+/// The number of headers in memory, which is the most that one proof needs.
 const HEADERS_KEPT: usize = GROUP_HEADERS_MAX;
-/// Newest leaves whose paths need no table.
+/// The number of newest leaves whose paths can be built without reading the database.
 const LEAVES_KEPT: u64 = 1 << 14;
-/// Blocks that are read again to catch up; where more are missing the tables are a better start.
+/// If the cached tree is more than this many blocks behind, it is cheaper to reload it from the
+/// database than to extend it.
 const BEHIND_MAX: u64 = 256;
 
-/// The log; every thread may ask.
+/// The cache, which any thread can query.
 #[derive(Default)]
 pub(crate) struct ReceiptLog(Mutex<State>);
 
@@ -37,16 +37,16 @@ struct State {
     grown: Option<Grown>,
 }
 
-/// The tree behind the block at `height`.
+/// The tree after the block at `height`.
 struct Grown {
     height: Height,
     tree: ReceiptTree<RecentNodes>,
-    /// Leaves at which nodes go from memory next.
+    /// The number of leaves at which old nodes are next dropped from memory.
     thinned_at: u64,
 }
 
 impl ReceiptLog {
-    /// Notes a block; blocks come in order.
+    /// Adds a block. Blocks must be added in order.
     pub(crate) fn applied(&self, applied: &Applied) {
         let header = &applied.block.header;
         let mut state = self.state();
@@ -62,7 +62,7 @@ impl ReceiptLog {
         }
     }
 
-    /// The header at `height`, where it is recent.
+    /// Returns the header at `height` if it is cached.
     pub(crate) fn header(&self, height: Height) -> Option<Header> {
         let state = self.state();
         let first = state.headers.front()?.height;
@@ -70,9 +70,7 @@ impl ReceiptLog {
         state.headers.get(at).cloned()
     }
 
-    /// Lets `read` look at the tree, which has at least all leaves up to `height`.
-    ///
-    /// Errors: what the tables said.
+    /// Calls `read` with a tree that contains at least all leaves up to `height`.
     pub(crate) fn read<T>(
         &self,
         index: &Index,
@@ -80,7 +78,8 @@ impl ReceiptLog {
         read: impl FnOnce(&ReceiptTree<RecentNodes>) -> T,
     ) -> Result<T, LookError> {
         let mut state = self.state();
-        // What fails half-way is dropped, and the next one begins at the tables.
+        // The tree is taken out, so that a failure discards it and the next call starts from the
+        // database.
         let near = |grown: &Grown| height.0 <= grown.height.0.saturating_add(BEHIND_MAX);
         let mut grown = match state.grown.take().filter(near) {
             Some(grown) => grown,
@@ -99,7 +98,7 @@ impl ReceiptLog {
 }
 
 impl Grown {
-    /// Begins where the tables stand.
+    /// Loads the tree as the local database has it.
     fn resume(index: &Index) -> Result<Self, LookError> {
         let (height, frontier) = stored(index)?;
         let thinned_at = frontier.size().saturating_add(2 * LEAVES_KEPT);
@@ -111,10 +110,11 @@ impl Grown {
         })
     }
 
-    /// Takes in the blocks up to `height`.
+    /// Extends the tree with the blocks up to `height`.
     fn reach(&mut self, index: &Index, height: Height) -> Result<(), LookError> {
         for height in (self.height.next().0..=height.0).map(Height) {
-            // A result leaves memory only after the tables have it, so it is in one of the two.
+            // Results leave the index's memory only after they are committed, so none can be
+            // missed.
             for receipt in index.results(height)?.iter().filter_map(Kept::receipt) {
                 self.tree.append(receipt.leaf());
             }
@@ -123,7 +123,7 @@ impl Grown {
         Ok(())
     }
 
-    /// Drops nodes that the tables have, but for those of the newest leaves.
+    /// Drops the nodes that are in the database, except for those of the newest leaves.
     fn thin(&mut self, index: &Index) -> Result<(), LookError> {
         let size = self.tree.frontier().size();
         if size >= self.thinned_at {
@@ -135,7 +135,7 @@ impl Grown {
     }
 }
 
-/// Where the tables stand, and the right edge of the log there.
+/// Returns the height of the local database, and the tree's frontier at that height.
 fn stored(index: &Index) -> Result<(Height, Frontier), LookError> {
     let row = index.tables().get(index::META, STANDING);
     let Some(row) = row.map_err(IndexError::from)? else {
@@ -149,13 +149,13 @@ fn stored(index: &Index) -> Result<(Height, Frontier), LookError> {
     Ok((standing.parts.tip.height, standing.parts.frontier))
 }
 
-/// Complete nodes: the newest in memory, older ones in the tables.
+/// The tree's complete nodes. The newest are in memory, and older ones are in the database.
 pub(crate) struct RecentNodes {
     levels: Vec<Level>,
     tiles: ReceiptTiles,
 }
 
-/// Nodes of one level that follow each other.
+/// Consecutive nodes of one level.
 #[derive(Clone, Default)]
 struct Level {
     first: u64,
@@ -170,10 +170,10 @@ impl RecentNodes {
         }
     }
 
-    /// Drops what the tables have of the first `stored` leaves.
+    /// Drops old nodes that cover only the first `stored` leaves, which are in the database.
     fn thin(&mut self, stored: u64) {
         for (shift, level) in self.levels.iter_mut().enumerate() {
-            // A path from one of the newest leaves has a node more on each side.
+            // The paths of the newest leaves can need one more node on each side.
             let kept = usize::try_from((LEAVES_KEPT >> shift) + 2).unwrap_or(usize::MAX);
             let in_tables = (stored >> shift).saturating_sub(level.first);
             let spare = level.nodes.len().saturating_sub(kept);

@@ -1,11 +1,11 @@
-//! Nodes of the receipt log in tables, 256 hashes a row.
+//! Stores the nodes of the receipt log in the local database, in *tiles* of 256 hashes.
 //!
-//! Source: RFC 6962 trees, kept as tiles like transparency logs do. In: complete nodes. Out: nodes.
-//! Holds: only every eighth level is kept; the levels between follow from it. Tiles of leaves that
-//! were pruned go, and the levels above stay: a path from a leaf that is kept leads through no node
-//! below level 8 of a tile that is gone. A proof that needs one is refused for want of that node.
-//! Elsewhere: the tree and its proofs (`blocks::receipts`), when rows become durable
-//! (`table_writer`).
+//! As in tiled transparency logs, only every eighth level of the Merkle tree is stored, and the
+//! levels in between are recomputed from it.
+//!
+//! Pruning deletes the leaf tiles of pruned transactions, and keeps the higher levels. That is
+//! enough for every retained leaf, because its path needs only the roots of other leaf tiles. A
+//! proof that needs a deleted node fails.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,23 +16,23 @@ use crate::storage::{Batch, Direction, Range, TableError, Tables};
 
 /// The table of tiles.
 pub(crate) const TILES: &str = "tiles";
-/// Levels of a tile.
+/// The number of tree levels that one tile covers.
 pub(crate) const TILE_LEVELS: u8 = 8;
-/// Hashes in a full tile.
+/// The number of hashes in a full tile.
 pub(crate) const TILE_HASHES: u64 = 1 << TILE_LEVELS;
 
-/// Tiles in tables, with those that changed since the last commit in memory.
+/// The tiles in the database, with uncommitted changes in memory.
 pub(crate) struct ReceiptTiles {
     tables: Arc<dyn Tables>,
     changed: BTreeMap<(u8, u64), Vec<Digest>>,
-    /// Nodes of the edge that a snapshot brought: what is left of them was never here.
+    /// The frontier of the snapshot that we started from. We never had the nodes below it.
     pins: BTreeMap<(u8, u64), Digest>,
-    /// The first failure of the tables; proofs are refused and commits fail from then on.
+    /// The first database error. Once it is set, every commit fails.
     failure: Option<TableError>,
 }
 
 impl ReceiptTiles {
-    /// The tiles in `tables`.
+    /// Opens the tiles in `tables`.
     pub(crate) fn new(tables: Arc<dyn Tables>) -> Self {
         let (pins, failure) = match pins(&*tables) {
             Ok(pins) => (pins, None),
@@ -46,9 +46,7 @@ impl ReceiptTiles {
         }
     }
 
-    /// Adds the changed tiles to `batch`.
-    ///
-    /// Errors: what the tables said when a tile was read.
+    /// Moves the changed tiles into `batch`. Fails if an earlier read of a tile failed.
     pub(crate) fn drain_into(&mut self, batch: &mut Batch) -> Result<(), TableError> {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
@@ -60,8 +58,8 @@ impl ReceiptTiles {
         Ok(())
     }
 
-    /// The rows that go with the first `size` leaves: the tiles that hold no other. The level above
-    /// keeps the root of each of them, and whatever a proof of a later leaf needs.
+    /// Returns the keys of the leaf tiles that lie entirely within the first `size` leaves. Their
+    /// roots remain in the level above.
     pub(crate) fn forgotten(size: u64) -> Range {
         Range::between(&key(0, 0), &key(0, size / TILE_HASHES))
     }
@@ -122,7 +120,7 @@ impl Nodes for ReceiptTiles {
             Some(hole) if *hole == Digest::ZERO => *hole = node,
             Some(before) => assert_eq!(*before, node, "a complete node never changes"),
             None => {
-                // What stands left of a snapshot's edge is not known here.
+                // We do not know the nodes to the left of a snapshot's frontier, so they stay zero.
                 tile.resize(at, Digest::ZERO);
                 tile.push(node);
             }
@@ -130,19 +128,19 @@ impl Nodes for ReceiptTiles {
     }
 }
 
-/// The key of a tile.
+/// Returns the database key of a tile.
 pub(crate) fn key(level: u8, index: u64) -> Vec<u8> {
     let mut key = vec![level];
     key.extend_from_slice(&index.to_be_bytes());
     key
 }
 
-/// The key of a node that a snapshot brought.
+/// Returns the database key of a node from a snapshot's frontier, which is called a *pin*.
 pub(crate) fn pin_key(level: u8, index: u64) -> Vec<u8> {
     key(PIN | level, index)
 }
 
-/// The bit of a key's level that tells a pin from a tile.
+/// The bit in a key's level that distinguishes a pin from a tile.
 pub(crate) const PIN: u8 = 0x80;
 
 fn pins(tables: &dyn Tables) -> Result<BTreeMap<(u8, u64), Digest>, TableError> {
@@ -156,12 +154,12 @@ fn pins(tables: &dyn Tables) -> Result<BTreeMap<(u8, u64), Digest>, TableError> 
     Ok(rows.into_iter().filter_map(pin).collect())
 }
 
-/// A hash that is kept.
+/// Returns `hash` unless it is zero, which marks an unknown node.
 pub(crate) fn known(hash: &Digest) -> Option<Digest> {
     Some(*hash).filter(|hash| *hash != Digest::ZERO)
 }
 
-/// The hashes of a row; bytes behind the last whole one are none.
+/// Splits a row into hashes, ignoring any incomplete one at the end.
 pub(crate) fn hashes(row: &[u8]) -> Vec<Digest> {
     let (whole, _) = row.as_chunks::<32>();
     whole.iter().map(|hash| Digest(*hash)).collect()

@@ -1,14 +1,12 @@
-//! What executed in a block, as rows of the table of results.
+//! Encodes the results of a block's transactions as rows of the local database.
 //!
-//! In: transactions of a block, in order. Out: its rows; the transactions again, also out of rows
-//! that the first format wrote.
-//! Holds: each row is read by itself; a row takes about 41 bytes for a transaction whose client,
-//! group and result are those of the one before.
-//! Elsewhere: who asks for them (`index`), when they are written (`table_writer`).
+//! Consecutive transactions usually have the same client, group and result, so each is encoded
+//! relative to the previous one. It then takes about 41 bytes. Every row can be decoded on its own,
+//! and rows in the first format can still be read.
 //!
-//! Numbers are little-endian. A row begins with [`SECOND`], the height and the highest expiry in
-//! it, 8 bytes each. Each transaction has a byte that says what is as it was before, what is not,
-//! and always the client's sequence and the digest of the operation.
+//! Numbers are little-endian. A row starts with [`SECOND`], the height and the highest expiry in
+//! the row, each in 8 bytes. A transaction consists of a byte of flags, the client's sequence
+//! number, the operation's digest, and the fields that the flags do not imply.
 
 use bytes::Bytes;
 
@@ -20,29 +18,31 @@ use crate::consortium::Executed;
 use crate::crypto::{Digest, PublicKey};
 use crate::storage::Row;
 
-/// Bytes of one row at most, as the first format counts them; what is longer is split.
+/// The maximum size of a row, estimated as for the first format. Larger blocks use several rows.
 const ROW_BYTES: usize = 128 << 10;
-/// What a row begins with. One of the first format begins with the number of its transactions.
+/// The marker at the start of a row. A row in the first format starts with its number of
+/// transactions instead.
 const SECOND: u64 = u64::MAX;
-/// Bytes before the first transaction.
+/// The size of a row's header.
 const HEAD_BYTES: usize = 24;
 
-/// The client is that of the transaction before.
+/// Flag: the client is the same as in the previous transaction.
 const CLIENT: u8 = 1;
-/// It executed in this block, right behind the one before.
+/// Flag: the transaction executed in this block, directly after the previous one.
 const NEXT: u8 = 2;
-/// It has a place in a group.
+/// Flag: the transaction has a position in a group, so it is not a repetition.
 const PLACED: u8 = 4;
-/// That is the next one of the same group.
+/// Flag: that position is the next one in the previous transaction's group.
 const GROUP: u8 = 8;
-/// The expiry is that of the one before.
+/// Flag: the expiry is the same as in the previous transaction.
 const EXPIRY: u8 = 16;
-/// The result is that of the one before, and its digest.
+/// Flag: the result and its digest are the same as in the previous transaction.
 const OUTCOME: u8 = 32;
-/// The digest is that of the result, and is not written. A result that was cut has another one.
+/// Flag: the result's digest is omitted because it can be computed. That is not so if the result
+/// was truncated.
 const WHOLE: u8 = 64;
 
-/// The rows that hold what executed or repeated at `height`.
+/// Encodes the transactions that were executed or repeated at `height`.
 pub(crate) fn result_rows(height: Height, kept: &[Kept]) -> Vec<Row> {
     let mut rows = Vec::new();
     let mut piece: u32 = 0;
@@ -68,7 +68,7 @@ pub(crate) fn result_rows(height: Height, kept: &[Kept]) -> Vec<Row> {
     rows
 }
 
-/// The transaction before the first one of a row.
+/// Returns the placeholder against which the first transaction of a row is encoded.
 fn none(height: Height) -> Kept {
     let outcome = Outcome {
         code: 0,
@@ -90,7 +90,6 @@ fn none(height: Height) -> Kept {
     }
 }
 
-/// A row.
 fn encode(height: Height, kept: &[Kept]) -> Vec<u8> {
     let expiry = kept.iter().map(|one| one.executed.expiry).max();
     let mut row = Vec::with_capacity(HEAD_BYTES + 64 * kept.len());
@@ -153,7 +152,7 @@ fn put(height: Height, before: &Kept, one: &Kept, row: &mut Vec<u8>) {
     row[at] = same;
 }
 
-/// Whether `now` executed at `height`, right behind `last`.
+/// Returns whether `now` executed at `height`, directly after `last`.
 fn is_next(now: &Executed, last: &Executed, height: Height) -> bool {
     let is_behind = last.sequence.checked_add(1) == Some(now.sequence);
     is_behind && last.index.checked_add(1) == Some(now.index) && now.height == height
@@ -163,14 +162,14 @@ fn next_in_group((group, index): (Digest, u32)) -> Option<(Digest, u32)> {
     Some((group, index.checked_add(1)?))
 }
 
-/// The highest expiry in a row; none where the first format wrote it.
+/// Returns the highest expiry in a row, or `None` if the row is in the first format.
 pub(crate) fn expiry(row: &[u8]) -> Option<Height> {
     let mut rest = row;
     let [first, _, expiry] = [(); 3].map(|()| number(&mut rest));
     (first? == SECOND).then_some(Height(expiry?))
 }
 
-/// Makes of a row of the first format the one that is written today. What cannot be read stays.
+/// Converts a row from the first format to the current one. An unreadable row is left unchanged.
 pub(crate) fn renew((key, row): &mut Row) {
     if let Some(height) = key.first_chunk()
         && expiry(row).is_none()
@@ -180,7 +179,7 @@ pub(crate) fn renew((key, row): &mut Row) {
     }
 }
 
-/// What a row holds.
+/// Decodes a row in either format.
 pub(crate) fn decode_results(row: &[u8]) -> Result<Vec<Kept>, IndexError> {
     if expiry(row).is_none() {
         return codec::decode(row, codec::ENCODED_BYTES_MAX)
@@ -201,7 +200,7 @@ pub(crate) fn decode_results(row: &[u8]) -> Result<Vec<Kept>, IndexError> {
     Ok(kept)
 }
 
-/// The transaction behind `before`; none where the bytes are none.
+/// Decodes the transaction that follows `before`. Returns `None` if it is malformed.
 fn take(height: &Height, before: &Kept, rest: &mut &[u8]) -> Option<Kept> {
     let [same] = bytes(rest)?;
     let is_same = |what: u8| same & what != 0;
@@ -253,7 +252,7 @@ fn take(height: &Height, before: &Kept, rest: &mut &[u8]) -> Option<Kept> {
     })
 }
 
-/// A result and its digest, which follows unless it is that of these bytes.
+/// Decodes a result and its digest. The digest is computed if `is_whole`, and otherwise read.
 fn take_outcome(is_whole: bool, rest: &mut &[u8]) -> Option<(Outcome, Digest)> {
     let code = u16::from_le_bytes(bytes(rest)?);
     let length = u32::from_le_bytes(bytes(rest)?);
@@ -267,7 +266,7 @@ fn take_outcome(is_whole: bool, rest: &mut &[u8]) -> Option<(Outcome, Digest)> {
     Some((Outcome { code, bytes }, digest))
 }
 
-/// The next bytes of a row.
+/// Takes the next `N` bytes of a row.
 fn bytes<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     let (now, later) = rest.split_first_chunk()?;
     *rest = later;

@@ -1,8 +1,8 @@
-//! The file in which the application stores what it does not hold in memory.
+//! A temporary file to which the application can move data that it does not keep in memory.
 //!
-//! In: bytes. Out: the same bytes, checked. Holds: the file has no name, so it ends with the
-//! process and is never synced, verified or copied; room that was freed is used again.
-//! Elsewhere: the contract (`application::store`), what outlives the process (`state_runs`).
+//! The file is unlinked as soon as it is created, so it disappears with the process and is never
+//! synced or copied. Each item has a checksum, and freed space is reused. `application::store`
+//! defines the interface.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -15,13 +15,13 @@ use bytes::Bytes;
 
 use crate::application::{Store, Stored};
 
-/// Room is given in pages of the system, so that no write needs a read.
+/// Space is allocated in whole pages, so that a write never has to read a page first.
 const UNIT: usize = 4096;
 
-/// What the file is called between being made and being unlinked.
+/// The file's name between its creation and its removal.
 pub(crate) const NAME: &str = "scratch.tmp";
 
-/// The store of one application.
+/// The temporary store of one application.
 #[derive(Debug)]
 pub(crate) struct Scratch(Arc<Shared>);
 
@@ -33,9 +33,9 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Room {
-    /// Where the file ends.
+    /// The size of the file.
     end: u64,
-    /// Offsets that nobody uses, by the bytes that fit there.
+    /// The offsets of the free slots, by slot size.
     free: BTreeMap<usize, Vec<u64>>,
 }
 
@@ -48,9 +48,7 @@ struct Slot {
 }
 
 impl Scratch {
-    /// An empty store on the disk of `dir`.
-    ///
-    /// Errors: what the system said.
+    /// Creates an empty store on the file system that contains `dir`.
     pub(crate) fn new(dir: &Path) -> io::Result<Self> {
         let (path, mut options) = (dir.join(NAME), File::options());
         let options = options.read(true).write(true).create(true).truncate(true);

@@ -1,13 +1,13 @@
-//! What a member keeps beside its log: snapshots, and the view chain.
+//! Stores a member's snapshots and its view chain, which both outlive the pruning of the log.
 //!
-//! In: snapshots that are cut, checkpoint blocks, steps of the view chain.
-//! Out: the same, also after a restart. Holds: a snapshot is listed once all of its segments are
-//! durable; one with its proof is one that a quorum certified; steps are never deleted.
-//! Elsewhere: when they are taken and deleted (`store::checkpointer`), who asks for
-//! them (`bootstrap`).
+//! `snapshots/` contains the packs of segments. For each height H, it also contains `H.snapshot`
+//! with the snapshot's description and manifest, and `H.checkpoint` with its proof. `views/`
+//! contains one file, called a *step*, for each view after view 0.
 //!
-//! `snapshots/` holds packs of segments and, by height, `H.snapshot` (what it is, its manifest) and
-//! `H.checkpoint` (what proves it). `views/` holds a file for each view after view 0.
+//! Invariants:
+//! - A snapshot is listed only after all of its segments are durable.
+//! - A snapshot has a proof only if a quorum has certified it.
+//! - Pruning never deletes a step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -33,38 +33,38 @@ use crate::consortium::snapshot::{Content, CutError, Reader, Whole};
 use crate::crypto::Digest;
 use crate::storage::{PackError, Packs, SealedError, read_sealed, write_sealed};
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::shelf";
 
-/// How the name of a file ends that proves a snapshot.
+/// The suffix of the file that contains a snapshot's proof.
 const CHECKPOINT: &str = ".checkpoint";
-/// The folder of snapshots in a data directory.
+/// The directory of snapshots within the data directory.
 pub(crate) const SNAPSHOTS: &str = "snapshots";
-/// The folder of the view chain in a data directory.
+/// The directory of the view chain within the data directory.
 pub(crate) const VIEWS: &str = "views";
 
-/// Bytes of segments that are cut in one go; then those that are new are made durable.
+/// A snapshot is written in slices of this size. Each is followed by a sync and a pause.
 const SLICE_BYTES: usize = 4 << 20;
-/// Cores and disk are left to others for so many times as long as a slice took.
+/// The pause after a slice, as a multiple of the time that the slice took.
 const RESTS: u32 = 4;
-/// How long they are left behind a slice, and behind all of a snapshot, at most.
+/// The longest pause after one slice. `RESTS_MAX` limits the total for a snapshot.
 const REST_MAX: Duration = Duration::from_millis(200);
 const RESTS_MAX: Duration = Duration::from_secs(300);
 
-/// What proves that a quorum certified a snapshot.
+/// The proof that a quorum certified a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proof {
-    /// From that of the checkpoint block to the certified one, by height; those between may be left
-    /// out where the certified one names the checkpoint.
+    /// The headers from the checkpoint block to the certified block, in order. Those in between may
+    /// be omitted if the certified header refers to the checkpoint.
     pub(crate) headers: Vec<Header>,
-    /// The checkpoint block's body.
+    /// The body of the checkpoint block.
     pub(crate) body: Checkpoint,
     /// The certificate of the last header.
     pub(crate) certificate: Certificate,
 }
 
 impl Proof {
-    /// The height of the checkpoint block.
+    /// Returns the height of the checkpoint block.
     pub(crate) fn height(&self) -> Height {
         self.headers
             .first()
@@ -72,62 +72,62 @@ impl Proof {
     }
 }
 
-/// A snapshot that is here, whole.
+/// A snapshot that is stored completely.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Held {
     pub(crate) taken: Taken,
     pub(crate) manifest: Manifest,
-    /// None before its checkpoint block is certified.
+    /// `None` until its checkpoint block is certified.
     pub(crate) proof: Option<Proof>,
 }
 
-/// Why the snapshot store fails.
+/// An error of the snapshot store.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SnapshotStoreError {
-    /// Packs of segments.
+    /// A pack of segments could not be read or written.
     #[error(transparent)]
     Packs(#[from] PackError),
-    /// A small file.
+    /// A manifest, proof or step file could not be read or written.
     #[error(transparent)]
     Sealed(#[from] SealedError),
-    /// The application's pieces make no snapshot, or storing them failed.
+    /// The state could not be cut into segments, or they could not be stored.
     #[error(transparent)]
     Cut(#[from] CutError<PackError>),
-    /// A file holds something else than its name says.
+    /// A file's contents are invalid or do not match its name.
     #[error("{path}: {what}")]
     Wrong {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What is wrong.
+        /// What is wrong with it.
         what: String,
     },
-    /// The environment failed.
+    /// A file operation failed.
     #[error("{path}: {source}")]
     Io {
-        /// What was touched.
+        /// The path of the file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
 }
 
-/// Why a snapshot that is here makes no state.
+/// The reason why the state cannot be restored from a stored snapshot.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UnreadableError {
-    /// A segment cannot be read, or is missing.
+    /// A segment is missing or unreadable.
     #[error("snapshot {height}, segment {index}: {what}")]
     Segment {
-        /// Of which height.
+        /// The height of the snapshot.
         height: Height,
-        /// Its place.
+        /// The segment's index in the manifest.
         index: usize,
-        /// What is wrong.
+        /// What is wrong with it.
         what: String,
     },
-    /// The ledger's segments.
+    /// The ledger's segments are invalid.
     #[error(transparent)]
     Ledger(#[from] crate::consortium::snapshot::ReadError),
-    /// The application's.
+    /// The application rejected its segments.
     #[error(transparent)]
     Application(#[from] RestoreError),
 }
@@ -135,13 +135,13 @@ pub(crate) enum UnreadableError {
 #[derive(Default)]
 struct Known {
     held: BTreeMap<Height, Arc<Held>>,
-    /// Heights of blocks that made views, and which.
+    /// The height of each reconfiguration block, and the view that it starts.
     steps: BTreeMap<Height, ViewId>,
 }
 
-/// The snapshot store; every thread may look.
+/// The snapshot store, which any thread can read.
 pub(crate) struct SnapshotStore {
-    /// Whether a damaged file is an error, not a snapshot less.
+    /// Whether a damaged snapshot is an error. Otherwise it is logged and ignored.
     is_strict: bool,
     snapshots: PathBuf,
     views: PathBuf,
@@ -151,17 +151,14 @@ pub(crate) struct SnapshotStore {
 }
 
 impl SnapshotStore {
-    /// The snapshot store in the data directory `data`, which is read as long as `go_on` says so.
-    ///
-    /// Errors: [`SnapshotStoreError`]; where it says no, [`PackError::Ended`] among them.
+    /// Opens the store in the data directory `data`. Fails with [`PackError::Ended`] if `go_on`
+    /// returns false while the packs are being read.
     pub(crate) fn open(data: &Path, go_on: &dyn Fn() -> bool) -> Result<Self, SnapshotStoreError> {
         let packs = Packs::open_while(&data.join(SNAPSHOTS), go_on)?;
         Self::with(data, packs, false)
     }
 
-    /// The same, which nothing is ever written to; `None` where there is none.
-    ///
-    /// Errors: [`SnapshotStoreError`].
+    /// Opens the store without ever writing to it. Returns `None` if it does not exist.
     pub(crate) fn read_only(data: &Path) -> Result<Option<Self>, SnapshotStoreError> {
         let dir = data.join(SNAPSHOTS);
         if !dir.is_dir() {
@@ -238,43 +235,42 @@ impl SnapshotStore {
         }
     }
 
-    /// The packs of segments.
+    /// Returns the packs of segments.
     pub(crate) fn packs(&self) -> &Packs {
         &self.packs
     }
 
-    /// How much of the disk is taken.
+    /// Returns the cache of the member's disk usage.
     pub(crate) fn disk_usage(&self) -> &DiskUsage {
         &self.disk_usage
     }
 
-    /// Every snapshot that is here, by height.
+    /// Returns all stored snapshots, oldest first.
     pub(crate) fn held(&self) -> Vec<Arc<Held>> {
         self.read().held.values().cloned().collect()
     }
 
-    /// The snapshot of this height.
+    /// Returns the snapshot at `height`.
     pub(crate) fn at(&self, height: Height) -> Option<Arc<Held>> {
         self.read().held.get(&height).cloned()
     }
 
-    /// The newest snapshot that a quorum certified.
+    /// Returns the newest certified snapshot.
     pub(crate) fn newest(&self) -> Option<Arc<Held>> {
         self.certified().into_iter().next()
     }
 
-    /// Every snapshot that a quorum certified, the newest first.
+    /// Returns all certified snapshots, newest first.
     pub(crate) fn certified(&self) -> Vec<Arc<Held>> {
         let known = self.read();
         let held = known.held.values().rev();
         held.filter(|held| held.proof.is_some()).cloned().collect()
     }
 
-    /// Cuts a snapshot, with `rests` of so long in all at most, and lists it once it is durable.
-    /// Whether to `go_on` is asked now and then.
+    /// Cuts the state into segments, stores them, and lists the snapshot once it is durable.
     ///
-    /// Errors: [`SnapshotStoreError::Cut`], where it says no as well,
-    /// [`SnapshotStoreError::Packs`], [`SnapshotStoreError::Sealed`].
+    /// It pauses for at most `rests` in total. After each slice it calls `go_on`, and fails with
+    /// [`SnapshotStoreError::Cut`] if that returns false.
     pub(crate) fn take<M, P>(
         &self,
         whole: Whole<M, P>,
@@ -295,7 +291,8 @@ impl SnapshotStore {
                 if !is_synced {
                     self.packs.sync()?;
                 }
-                // Votes want the same cores and the same disk, and every member cuts now.
+                // Leave processor time and disk bandwidth for votes, especially because all members
+                // take their snapshots at the same time.
                 let rest = (begun.elapsed() * RESTS).min(REST_MAX).min(rests_left);
                 thread::park_timeout(rest);
                 rests_left -= rest;
@@ -310,9 +307,7 @@ impl SnapshotStore {
         Ok(taken)
     }
 
-    /// Lists a snapshot whose segments are all stored.
-    ///
-    /// Errors: [`SnapshotStoreError::Packs`], [`SnapshotStoreError::Sealed`].
+    /// Syncs the segments of a snapshot that has been stored completely, and then lists it.
     pub(crate) fn list(&self, taken: Taken, manifest: Manifest) -> Result<(), SnapshotStoreError> {
         self.packs.sync()?;
         let bytes = write_snapshot(&taken, &manifest);
@@ -326,9 +321,7 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// Keeps what proves a snapshot that is here; false where it is not here, or another one is.
-    ///
-    /// Errors: [`SnapshotStoreError::Sealed`].
+    /// Stores the proof of a snapshot. Returns false if we have no matching snapshot.
     pub(crate) fn certify(&self, proof: Proof) -> Result<bool, SnapshotStoreError> {
         let taken = proof.body.taken();
         let Some(held) = self.at(taken.height).filter(|held| held.taken == taken) else {
@@ -344,9 +337,8 @@ impl SnapshotStore {
         Ok(true)
     }
 
-    /// Gives up every snapshot whose height is not in `keep`, and what only they refer to.
-    ///
-    /// Errors: [`SnapshotStoreError`].
+    /// Deletes the snapshots whose heights are not in `keep`, and the segments that only they use.
+    /// Returns the number of bytes freed.
     pub(crate) fn keep(&self, keep: &BTreeSet<Height>) -> Result<u64, SnapshotStoreError> {
         let gone: Vec<Height> = {
             let known = self.read();
@@ -355,7 +347,7 @@ impl SnapshotStore {
         };
         for height in gone {
             self.write().held.remove(&height);
-            // The proof first: a snapshot without one is believed by nobody.
+            // Delete the proof first, because a leftover snapshot without a proof is never trusted.
             for name in [checkpoint_name(height), snapshot_name(height)] {
                 let path = self.snapshots.join(name);
                 match fs::remove_file(&path) {
@@ -366,7 +358,7 @@ impl SnapshotStore {
                 }
             }
         }
-        // The names are gone before what they refer to.
+        // The deletions must be durable before the segments are removed.
         let folder = fs::File::open(&self.snapshots).and_then(|folder| folder.sync_all());
         folder.map_err(|source| SnapshotStoreError::Io {
             path: self.snapshots.clone(),
@@ -379,10 +371,10 @@ impl SnapshotStore {
         Ok(self.packs.retain(&live)?)
     }
 
-    /// The bytes of a segment. One that is damaged is forgotten where anything is ever stored: else
-    /// all later snapshots would refer to it.
+    /// Reads a segment and checks it against the manifest.
     ///
-    /// Errors: what is wrong with it.
+    /// Unless the store is read-only, a damaged segment is forgotten, because later snapshots would
+    /// otherwise reuse it.
     pub(crate) fn segment(&self, leaf: &Leaf) -> Result<Bytes, String> {
         match self.packs.read(&leaf.digest) {
             Ok(Some(segment)) if leaf.is_of(&segment) => Ok(segment),
@@ -397,10 +389,11 @@ impl SnapshotStore {
         }
     }
 
-    /// Reads a snapshot: the application takes its part over, the ledger's is given. `go_on` is
-    /// told of the bytes of each segment, and says whether to.
+    /// Restores the application's part of a snapshot into `application`, and returns the ledger's
+    /// part.
     ///
-    /// Errors: [`UnreadableError`]; the application is of no use then.
+    /// `go_on` is called with the size of each segment, and cancels by returning false. After an
+    /// error, `application` must be discarded.
     pub(crate) fn restore(
         &self,
         held: &Held,
@@ -436,9 +429,7 @@ impl SnapshotStore {
         Ok(content)
     }
 
-    /// Keeps a step of the view chain, durably.
-    ///
-    /// Errors: [`SnapshotStoreError::Sealed`].
+    /// Stores a step of the view chain durably.
     pub(crate) fn add_step(&self, step: &Step) -> Result<(), SnapshotStoreError> {
         let (height, view) = (step.header.height, step.body.next);
         if self.read().steps.contains_key(&height) {
@@ -449,16 +440,14 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// The heights of the blocks that made views, as far as they are here.
+    /// Returns the height and the new view of each stored step.
     pub(crate) fn steps(&self) -> Vec<(Height, ViewId)> {
         let known = self.read();
         let steps = known.steps.iter();
         steps.map(|(height, view)| (*height, *view)).collect()
     }
 
-    /// The step at `height`.
-    ///
-    /// Errors: [`SnapshotStoreError`].
+    /// Returns the step whose reconfiguration block is at `height`.
     pub(crate) fn step(&self, height: Height) -> Result<Option<Step>, SnapshotStoreError> {
         let Some(view) = self.read().steps.get(&height).copied() else {
             return Ok(None);
@@ -471,15 +460,13 @@ impl SnapshotStore {
         step.map_err(|error| wrong(&self.views.join(name), &error.to_string()))
     }
 
-    /// Gives up the step that made `first`, and every later one: the chain that they make is not
-    /// ours.
-    ///
-    /// Errors: [`SnapshotStoreError::Io`].
+    /// Deletes the step that starts view `first` and all later steps, because they belong to a
+    /// chain that we have rejected.
     pub(crate) fn forget_steps(&self, first: ViewId) -> Result<(), SnapshotStoreError> {
         let is_earlier = |name: &String| parse_step(name).is_some_and(|(view, _)| view < first);
         let mut names = names(&self.views)?;
         names.retain(|name| !is_earlier(name));
-        // From the last one on: what a kill leaves is a chain as well.
+        // Delete the newest first, so that a crash leaves no gap.
         for name in names.into_iter().rev() {
             let path = self.views.join(name);
             fs::remove_file(&path).map_err(|source| SnapshotStoreError::Io { path, source })?;
@@ -526,7 +513,7 @@ fn snapshot_name(height: Height) -> String {
     format!("{:020}.snapshot", height.0)
 }
 
-/// Whether a certified snapshot is kept in `data`, as far as names say.
+/// Returns whether `data` contains a certified snapshot, judging only by file names.
 pub(crate) fn has_checkpoint(data: &Path) -> bool {
     let entries = fs::read_dir(data.join(SNAPSHOTS));
     let mut names = entries.into_iter().flatten().flatten();
@@ -544,19 +531,19 @@ fn step_name(view: ViewId, height: Height) -> String {
     format!("{:020}-{:020}.step", view.0, height.0)
 }
 
-/// The height in the name of a snapshot.
+/// Parses the height from the name of a snapshot file.
 pub(crate) fn parse_snapshot(name: &str) -> Option<Height> {
     let height = Height(name.strip_suffix(".snapshot")?.parse().ok()?);
     (snapshot_name(height) == name).then_some(height)
 }
 
-/// The height in the name of what proves a snapshot.
+/// Parses the height from the name of a proof file.
 pub(crate) fn parse_checkpoint(name: &str) -> Option<Height> {
     let height = Height(name.strip_suffix(CHECKPOINT)?.parse().ok()?);
     (checkpoint_name(height) == name).then_some(height)
 }
 
-/// The view that a step makes, and the height of its block.
+/// Parses the new view and the block's height from the name of a step file.
 pub(crate) fn parse_step(name: &str) -> Option<(ViewId, Height)> {
     let (view, height) = name.strip_suffix(".step")?.split_once('-')?;
     let (view, height) = (ViewId(view.parse().ok()?), Height(height.parse().ok()?));
@@ -591,7 +578,7 @@ fn read_snapshot(bytes: &[u8]) -> Option<(Taken, Manifest)> {
             digest: Digest(bytes[5..].try_into().ok()?),
         })
     };
-    // Its encoding has one length.
+    // `Taken` has a fixed encoded length.
     let head = codec::encode(&Taken::default()).len();
     let (head, rest) = bytes.split_at_checked(head)?;
     let taken: Taken = codec::decode(head, ENCODED_BYTES_MAX).ok()?;

@@ -1,10 +1,13 @@
-//! Entries by key in few large rows, and several such runs read as one.
+//! Writes and reads sorted runs of key-value entries, as in an LSM tree.
 //!
-//! In: entries by ascending key, a removed key among them. Out: rows of 64 KiB; the entries again,
-//! that of the newest run where several have a key.
-//! Holds: a run is read to its end or is damaged; of each run that is read one row is in memory,
-//! and more only for an entry that is longer; of rows of the first format there are some MiB.
-//! Elsewhere: which runs there are, and when some become one (`state_runs`).
+//! A run is a byte stream of entries in key order, which is cut into database rows of 64 KiB. An
+//! entry without a value is a tombstone for a removed key. [`Merged`] reads several runs as one,
+//! and the newest run wins if they have the same key. `state_runs` decides which runs exist.
+//!
+//! Invariants:
+//! - A missing row is reported as damage, and never ends a run early.
+//! - A reader has one row of each run in memory, unless an entry is longer. From the table of the
+//!   first format, it reads a few MiB at a time.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -15,56 +18,58 @@ use serde::{Deserialize, Serialize};
 use super::index::{RUNS, STATE};
 use crate::storage::{Batch, Direction, Range, Row, TableError, Tables};
 
-/// Bytes of a row. With its key and what an engine adds it fills pages whose number is a power of
-/// two, as redb gives them.
+/// The size of a row. Together with its key and the engine's overhead, it fits into 64 KiB, because
+/// redb allocates a power of two pages.
 const ROW_BYTES: usize = (64 << 10) - 64;
-/// What stands before each entry: the lengths of key and value.
+/// The size of an entry's header, which contains the lengths of the key and the value.
 const HEAD_BYTES: usize = 8;
-/// The length of the value of a key that was removed.
+/// The value length that marks a tombstone.
 const GONE: u32 = u32::MAX;
-/// Rows of [`STATE`] that become bytes of a run at once. Few in tests, which have few rows.
+/// The number of rows of [`STATE`] that are converted at once. It is lower in tests, so that their
+/// small states also need several rounds.
 const OLD_ROWS_AT_ONCE: usize = if cfg!(test) { 20 } else { 256 };
-/// Of these so many are read together, as each may be long, and no more once they have these bytes.
+/// The number of such rows in one scan. Each may be long, so a round also ends after
+/// `OLD_BYTES_AT_ONCE`.
 const OLD_ROWS_TOGETHER: usize = 16;
 const OLD_BYTES_AT_ONCE: usize = 4 << 20;
 
-/// A key and its value; none: it was removed.
+/// A key and its value, or `None` for a tombstone.
 pub(crate) type Entry<'a> = (&'a [u8], Option<&'a [u8]>);
 
-/// A run as it stands in [`RUNS`].
+/// The description of a run in [`RUNS`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Run {
-    /// The first part of the keys of its rows.
+    /// The run's number, which is the prefix of its rows' keys.
     pub(crate) number: u64,
-    /// How many there are.
+    /// The number of rows.
     pub(crate) rows: u32,
-    /// Bytes of all its entries.
+    /// The total size of the entries.
     pub(crate) bytes: u64,
-    /// How many there are.
+    /// The number of entries, including tombstones.
     pub(crate) entries: u64,
-    /// How many of them are keys that were removed.
+    /// The number of tombstones.
     pub(crate) removed: u64,
 }
 
-/// What the keys of a run's rows begin with.
+/// Returns the key prefix of a run's rows.
 pub(crate) fn run_key(number: u64) -> Vec<u8> {
     number.to_be_bytes().to_vec()
 }
 
-/// The key of a row: that of its run, and its place there.
+/// Returns the key of a row, which consists of the run's number and the row's index.
 pub(crate) fn row_key(number: u64, row: u32) -> Vec<u8> {
     [&number.to_be_bytes()[..], &row.to_be_bytes()].concat()
 }
 
-/// Writes a run.
+/// Writes one run.
 pub(crate) struct RunWriter {
     run: Run,
-    /// The row that is not full.
+    /// The row that is being filled.
     row: Vec<u8>,
 }
 
 impl RunWriter {
-    /// Before the first entry of the run with this number.
+    /// Starts an empty run with this number.
     pub(crate) fn new(number: u64) -> Self {
         let run = Run {
             number,
@@ -76,7 +81,8 @@ impl RunWriter {
         }
     }
 
-    /// Adds an entry, whose key is above those before it; rows that are full go into `batch`.
+    /// Appends an entry, whose key must be greater than all earlier ones. Full rows are added to
+    /// `batch`.
     pub(crate) fn add(&mut self, (key, value): Entry<'_>, batch: &mut Batch) {
         let length = |bytes: &[u8]| {
             let length = u32::try_from(bytes.len()).ok();
@@ -90,7 +96,7 @@ impl RunWriter {
         self.write(value.unwrap_or_default(), batch);
     }
 
-    /// Rows are cut anywhere.
+    /// Appends bytes. A row boundary can fall anywhere within an entry.
     fn write(&mut self, mut bytes: &[u8], batch: &mut Batch) {
         self.run.bytes += bytes.len() as u64;
         loop {
@@ -110,7 +116,7 @@ impl RunWriter {
         self.run.rows += 1;
     }
 
-    /// Ends the run.
+    /// Writes the last row, and returns the run's description.
     pub(crate) fn finish(mut self, batch: &mut Batch) -> Run {
         if !self.row.is_empty() {
             self.put(batch);
@@ -119,17 +125,17 @@ impl RunWriter {
     }
 }
 
-/// Where entries by ascending key come from.
+/// A source of entries in key order.
 #[derive(Clone, Debug)]
 pub(crate) enum Source {
-    /// A run, from this row on.
+    /// A run, and the index of the next row to read.
     Run(Run, u32),
-    /// Rows of [`STATE`] from this key on; none: they end.
+    /// The rows of [`STATE`] from this key on, or `None` when all have been read.
     Rows(Option<Vec<u8>>),
 }
 
 impl Source {
-    /// The next bytes, in the form of a run; none at the end.
+    /// Returns the next bytes in the format of a run, or `None` at the end.
     fn read(&mut self, tables: &dyn Tables) -> Result<Option<Vec<u8>>, TableError> {
         match self {
             Self::Run(run, next) => {
@@ -162,10 +168,8 @@ impl Source {
     }
 }
 
-/// Hands over rows of [`STATE`] from the key `from` on, about `most` of them or 4 MiB; gives from
-/// where on there may be more, and nothing at the end.
-///
-/// Errors: what the tables said.
+/// Passes rows of [`STATE`] to `take`, starting at the key `from`, until it has read about `most`
+/// rows or 4 MiB. Returns the key at which to continue, or `None` at the end.
 pub(crate) fn old_rows(
     tables: &dyn Tables,
     from: &[u8],
@@ -188,7 +192,7 @@ pub(crate) fn old_rows(
     Ok(Some(range.from))
 }
 
-/// The row of `run` behind so many of its rows; none at its end.
+/// Returns the row of `run` with the index `before`, or `None` at the end of the run.
 fn next_row(run: &Run, before: u32, tables: &dyn Tables) -> Result<Option<Vec<u8>>, TableError> {
     let last = before.checked_sub(1).map(|last| row_key(run.number, last));
     let from = last.map_or_else(|| run_key(run.number), |last| [&last[..], &[0]].concat());
@@ -213,14 +217,14 @@ fn damaged(number: u64, what: &str) -> TableError {
     }
 }
 
-/// A place among the entries of a source.
+/// A cursor over the entries of one source.
 struct Reader {
     source: Source,
-    /// The newer of two has the higher one.
+    /// The source's rank. A newer source has a higher rank.
     age: usize,
-    /// What was read and not passed yet.
+    /// The bytes that have been read and not yet discarded.
     bytes: Vec<u8>,
-    /// Where the entry begins there, its value, and the next entry.
+    /// The offsets in `bytes` of the current entry, of its value (`value_at`) and of its `end`.
     at: usize,
     value_at: usize,
     end: usize,
@@ -228,7 +232,7 @@ struct Reader {
 }
 
 impl Reader {
-    /// Goes to the next entry; gives whether there is one.
+    /// Moves to the next entry, and returns whether there is one.
     fn advance(&mut self, tables: &dyn Tables) -> Result<bool, TableError> {
         self.at = self.end;
         if !self.reach(HEAD_BYTES, tables)? {
@@ -250,7 +254,8 @@ impl Reader {
         Ok(true)
     }
 
-    /// Reads until so many bytes follow; gives whether they do, which they do not at the end.
+    /// Reads until `count` bytes are buffered from the current entry on. Returns false at the end
+    /// of the source.
     fn reach(&mut self, count: usize, tables: &dyn Tables) -> Result<bool, TableError> {
         while self.bytes.len() - self.at < count {
             let Some(more) = self.source.read(tables)? else {
@@ -279,7 +284,7 @@ impl Reader {
     }
 }
 
-/// The greatest is read next: the lowest key, and of equal ones the newest.
+/// The order for the max-heap: the lowest key comes first, and among equal keys the newest source.
 impl Ord for Reader {
     fn cmp(&self, other: &Self) -> Ordering {
         let by_key = other.key().cmp(self.key());
@@ -301,18 +306,16 @@ impl PartialEq for Reader {
 
 impl Eq for Reader {}
 
-/// Several sources as one: each key once, as the newest of them has it.
+/// Merges several sources, and returns each key once with its newest value.
 pub(crate) struct Merged {
     readers: BinaryHeap<Reader>,
-    /// Key and value of the last entry that was given.
+    /// The key and value of the entry that was returned last.
     entry: Vec<u8>,
     passed_bytes: u64,
 }
 
 impl Merged {
-    /// Before the first entry of `sources`, from the oldest to the newest.
-    ///
-    /// Errors: what the tables said, or that a run is damaged; so with every read.
+    /// Starts merging `sources`, which are ordered from oldest to newest.
     pub(crate) fn new(
         sources: impl IntoIterator<Item = Source>,
         tables: &dyn Tables,
@@ -339,12 +342,12 @@ impl Merged {
         })
     }
 
-    /// Bytes of all entries so far, those among them that newer ones hide.
+    /// Returns the size of the entries read so far, including those that newer ones have replaced.
     pub(crate) fn passed_bytes(&self) -> u64 {
         self.passed_bytes
     }
 
-    /// The next entry, a removed key among them.
+    /// Returns the next entry, which may be a tombstone.
     pub(crate) fn next(&mut self, tables: &dyn Tables) -> Result<Option<Entry<'_>>, TableError> {
         let Some(newest) = self.readers.peek() else {
             return Ok(None);
@@ -361,7 +364,7 @@ impl Merged {
             self.passed_bytes += (reader.end - reader.at) as u64;
             let has_more = reader.advance(tables);
             if !matches!(has_more, Ok(true)) {
-                PeekMut::pop(reader); // without an entry it has no place among the others
+                PeekMut::pop(reader); // a reader without an entry cannot be compared
                 has_more?;
             }
         }

@@ -1,13 +1,12 @@
-//! The application's entries as sorted runs: what a commit changed is one, and some become one.
+//! Stores the application's entries as a list of sorted runs, like a simple LSM tree.
 //!
-//! In: changes of the application. Out: rows for a commit; every entry that counts.
-//! Holds: runs count once the row of [`META`] that names them is committed, so a merge that is cut
-//! off changes nothing; whatever nobody names goes. What is read and written for each change, and
-//! the number of runs, grow with the logarithm of the state. A long merge waits until the disk has
-//! room for it.
-//! Elsewhere: the form of a run (`sorted_run`), when there is a commit (`table_writer`).
+//! Each commit appends one run with the changed entries, and background merges keep the number of
+//! runs and the write amplification logarithmic in the size of the state. There are no lookups by
+//! key, because the application has its own state and reads all entries only at startup.
 //!
-//! Nobody looks a key up here: the application is in memory, and a start reads every entry.
+//! One row of [`META`] lists the live runs. A merge takes effect when that row is committed, so an
+//! interrupted merge changes nothing, and its rows are deleted later. A large merge is postponed
+//! until the disk has enough free space.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,56 +17,59 @@ use crate::application::Change;
 use crate::blocks::codec;
 use crate::storage::{Batch, Direction, Range, TableError, Tables};
 
-/// The row of [`META`] that names what counts.
+/// The key of the row in [`META`] that lists the live runs.
 pub(crate) const NAMED: &[u8] = b"runs";
 
-/// Runs above a run become one with it when they have so many times its bytes. More of it writes
-/// less, and leaves more runs.
+/// A run is merged with all newer runs when they are this many times as large as it is. A higher
+/// value writes less but leaves more runs.
 const SPREAD: u64 = 8;
-/// So with the lowest run, which has most entries.
+/// The same ratio for the oldest run, which contains most entries.
 const SPREAD_LOWEST: u64 = 1;
-/// A key that was removed counts as so many entries of the lowest run: it hides one there, and the
-/// state is smaller by one. So runs take the room of the state about twice at most, unless values
-/// become much shorter than they were.
+/// A tombstone is weighted as this many average entries of the oldest run, because it makes one
+/// entry there obsolete and also shrinks the state by one. This keeps the runs at about twice the
+/// size of the state at most, unless values become much shorter.
 const REMOVED_WEIGHT: u64 = 2;
 
-/// Bytes of entries that are read at once for a merge.
+/// The number of bytes that one step of a merge reads.
 const MERGED_AT_ONCE: u64 = 4 << 20;
-/// Rows of runs that are removed at once, and of [`STATE`].
+/// The number of rows of a run that one step deletes. The next constant is the same for [`STATE`].
 const ROWS_REMOVED_AT_ONCE: u32 = 64;
 const OLD_ROWS_REMOVED_AT_ONCE: usize = 4096;
-/// Such commits between two flushes.
+/// The number of such steps between two flushes.
 const UNFLUSHED_MAX: u32 = 8;
 
-/// What a merge should leave of the disk to the log and to commits. It needs half of that to begin
-/// or to go on, whatever room there is between rows.
+/// The free space that a merge should leave for the log and for commits. With less than half of it,
+/// no large merge starts or continues, even if the database has unused space inside its file.
 const ROOM_LEFT_BYTES: u64 = 256 << 20;
-/// Merges of fewer bytes need no room: without them each commit would leave a run for good.
+/// Merges up to this size run regardless of free space. Otherwise the runs of each commit would
+/// accumulate without limit on a full disk.
 const SHORT_BYTES: u64 = if cfg!(test) { 100_000 } else { 16 << 20 };
 
-/// What counts.
+/// The list of live sources.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Named {
-    /// Whether the rows of [`STATE`] do, below all runs. Programs of the first format wrote them.
+    /// Whether the rows of [`STATE`], from the first format, are live. They are older than all
+    /// runs.
     rows: bool,
-    /// From the oldest to the newest.
+    /// The live runs, oldest first.
     runs: Vec<Run>,
-    /// The most bytes that all of this had at once, with what was merged beside it: what it has
-    /// less now is room, about, for an engine may have cut some of that off its file.
+    /// The peak size of all sources, including the output of merges. The difference from the
+    /// current size estimates the unused space inside the database's file, although the engine may
+    /// have released some of it.
     most_bytes: u64,
 }
 
 impl Named {
     fn read(tables: &dyn Tables) -> Result<Self, TableError> {
         if tables.get(META, STANDING)?.is_none() {
-            return Ok(Self::default()); // somebody was ended while the tables were filled
+            return Ok(Self::default()); // a restore was interrupted
         }
         let damaged = |what| TableError::Damaged {
             place: format!("table {META}, runs"),
             what,
         };
         let Some(row) = tables.get(META, NAMED)? else {
-            // It is there before the first row of a run.
+            // This row is written before any row of a run, so runs without it mean damage.
             let runs = tables.scan(RUNS, &Range::all(), Direction::Forward, 1)?;
             return match runs.is_empty() {
                 true => Ok(Self {
@@ -81,7 +83,7 @@ impl Named {
         named.map_err(|error| damaged(error.to_string()))
     }
 
-    /// Where entries come from, from the oldest to the newest.
+    /// Returns the live sources, oldest first.
     fn sources(&self) -> impl Iterator<Item = Source> {
         let rows = self.rows.then(|| Source::Rows(Some(Vec::new())));
         let runs = self.runs.iter().map(|run| Source::Run(*run, 0));
@@ -92,18 +94,18 @@ impl Named {
         self.runs.iter().map(|run| run.bytes).sum()
     }
 
-    /// Bytes of all that counts, where the rows of [`STATE`] have `rows_bytes`.
+    /// Returns the size of the live sources, given that the rows of [`STATE`] have `rows_bytes`.
     fn bytes(&self, rows_bytes: u64) -> u64 {
         self.runs_bytes() + if self.rows { rows_bytes } else { 0 }
     }
 
-    /// The first of these that is a run and not below `source`.
+    /// Returns the index of the first run at or after the source with index `source`.
     fn run_from(&self, source: usize) -> usize {
         source.saturating_sub(usize::from(self.rows))
     }
 
-    /// The most sources that are to become one and for which `room` is enough; none where they are
-    /// few. The rows of [`STATE`] have `rows_bytes`.
+    /// Returns the largest merge that is due and fits into `room`, if there is one. The rows of
+    /// [`STATE`] have `rows_bytes`.
     fn due(&self, rows_bytes: u64, room: u64) -> Option<Due> {
         let has_room = |bytes| bytes <= room.max(SHORT_BYTES);
         if self.rows && has_room(self.bytes(rows_bytes)) {
@@ -131,58 +133,54 @@ impl Named {
     }
 }
 
-/// Sources that are to become one.
+/// A merge that is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Due {
-    /// The oldest of them; all that are newer are among them.
+    /// The index of the oldest source to merge. All newer sources are included.
     first: usize,
-    /// What they have, and take at most as one.
+    /// The total size of the sources, which is an upper bound for the output.
     bytes: u64,
 }
 
-/// Every entry that counts in `tables`, by key; removed keys are among them.
-///
-/// Errors: what the tables said, or that they are damaged.
+/// Returns the live entries of `tables` in key order, including tombstones.
 pub(crate) fn entries(tables: &dyn Tables) -> Result<Merged, TableError> {
     Merged::new(Named::read(tables)?.sources(), tables)
 }
 
-/// Several sources that become one.
+/// A merge in progress.
 struct Merge {
     due: Due,
-    /// How many of them are runs.
+    /// The number of runs among its sources.
     count: usize,
     entries: Merged,
     writer: RunWriter,
 }
 
-/// The writer of runs.
+/// Appends, merges and deletes runs.
 pub(crate) struct StateRuns {
     named: Named,
-    /// No row has this number or a higher one.
+    /// The number for the next run.
     next: u64,
     merge: Option<Merge>,
-    /// Runs that do not count any more, or never did.
+    /// The runs to delete, which have been merged or were left by an interrupted merge.
     unused: Vec<Run>,
-    /// Whether rows of [`STATE`] may be there that do not count.
+    /// Whether [`STATE`] may contain rows that are no longer live.
     has_unused_rows: bool,
-    /// Bytes of the rows of [`STATE`], where they count.
+    /// The size of the rows of [`STATE`], if they are live.
     rows_bytes: u64,
-    /// [`ROOM_LEFT_BYTES`], but for a test.
+    /// [`ROOM_LEFT_BYTES`], unless a test overrides it.
     room_left_bytes: u64,
-    /// Whether everything that is due waits for room; the next commit asks again.
+    /// Whether all due merges are waiting for free space. The next commit checks again.
     is_put_off: bool,
-    /// Whether something did when a merge was to begin last.
+    /// Whether the last attempt to start a merge lacked space, so that we warn only once.
     lacked_room: bool,
     unflushed: u32,
-    /// How many times less is done at once: 1, but for a test, which has few entries.
+    /// A divisor for the size of each step. It is 1 except in tests, which have few entries.
     slices: u16,
 }
 
 impl StateRuns {
-    /// Goes on with what `tables` hold.
-    ///
-    /// Errors: what the tables said, or that they are damaged.
+    /// Loads the list of live runs, and finds the leftover runs that have to be deleted.
     pub(crate) fn open(tables: &dyn Tables) -> Result<Self, TableError> {
         let named = Named::read(tables)?;
         let (mut next, mut unused) = (0, Vec::new());
@@ -220,22 +218,22 @@ impl StateRuns {
         })
     }
 
-    /// The start read so many bytes of entries: it says how much room those need that programs of
-    /// the first format wrote.
+    /// Records that startup read `bytes` of entries, which gives the size of the rows in the first
+    /// format.
     pub(crate) fn having_read(mut self, bytes: u64) -> Self {
         self.rows_bytes = bytes.saturating_sub(self.named.runs_bytes());
         self
     }
 
-    /// How many runs there are.
+    /// Returns the number of live runs.
     pub(crate) fn count(&self) -> usize {
         self.named.runs.len()
     }
 
-    /// Adds to `batch` what changed, the later one of two changes of a key behind the earlier one,
-    /// and the row that names all runs.
+    /// Adds a run with `changes` to `batch`, together with the new list of runs. If a key changed
+    /// more than once, the last change wins.
     pub(crate) fn add(&mut self, mut changes: Vec<Change>, batch: &mut Batch) {
-        changes.sort_by(|one, other| one.0.cmp(&other.0)); // equal ones stay in order
+        changes.sort_by(|one, other| one.0.cmp(&other.0)); // the sort is stable
         let mut writer = self.writer();
         let mut rest = changes.iter().peekable();
         while let Some((key, value)) = rest.next() {
@@ -249,7 +247,7 @@ impl StateRuns {
         self.is_put_off = false;
     }
 
-    /// All that counts has its bytes, and `more` stand beside it.
+    /// Updates the peak size, counting `more` bytes in addition to the live sources.
     fn note_bytes(&mut self, more: u64) {
         let bytes = self.named.bytes(self.rows_bytes) + more;
         self.named.most_bytes = self.named.most_bytes.max(bytes);
@@ -260,7 +258,7 @@ impl StateRuns {
         RunWriter::new(self.next - 1)
     }
 
-    /// Whether no runs are to be merged or removed now.
+    /// Returns whether there is nothing to merge or delete at the moment.
     pub(crate) fn is_tidy(&self) -> bool {
         let is_clean = self.unused.is_empty() && !self.has_unused_rows && self.merge.is_none();
         is_clean && (self.is_put_off || self.due(u64::MAX).is_none())
@@ -270,10 +268,8 @@ impl StateRuns {
         self.named.due(self.rows_bytes, room)
     }
 
-    /// Goes on a little with merging runs and removing what does not count. The entries stay what
-    /// they are.
-    ///
-    /// Errors: what the tables said, or that they are damaged.
+    /// Performs one bounded step of merging or deleting runs. This does not change the live
+    /// entries.
     pub(crate) fn tidy(&mut self, tables: &dyn Tables) -> Result<(), TableError> {
         let mut batch = Batch::new();
         if let Some(run) = self.unused.pop() {
@@ -298,7 +294,7 @@ impl StateRuns {
         Ok(())
     }
 
-    /// Begins with the merge that is `wanted`, or with the largest one that is due and has room.
+    /// Starts the `wanted` merge, or else the largest due merge for which there is space.
     fn begin(
         &mut self,
         wanted: Due,
@@ -329,32 +325,33 @@ impl StateRuns {
             writer: self.writer(),
         });
         if self.named.runs.is_empty() {
-            // Behind an upgrade nothing says yet that runs are there.
+            // After an upgrade from the first format, the list must exist before any run's rows.
             batch.put(META, NAMED, codec::encode(&self.named));
         }
         Ok(())
     }
 
-    /// Whether the disk has no room for a long merge, whatever there is between rows.
+    /// Returns whether the disk is too full for a large merge, ignoring unused space in the
+    /// database.
     fn is_full(&self, tables: &dyn Tables) -> Result<bool, TableError> {
         Ok(tables.room(0)? < self.room_left_bytes / 2)
     }
 
-    /// Gives a long merge up where others filled the disk, or where it takes more than it has.
+    /// Abandons a large merge if the disk has become too full.
     fn heed_room(&mut self, tables: &dyn Tables) -> Result<(), TableError> {
         let is_long = |merge: &mut Merge| merge.due.bytes > SHORT_BYTES;
         if self.is_full(tables)?
             && let Some(merge) = self.merge.take_if(is_long)
         {
-            // Its last row was never committed; removing it does nothing.
+            // Its last row was never committed, but deleting a missing row is harmless.
             self.unused.push(merge.writer.finish(&mut Batch::new()));
-            // There was no room between rows.
+            // The estimate of unused space was too high, so reset it.
             self.named.most_bytes = 0;
         }
         Ok(())
     }
 
-    /// Removes rows of a run from its end.
+    /// Deletes some rows from the end of a run.
     fn remove(&mut self, mut run: Run, batch: &mut Batch) {
         let left = run
             .rows
@@ -364,7 +361,7 @@ impl StateRuns {
         self.unused.extend((left > 0).then_some(run));
     }
 
-    /// Removes some rows of [`STATE`]; gives whether more may be there.
+    /// Deletes some rows of [`STATE`], and returns whether more may remain.
     fn remove_old_rows(&self, tables: &dyn Tables, batch: &mut Batch) -> Result<bool, TableError> {
         let most = OLD_ROWS_REMOVED_AT_ONCE / usize::from(self.slices);
         let next = old_rows(tables, &[], most, |(key, _)| batch.delete(STATE, key))?;
@@ -380,7 +377,7 @@ impl StateRuns {
         let first = merge.due.first;
         let end = merge.entries.passed_bytes() + MERGED_AT_ONCE / u64::from(self.slices);
         while let Some((key, value)) = merge.entries.next(tables)? {
-            // Below the oldest source there is nothing that a removed key could hide.
+            // A tombstone can be dropped if no older source could contain its key.
             if first > 0 || value.is_some() {
                 merge.writer.add((key, value), batch);
             }
@@ -403,7 +400,7 @@ impl StateRuns {
     }
 }
 
-/// The run that was written; none where it has no entries.
+/// Finishes a run, and returns it unless it is empty.
 fn finished(writer: RunWriter, batch: &mut Batch) -> Option<Run> {
     Some(writer.finish(batch)).filter(|run| run.rows > 0)
 }

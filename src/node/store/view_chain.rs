@@ -1,9 +1,8 @@
-//! Reads the view chain from what a member keeps.
+//! Reads the view chain from a member's stored blocks and certificates.
 //!
-//! Source: `docs/reference/formats.md`. In: applied blocks and certificates on the disk.
-//! Out: the steps of the view chain, the seats of a view.
-//! Holds: a step that is given holds under the view before it; where one lies is looked for once.
-//! Elsewhere: how steps are checked (`blocks::view_chain`), pages for others (`host`).
+//! Each *step* is a reconfiguration block with its certificate from the previous view. Every header
+//! refers to the block that started its view, so the steps are found by walking backwards, and
+//! their heights are cached. `blocks::view_chain` verifies steps.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -16,11 +15,11 @@ use crate::consortium::Block;
 use crate::crypto::Digest;
 use crate::node::status::Certified;
 
-/// Where the blocks are that made views 1, 2 and so on, as far as anybody asked.
+/// The cached heights of the blocks that started views 1, 2 and so on.
 #[derive(Debug, Default)]
 pub(crate) struct Trail(Mutex<Vec<Height>>);
 
-/// A view and the height of the block that opened it.
+/// A view, and the height of the block that started it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Opened {
     pub(crate) view: ViewId,
@@ -28,7 +27,7 @@ pub(crate) struct Opened {
 }
 
 impl Opened {
-    /// The view of `header`.
+    /// Returns the view to which `header` belongs.
     pub(crate) fn of(header: &Header) -> Self {
         Self {
             view: header.view,
@@ -36,7 +35,8 @@ impl Opened {
         }
     }
 
-    /// The newest view that `certified` leads to: the one that it opens, if it ends its own.
+    /// Returns the newest view that `certified` proves. For a reconfiguration block, this is the
+    /// view that the block starts.
     pub(crate) fn newest(index: &Index, certified: &Certified) -> Result<Self, LookError> {
         let header = &certified.header;
         let block = index.block_at(header.height)?;
@@ -50,8 +50,8 @@ impl Opened {
     }
 }
 
-/// The steps that make the views from `first` to `last`, in order: at most as many and as many
-/// bytes as `most` says, and at least one where there is one.
+/// Returns the steps that start the views from `first` to `last`, in order. `most` limits their
+/// number and their total size, but the first step is returned whatever its size.
 pub(crate) fn steps(
     index: &Index,
     first: ViewId,
@@ -72,7 +72,8 @@ pub(crate) fn steps(
     Ok(steps)
 }
 
-/// The digest of the block that opened `view`, as far as `newest`; none beyond, or for view 0.
+/// Returns the digest of the block that started `view`, or `None` for view 0 and for views after
+/// `newest`.
 pub(crate) fn opened(
     index: &Index,
     newest: Opened,
@@ -90,13 +91,13 @@ pub(crate) fn opened(
     Ok(opening.map(|(header, _)| header.digest()))
 }
 
-/// Who sits in a view after view 0, by seat.
+/// Returns the committee of a view other than view 0, in seat order.
 pub(crate) fn committee(index: &Index, opened: Opened) -> Result<Vec<MemberId>, LookError> {
     let (_, body) = reconfiguration(index, opened.at)?;
     Ok(body.seats.iter().map(|seat| seat.member).collect())
 }
 
-/// Where the blocks are that made views 1 to `last`.
+/// Returns the heights of the blocks that started the views from 1 to `last`.
 fn heights(index: &Index, last: Opened) -> Result<Vec<Height>, LookError> {
     let count = usize::try_from(last.view.0).unwrap_or(usize::MAX);
     let trail = index.trail();
@@ -111,7 +112,7 @@ fn heights(index: &Index, last: Opened) -> Result<Vec<Height>, LookError> {
     Ok(known.iter().take(count).copied().collect())
 }
 
-/// The step that the block at `height` is.
+/// Returns the reconfiguration block at `height` with its certificate.
 pub(crate) fn step(index: &Index, height: Height) -> Result<Step, LookError> {
     let (header, body) = reconfiguration(index, height)?;
     let certificate = index.certificate_from(height)?;
@@ -124,7 +125,7 @@ pub(crate) fn step(index: &Index, height: Height) -> Result<Step, LookError> {
     })
 }
 
-/// The block at `height`, which makes a view.
+/// Returns the header and body of the reconfiguration block at `height`.
 fn reconfiguration(index: &Index, height: Height) -> Result<(Header, Reconfiguration), LookError> {
     let block = index.block_at(height)?;
     let block = block.ok_or_else(|| LookError::absent(format!("block {height}")))?;

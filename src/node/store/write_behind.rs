@@ -1,9 +1,17 @@
-//! The thread that writes into the tables, some time after blocks were applied.
+//! The `write-behind` thread, which updates the local database off the critical path.
 //!
-//! In: notes from the notifier and the executor. Out: durable commits.
-//! Holds: a commit is made when much waits or some time passed; between two of them the tables are
-//! tidied, a little at a time, so that none waits for it; a failure ends the process.
-//! Elsewhere: what a commit holds (`table_writer`).
+//! The log already makes every block durable, so the database can lag behind it. This thread
+//! buffers updates in a [`TableWriter`], and commits them after a second or when the buffer is
+//! full. Between commits, it merges the state's runs in small steps, so that a commit never waits
+//! long.
+//!
+//! It also coordinates two exchanges with the replica, which owns the log:
+//! - **Settling** bounds the work of a restart. When the log moves to a new file, we send
+//!   `Command::Settle`. The replica saves its live records (such as votes and locks) again and
+//!   responds with [`TableNote::Settled`]. Startup can then skip the earlier files.
+//! - **Pruning** frees disk space. The checkpointer sends us [`TableNote::Prune`] and asks the
+//!   replica to save its live records again. When [`TableNote::Resaved`] arrives, we delete the old
+//!   rows, flush, and only then tell the replica which log files it may delete.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -19,41 +27,41 @@ use crate::node::replica::wakeup::WakingSender;
 use crate::node::status::SharedStatus;
 use crate::storage::TableError;
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::scribe";
 
-/// What waits this long is committed.
+/// The maximum time for which an update is buffered before it is committed.
 const COMMIT_AFTER: Duration = Duration::from_millis(1_000);
 
-/// How long notes gather before they are looked at: nobody waits for them, and being woken for each
-/// costs more than noting it.
+/// The pause that lets notes accumulate. Nothing waits for them, and waking up for each one would
+/// cost more than processing it.
 const GATHER: Duration = Duration::from_millis(20);
 
-/// An order to prune that waits for [`TableNote::Resaved`].
+/// A request to prune, which is carried out when [`TableNote::Resaved`] arrives.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Pruning {
     pub(crate) floor: Height,
     pub(crate) receipts: u64,
     pub(crate) before: u64,
-    /// Batches that are held still, wherever they stand.
+    /// The batches that the pool still holds, which must be kept even if they are in old log files.
     pub(crate) held: BTreeSet<Digest>,
 }
 
-/// The write-behind thread.
+/// The state of the `write-behind` thread.
 pub(crate) struct WriteBehind {
     table_writer: TableWriter,
-    /// Whom it tells which log files are not needed any more.
+    /// The queue for requests to settle the log and to delete log files.
     to_replica: WakingSender<ToReplica>,
     pruning: Option<Pruning>,
     resaved: Option<(u64, Vec<Digest>)>,
-    /// The log file for which the replica was asked last to save again what still counts.
+    /// The newest log file that needs no further request to settle.
     asked: u64,
-    /// Whether it was asked and has not said that it is done.
+    /// Whether a request to settle is outstanding.
     is_asking: bool,
 }
 
 impl WriteBehind {
-    /// Writes with `table_writer`.
+    /// Creates the thread's state around `table_writer`.
     pub(crate) fn new(table_writer: TableWriter, to_replica: WakingSender<ToReplica>) -> Self {
         Self {
             asked: table_writer.settled(),
@@ -65,8 +73,8 @@ impl WriteBehind {
         }
     }
 
-    /// As [`WriteBehind::run`], and tells `shared_status` how it ended: tables that are damaged are
-    /// made anew by the next start, which says what was wrong.
+    /// Calls [`WriteBehind::run`] and reports the outcome to `shared_status`. A damaged database
+    /// restarts the member, which rebuilds it. Any other error stops the member.
     pub(crate) fn serve(self, notes: &Receiver<Vec<TableNote>>, shared_status: &SharedStatus) {
         match self.run(notes) {
             Ok(()) => {}
@@ -78,16 +86,17 @@ impl WriteBehind {
         }
     }
 
-    /// Writes until nobody notes anything any more, then a last time.
+    /// Processes notes until all senders have stopped, and then commits once more.
     ///
-    /// Errors: the tables failed, or somebody read that they are damaged; the log still has
-    /// everything.
+    /// Fails if a write fails or another thread has found the database damaged. No data is lost in
+    /// that case, because the log still has it.
     pub(crate) fn run(mut self, notes: &Receiver<Vec<TableNote>>) -> Result<(), TableError> {
         if let Some(first) = self.table_writer.first_file() {
-            // Whoever ends behind a pruning may leave log files that it gave up. After a power cut
-            // the tables must not ask for them again.
+            // The previous run may have stopped after pruning but before deleting the log files.
+            // Make the pruning durable first, so that the database cannot refer to deleted files
+            // after a power failure.
             self.table_writer.affirm()?;
-            self.to_replica.send(ToReplica::Prune(first)).ok(); // at the end nobody listens
+            self.to_replica.send(ToReplica::Prune(first)).ok(); // fails only during shutdown
         }
         let mut since: Option<Instant> = None;
         loop {
@@ -140,7 +149,8 @@ impl WriteBehind {
             }
             TableNote::Settled(before) => {
                 self.table_writer.settle(before);
-                // What was saved again may fill files by itself, and asks for nothing.
+                // The records that were saved again may fill new files themselves. That must not
+                // trigger another request.
                 self.asked = self.asked.max(self.table_writer.newest_file());
                 self.is_asking = false;
             }
@@ -165,23 +175,25 @@ impl WriteBehind {
         }
     }
 
-    /// The log went on in `file`: what a start needs of those below is saved again, so that it
-    /// reads the newest ones alone, however long the log is.
+    /// Asks the replica to settle the log if `file` is new and no request is outstanding.
     fn ask(&mut self, file: u64) {
         if file > self.asked.max(1) && !self.is_asking {
             (self.asked, self.is_asking) = (file, true);
             let settle = ToReplica::Command(Command::Settle(file));
-            self.to_replica.send(settle).ok(); // at the end nobody listens
+            self.to_replica.send(settle).ok(); // fails only during shutdown
         }
     }
 
-    /// Gives rows up, and says which log files may go: those below `before`, behind which all that
-    /// counts is saved again, whatever a later order says.
+    /// Carries out the pending request to prune, and tells the replica which log files it may
+    /// delete.
+    ///
+    /// Only the live records below file `before` have been saved again, so no later file is
+    /// released even if the request would allow it.
     fn prune(&mut self, before: u64, held: Vec<Digest>) -> Result<(), TableError> {
         let Some(mut pruning) = self.pruning.take() else {
             return Ok(());
         };
-        // The tables must stand above what goes.
+        // Commit first, because the database must have reached the blocks that are pruned.
         if self.table_writer.commit()?.is_some() {
             self.table_writer.flush()?;
         }
@@ -195,9 +207,9 @@ impl WriteBehind {
                     target: LOG_TARGET,
                     %floor, first, "blocks are pruned; log files below the first go"
                 );
-                self.to_replica.send(ToReplica::Prune(first)).ok(); // at the end nobody listens
+                self.to_replica.send(ToReplica::Prune(first)).ok(); // fails only during shutdown
             }
-            // It is too early: the next word that all is saved again finds it.
+            // The database is still below the floor. Try again after the next `Resaved`.
             None => self.pruning = Some(pruning),
         }
         Ok(())

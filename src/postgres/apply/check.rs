@@ -1,8 +1,7 @@
-//! `apply --check`: whole copies beside the certified state that they should be.
+//! The `apply --check` command, which compares the copies with the certified state of the ledger.
 //!
-//! Source: `docs/use/postgres.md`. In: a snapshot of the database, proved pages. Out: [`Checked`].
-//! Holds: it writes nothing, and `apply` may go on meanwhile; which tables there are, their columns
-//! and their rows all come out of proofs. Elsewhere: the walk over both sides (`compare`).
+//! It reads one database snapshot and writes nothing, so `apply` can keep running. The list of
+//! tables, their columns and their rows all come from verified proofs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,10 +19,10 @@ use super::watch::positions;
 use super::{FILL_AGAIN, Plan, stop_at};
 use crate::tables::{Place, Position, Row, Schema};
 
-/// Rows that are named for each table; the rest is counted.
+/// The maximum number of differing rows that are listed for each table. The rest are only counted.
 const NAMED_MAX: usize = 10;
-/// A commit may end within a block, whose state nobody certified: so often, and so long, the next
-/// one is tried.
+/// A commit can end in the middle of a block, and no certificate covers such a state. We then try a
+/// new snapshot at this interval for up to `ALIGNED_WITHIN`.
 const AGAIN: Duration = Duration::from_millis(30);
 const ALIGNED_WITHIN: Duration = Duration::from_secs(10);
 
@@ -31,21 +30,22 @@ const ALIGNED_WITHIN: Duration = Duration::from_secs(10);
 const WHOLE_TABLE: &str = "(whole table)";
 const NOT_ON_LEDGER: &str = "not on the ledger";
 
-/// One table beside the ledger.
+/// The result of checking one table.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Checked {
     pub(crate) table: String,
-    /// Of the state that it was compared with.
+    /// The height of the state with which the table was compared.
     pub(crate) height: u64,
-    /// Changes of its owner's rows that the ledger has beyond that.
+    /// The number of the owner's row changes that the ledger has after that state.
     pub(crate) behind: u64,
     pub(crate) rows: u64,
     pub(crate) differences_count: u64,
-    /// The first of them: a key, and `missing`, `changed` or `not on the ledger`.
+    /// The first differing keys, each with `missing`, `changed` or `not on the ledger`.
     pub(crate) differences: BTreeMap<String, &'static str>,
 }
 
-/// Compares every copy; what `plan` says of history and members counts for nothing.
+/// Checks every copy. The history and exclusion options in `plan` are ignored in favour of the
+/// stored ones.
 pub(crate) async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
     let client = session(&plan.address).await?;
     let kept = aligned(&plan, &client).await?;
@@ -96,7 +96,8 @@ pub(crate) async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
     Ok(all)
 }
 
-/// Begins a snapshot in which each source stands where it stood after some block.
+/// Starts a snapshot in which every member's position is one that the ledger had at the end of a
+/// block.
 async fn aligned(plan: &Plan<'_>, client: &Client) -> Result<Kept, Halt> {
     let (start, is_set_up) = (Instant::now(), state::is_set_up(client).await?);
     while is_set_up && start.elapsed() < ALIGNED_WITHIN {

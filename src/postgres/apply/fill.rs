@@ -1,9 +1,9 @@
-//! Fills the copies from one certified state, for who comes late or was away too long.
+//! Reloads the copies from one certified state, which is called a *fill*.
 //!
-//! Source: `docs/use/records.md`, 'Coming late'. In: pages. Out: one commit.
-//! Holds: readers see the copies as they were until all is there; a member that is half way through
-//! a transaction in that state gets its rows with the last part of it.
-//! Elsewhere: parts and their end (`writer`).
+//! A fill is needed if `apply` starts late or the events that it needs have been pruned. It is one
+//! database transaction, so readers see the old copies until it is complete. If the state contains
+//! only part of a member's transaction, that member's rows are buffered until the last part
+//! arrives.
 
 use std::mem;
 
@@ -19,7 +19,7 @@ use super::{FILL_AGAIN, Plan, stop_at};
 use crate::application::records::{Entry, LIMIT_MAX, Next, Query, Range, TABLES};
 use crate::tables::{Part, Place, Position, Stamp, space_of};
 
-/// The member whose entries come now.
+/// The member whose entries are currently being read.
 struct Filled {
     owner: String,
     part: Part,
@@ -116,19 +116,19 @@ impl Filled {
     }
 }
 
-/// Where the next page would begin among the rows of a member that is left out, it begins behind.
+/// If the next page would start within the space of an excluded member, moves it past that space.
 fn skip_excepted(plan: &Plan<'_>, next: &mut Option<Next>) {
     let Some(Next::Key(key)) = next else {
         return;
     };
     let mut spaces = plan.excepted.iter().map(|owner| space_of(owner));
     if let Some(space) = spaces.find(|space| key.starts_with(space.as_bytes())) {
-        // The letter after `/`.
+        // `0` is the character that follows `/`.
         *key = format!("{}0", space.trim_end_matches('/')).into();
     }
 }
 
-/// Notes that history lacks what happened between the last version of `owner` and this state.
+/// Records a gap in the history of `owner`, from its last stored version to the state `at`.
 async fn note_gap(writer: &mut Writer<'_>, owner: &str, at: &Stamp) -> Result<(), Halt> {
     let note = format!(
         "INSERT INTO consortium.gaps

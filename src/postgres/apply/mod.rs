@@ -1,9 +1,9 @@
-//! `apply`: the tables that members share stand in a database of one's own, and stay current.
+//! The `apply` command, which maintains copies of other members' tables in a local database.
 //!
-//! Source: `docs/use/postgres.md`. In: a [`Plan`]. Out: commits, until something stops it.
-//! Holds: all that it remembers is in the database, and each round begins by reading that; a reader
-//! sees whole transactions only, in the order of the ledger.
-//! Elsewhere: one commit (`writer`), coming late (`fill`), comparing (`check`).
+//! All of its state is in that database. At startup and after every transient error, it reads its
+//! position from there and follows the ledger's events. Readers of the copies see only whole
+//! transactions, in ledger order. `writer` applies the events, `fill` reloads the copies from a
+//! certified state, and `check` verifies them.
 
 mod batch;
 mod check;
@@ -30,25 +30,26 @@ use super::{Address, Halt, Report};
 use crate::api::Chosen;
 use crate::client::{AskError, Tail};
 
-/// A commit takes what comes without such a pause, for at most so long.
+/// Events are gathered into one commit until none arrives for this long, or for at most
+/// `GATHER_MOST`.
 const PAUSE: Duration = Duration::from_millis(1);
 const GATHER_MOST: Duration = Duration::from_millis(200);
-/// Where no table changes, the position follows the ledger only so often.
+/// The interval at which the position is saved while no shared table changes.
 const IDLE_EVERY: Duration = Duration::from_secs(5);
 
-/// What is to be applied, and where.
+/// The options of `apply`.
 pub(crate) struct Plan<'a> {
     pub(crate) address: Address,
     pub(crate) ledger: Ledger,
-    /// Members whose tables are left out.
+    /// The members whose tables are excluded (`--except`).
     pub(crate) excepted: BTreeSet<String>,
     pub(crate) has_history: bool,
-    /// Whether to begin by filling the copies anew.
+    /// Whether to start by reloading the copies (`--again`).
     pub(crate) is_again: Cell<bool>,
     pub(crate) report: &'a dyn Report,
 }
 
-/// Applies until something needs a person.
+/// Applies changes until an error needs the operator, and returns that error.
 pub(crate) async fn run(plan: &Plan<'_>) -> Halt {
     let applied = RefCell::default();
     tokio::select! {
@@ -79,7 +80,8 @@ async fn round(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Result<Infallible
     }
 }
 
-/// Applies events until they end; all that came before is then committed.
+/// Applies events until the stream fails. Commits the events received so far, and returns the
+/// stream's error as the inner one.
 async fn follow(
     events: &mut Tail,
     writer: &mut Writer<'_>,
@@ -115,7 +117,8 @@ async fn follow(
     }
 }
 
-/// Stops at something that `owner` shared.
+/// Returns a fatal error about data that `owner` shared. The advice is `mend`, or to exclude that
+/// member.
 fn stop_at(owner: &str, what: impl std::fmt::Display, mend: &str) -> Halt {
     let owner = plain(owner);
     let word = shlex::try_quote(&owner).unwrap_or_default();
@@ -123,5 +126,5 @@ fn stop_at(owner: &str, what: impl std::fmt::Display, mend: &str) -> Halt {
     Halt::stop(plain(&what.to_string()), next)
 }
 
-/// What mends a copy that is not what the ledger holds.
+/// The advice for a copy that differs from the ledger.
 const FILL_AGAIN: &str = "add --again: it fills the copies anew from the certified state";

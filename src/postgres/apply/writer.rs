@@ -1,9 +1,8 @@
-//! One transaction of the database after the other, each with many of the ledger and the position.
+//! Applies ledger events to the database. Each commit contains many events and the new position.
 //!
-//! Source: `docs/reference/tables.md`. In: events. Out: statements. Holds: parts wait in the
-//! database until their last one, so a member that stops half way keeps nobody else waiting; what
-//! came before a new schema is committed before that can stop the work.
-//! Elsewhere: the statements for rows (`batch`) and tables (`copies`), what is kept (`state`).
+//! The parts of a split transaction are buffered in the database until the last one arrives, so a
+//! member that stops halfway does not block the others. A schema change can stop `apply`, so all
+//! earlier events are committed before one is attempted.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,19 +23,20 @@ use super::{FILL_AGAIN, Plan, copies, stop_at};
 use crate::api::DetailedEvent;
 use crate::tables::{Change, Part, Stamp};
 
-/// A commit that a crash takes back takes its position along, so none is waited for.
+/// Commits can be asynchronous, because a commit that is lost in a crash also loses its position
+/// and is simply repeated.
 const SETTINGS: &str = "SET consortium.applies = on; SET synchronous_commit = off";
-/// Bytes of rows that are gathered before they are written.
+/// The number of bytes of rows that are gathered before they are written.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// Progress is shown for a transaction of so many rows.
+/// Progress is shown for transactions with at least this many rows.
 const SHOWN_ROWS: u64 = 50_000;
 
-/// The session that writes.
+/// The database session that writes the copies.
 pub(super) struct Writer<'a> {
     plan: &'a Plan<'a>,
     applied: &'a RefCell<Applied>,
     client: Client,
-    /// The first event that was not taken, and that of the last commit.
+    /// The sequence number of the next event to apply. `saved` is its value at the last commit.
     pub(super) next: u64,
     saved: Option<u64>,
     pub(super) saved_at: Instant,
@@ -47,7 +47,7 @@ pub(super) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// Goes on where the database stands; gives also whether that takes a fill first.
+    /// Connects and loads the stored state. Also returns whether a fill is needed first.
     pub(super) async fn open(
         plan: &'a Plan<'a>,
         applied: &'a RefCell<Applied>,
@@ -78,7 +78,7 @@ impl<'a> Writer<'a> {
         Ok((writer, is_fill_due))
     }
 
-    /// Whether the database has the position.
+    /// Returns whether the current position has been committed.
     pub(super) fn is_saved(&self) -> bool {
         self.saved == Some(self.next)
     }
@@ -118,7 +118,8 @@ impl<'a> Writer<'a> {
         part.position.as_ref().map_or_else(waits, |it| it.is_open())
     }
 
-    /// From here on the parts of `owner` are all of its rows.
+    /// Starts a fill for `owner`, discarding its buffered parts. The parts that follow contain all
+    /// of its rows.
     pub(super) async fn begin_fill(&mut self, owner: &str) -> Result<(), Halt> {
         self.forget_parts(owner).await?;
         self.source(owner).waiting = Some(Waiting {
@@ -161,7 +162,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Keeps a part until the last one of its transaction.
+    /// Buffers a part until the last part of its transaction arrives.
     pub(super) async fn put_aside(&mut self, owner: &str, part: Part) -> Result<(), Halt> {
         let waiting = self.source(owner).wait_with(owner, part.schemas)?;
         if part.changes.is_empty() {
@@ -181,7 +182,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Applies the transaction of `owner` that `last` ends.
+    /// Applies the transaction of `owner` that consists of the buffered parts and `last`.
     pub(super) async fn finish(&mut self, owner: &str, last: Part, at: &Stamp) -> Result<(), Halt> {
         let source = self.source(owner);
         source.wait_with(owner, last.schemas)?;
@@ -237,7 +238,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Makes all that was taken visible at once.
+    /// Commits all applied events together with the position.
     pub(super) async fn commit(&mut self) -> Result<(), Halt> {
         self.flush().await?;
         let changed = mem::take(&mut self.changed);
@@ -264,7 +265,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// The session, within the transaction that the next commit ends.
+    /// Returns the client, after starting a database transaction if none is open.
     pub(super) async fn begun(&mut self) -> Result<&Client, Halt> {
         if !mem::replace(&mut self.is_begun, true) {
             self.client.batch_execute("BEGIN").await?;
@@ -278,11 +279,13 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Whether events cannot lead from what is `kept` to what is planned.
+/// Returns whether a fill is needed, because events alone cannot bring the stored state into line
+/// with `plan`. Fails if the two are incompatible.
 fn is_fill_due(plan: &Plan<'_>, kept: Option<&Kept>) -> Result<bool, Halt> {
     let rules = &plan.ledger.rules;
     let Some(kept) = kept else {
-        // History is whole where it begins with the first event; a successor has rows before that.
+        // A complete history has to be built from the first event on. That is impossible on a
+        // successor ledger, which already has rows before its first event.
         let is_successor = rules.genesis().is_some_and(|it| it.successor_of.is_some());
         return Ok(!plan.has_history || is_successor);
     };
