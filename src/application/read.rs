@@ -1,46 +1,44 @@
-//! Reads the fields of hand-written encodings.
+//! Helpers for the applications' hand-written binary encodings.
 //!
-//! In: bytes in the encodings of `kv::operation`, `map::proof` and `kv::snapshot`. Out: fields.
-//! Holds: no length is believed before the bytes are there and within the caller's bound.
-//! Elsewhere: what the fields mean.
+//! A length prefix is checked against its limit and against the remaining input before it is used.
 
 use crate::crypto::Digest;
 
-/// Why bytes cannot be read. Whoever wrote them is at fault.
+/// The reason why bytes cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// The bytes end inside a field.
+    /// The input ends in the middle of a field.
     #[error("the bytes end too early")]
     Short,
-    /// Bytes follow the last field.
+    /// The input continues after the last field.
     #[error("{count} bytes follow the end")]
     Trailing {
-        /// How many.
+        /// The number of extra bytes.
         count: usize,
     },
-    /// A field is longer than its bound, or empty where it must not be.
+    /// A field is too long or too short.
     #[error("{field} has {have} bytes, allowed are {min} to {max}")]
     Length {
-        /// Which field.
+        /// The name of the field.
         field: &'static str,
-        /// Its stated length.
+        /// Its length.
         have: usize,
-        /// The least length.
+        /// The minimum length.
         min: usize,
-        /// The greatest length.
+        /// The maximum length.
         max: usize,
     },
-    /// A byte that chooses between forms has no known value.
+    /// A tag byte has an unknown value.
     #[error("{field} {value} is not known")]
     Unknown {
-        /// Which field.
+        /// The name of the field.
         field: &'static str,
-        /// Its value.
+        /// The unknown value.
         value: u8,
     },
 }
 
-/// How long a field of variable length may be.
+/// The name and the length limits of a variable-length field.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bound {
     pub(crate) field: &'static str,
@@ -49,7 +47,7 @@ pub(crate) struct Bound {
 }
 
 impl Bound {
-    /// Refuses a length outside the bound.
+    /// Checks that the length `have` is within the limits.
     pub(crate) fn check(&self, have: usize) -> Result<(), ReadError> {
         let Self { field, min, max } = *self;
         if have < min || have > max {
@@ -63,7 +61,7 @@ impl Bound {
         Ok(())
     }
 
-    /// Appends `bytes` behind their length.
+    /// Appends `bytes` with a four-byte length prefix.
     pub(crate) fn write(&self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), ReadError> {
         self.check(bytes.len())?;
         let length = u32::try_from(bytes.len()).expect("every bound is below 4 GiB");
@@ -73,7 +71,7 @@ impl Bound {
     }
 }
 
-/// Bytes not yet read.
+/// The input that has not been read yet.
 pub(crate) struct Cursor<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Cursor<'a> {
@@ -110,14 +108,14 @@ impl<'a> Cursor<'a> {
         self.array().map(Digest)
     }
 
-    /// Bytes behind their four-byte length.
+    /// Reads a field that has a four-byte length prefix.
     pub(crate) fn bytes(&mut self, bound: Bound) -> Result<&'a [u8], ReadError> {
         let length = self.u32()? as usize;
         bound.check(length)?;
         self.take(length)
     }
 
-    /// Refuses bytes that are left.
+    /// Fails if any input is left.
     pub(crate) fn end(self) -> Result<(), ReadError> {
         match self.0.len() {
             0 => Ok(()),

@@ -1,42 +1,43 @@
-//! The registry of applications, by name.
+//! The registry of applications, in which the name from a genesis file is looked up.
 //!
-//! Source: the `inventory` crate. In: registrations of this crate and of others. Out: [`Plugin`]s.
-//! Holds: a name is taken once; iteration is in the order of names.
-//! Elsewhere: which one a chain runs (its genesis document).
-//!
-//! Our own are named explicitly as well, since a linker drops what nobody references.
+//! Other crates add applications with `inventory::submit!`. The built-in ones are also registered
+//! explicitly, because the linker can drop code that nothing references.
 
 use std::collections::BTreeMap;
 
 use super::{Application, kv, records};
 
-/// An application that a genesis document can name.
+/// An application that a genesis file can select.
 #[derive(Debug)]
 pub struct Plugin {
-    /// Its name: lower-case letters, digits and hyphens.
+    /// The name, which consists of lower-case letters, digits and hyphens.
     pub name: &'static str,
-    /// One line for people.
+    /// A one-line description for users.
     pub about: &'static str,
-    /// Makes one with an empty state at height 0.
+    /// Creates an instance with an empty state at height 0.
     pub make: fn() -> Box<dyn Application>,
 }
 
-/// What another crate submits to `inventory`: a plugin in a static of its own.
+/// Registers a static [`Plugin`] from another crate, with
+/// `inventory::submit!(Registration(&PLUGIN))`.
 #[derive(Debug)]
 pub struct Registration(pub &'static Plugin);
 
 inventory::collect!(Registration);
 
-/// The applications known to this process.
+/// The applications that this process knows.
 #[derive(Debug, Default)]
 pub struct Registry {
     plugins: BTreeMap<&'static str, &'static Plugin>,
 }
 
 impl Registry {
-    /// Our own applications and all that were submitted to `inventory`.
+    /// Returns a registry with the built-in applications and all that were submitted to
+    /// `inventory`.
     ///
-    /// Errors: [`RegistryError::Taken`] where two share a name.
+    /// # Errors
+    ///
+    /// Returns [`RegistryError`] if a name is invalid or is used twice.
     pub fn standard() -> Result<Self, RegistryError> {
         let mut registry = Self::default();
         registry.register(&kv::PLUGIN)?;
@@ -47,9 +48,12 @@ impl Registry {
         Ok(registry)
     }
 
-    /// Adds `plugin`; the same one again is no error.
+    /// Adds `plugin`. Adding the same one again has no effect.
     ///
-    /// Errors: [`RegistryError::Taken`] where another has its name, [`RegistryError::Name`].
+    /// # Errors
+    ///
+    /// Returns [`RegistryError::Taken`] if another plug-in has its name, and
+    /// [`RegistryError::Name`] if the name is invalid.
     pub fn register(&mut self, plugin: &'static Plugin) -> Result<(), RegistryError> {
         let name = plugin.name;
         let fits = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
@@ -63,9 +67,11 @@ impl Registry {
         Ok(())
     }
 
-    /// The plugin of that name.
+    /// Returns the plug-in with this name.
     ///
-    /// Errors: [`RegistryError::Unknown`], which lists the names there are.
+    /// # Errors
+    ///
+    /// Returns [`RegistryError::Unknown`], which lists the available names.
     pub fn get(&self, name: &str) -> Result<&'static Plugin, RegistryError> {
         self.plugins
             .get(name)
@@ -76,13 +82,14 @@ impl Registry {
             })
     }
 
-    /// Every plugin, in the order of names.
+    /// Returns all plug-ins, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = &'static Plugin> + '_ {
         self.plugins.values().copied()
     }
 }
 
-/// The word for the code of a result; none where it depends on which application gave it.
+/// Returns the name of a result code. If a third-party application is linked in, only code 0 has a
+/// name, because that application may define the other codes differently.
 pub(crate) fn code_name(code: u16) -> Option<&'static str> {
     let mut all = inventory::iter::<Registration>.into_iter();
     let is_ours = |Registration(plugin): &Registration| {
@@ -90,31 +97,31 @@ pub(crate) fn code_name(code: u16) -> Option<&'static str> {
             .into_iter()
             .any(|ours| std::ptr::eq(*plugin, ours))
     };
-    // 0 is success everywhere.
+    // Code 0 means success in every application.
     records::code_name(code).filter(|_| code == 0 || all.all(is_ours))
 }
 
-/// Why a plugin is not to be had. The registry is unchanged.
+/// The reason why a plug-in cannot be registered or found. The registry is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RegistryError {
-    /// Two crates chose one name; the build is at fault.
+    /// Two plug-ins in this program have the same name.
     #[error("two applications are named '{name}'")]
     Taken {
-        /// The name.
+        /// The duplicate name.
         name: &'static str,
     },
-    /// The plugin's author is at fault.
+    /// A plug-in's name is empty or contains invalid characters.
     #[error("'{name}' is no name: use lower-case letters, digits and hyphens")]
     Name {
-        /// The name.
+        /// The invalid name.
         name: &'static str,
     },
-    /// The caller's name is of none; nobody registered it.
+    /// No plug-in has the requested name.
     #[error("no application is named '{name}'; there are: {known}")]
     Unknown {
-        /// The name asked for.
+        /// The requested name.
         name: String,
-        /// The names there are.
+        /// The available names, separated by commas.
         known: String,
     },
 }

@@ -1,26 +1,29 @@
-//! Room on the host's disk for what an application does not want to hold in memory.
+//! Temporary disk space for data that an application does not want to keep in memory.
 //!
-//! In: bytes. Out: the same bytes, for as long as the application holds on to them.
-//! Holds: nothing here outlives the process: what must, goes to the tables as changes.
-//! Elsewhere: the file behind it (`node`), who puts pages there (`tree`).
+//! The data does not survive a restart. Anything that must be durable has to be returned from
+//! `drain_changes` as well.
 
 use std::fmt::Debug;
 use std::io;
 
 use bytes::Bytes;
 
-/// Where an application stores bytes that it reads back later.
+/// Temporary storage that the host provides to an application.
 pub trait Store: Debug + Send + Sync {
-    /// Stores `bytes`.
+    /// Stores `bytes`, and returns a handle for reading them back.
     ///
-    /// Errors: there is no room, or the disk failed; the caller keeps them in memory.
+    /// # Errors
+    ///
+    /// Fails if the disk is full or faulty. The caller should then keep the bytes in memory.
     fn put(&self, bytes: &[u8]) -> io::Result<Box<dyn Stored>>;
 }
 
-/// Bytes in a [`Store`]; dropping this frees their room.
+/// A handle to bytes in a [`Store`]. Dropping it frees their space.
 pub trait Stored: Debug + Send + Sync {
-    /// What was stored, from any thread.
+    /// Reads the stored bytes. Any thread may call this.
     ///
-    /// Errors: the disk failed, or gave other bytes.
+    /// # Errors
+    ///
+    /// Fails if the disk cannot be read or the data is corrupt.
     fn read(&self) -> io::Result<Bytes>;
 }

@@ -1,12 +1,11 @@
-//! Operations and outcomes as JSON.
+//! Converts `kv` operations and outcomes to and from JSON, as `src/api/openapi.json` specifies.
 //!
-//! Source: `src/api/openapi.json`. In: bytes, or JSON. Out: the other.
-//! Holds: an operation that is written out reads back to the same bytes.
-//! Elsewhere: the bytes (`operation`), who prints them (`cli`, `api`).
+//! The operations are `{"put": {"key", "value"}}`, `{"get": {"key"}}`, `{"del": {"key"}}`,
+//! `{"cas": {"key", "old", "new"}}` and `{"raw": {"bytes": hex}}`. An `old` of `null` means that
+//! the key must be absent.
 //!
-//! `{"put": {"key", "value"}}`, `{"get": {"key"}}`, `{"del": {"key"}}`, `{"cas": {"key", "old",
-//! "new"}}` with `null` for an absent key, `{"raw": {"bytes": hex}}`. Text is UTF-8; where some is
-//! not, all of that operation is hex and `"encoding": "hex"` says so.
+//! If any key or value in an operation is not valid UTF-8, all of them are written in hex, and
+//! `"encoding": "hex"` is added. An operation therefore always converts back to the same bytes.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -27,7 +26,7 @@ impl Encoding {
         *self == Encoding::Utf8
     }
 
-    /// The one that fits all of `parts`.
+    /// Returns UTF-8 if all `parts` are valid text, and hex otherwise.
     pub(crate) fn of(parts: &[&[u8]]) -> Self {
         let text = parts.iter().all(|part| std::str::from_utf8(part).is_ok());
         if text { Encoding::Utf8 } else { Encoding::Hex }
@@ -69,7 +68,7 @@ enum Form {
     },
     Cas {
         key: String,
-        // Without this a forgotten field would read as `null` and mean an absent key.
+        // Make the field required. Otherwise omitting it would silently mean `null`.
         #[serde(deserialize_with = "Option::deserialize")]
         old: Option<String>,
         new: String,
@@ -87,7 +86,7 @@ pub(crate) fn refused(error: impl ToString) -> CheckError {
     }
 }
 
-/// An operation as JSON; what is none is a string of hex digits.
+/// Converts an operation to JSON. Invalid bytes become a hex string.
 pub(super) fn operation(bytes: &[u8]) -> Value {
     let Ok(operation) = Operation::from_bytes(bytes) else {
         return hex::encode(bytes).into();
@@ -131,7 +130,7 @@ pub(super) fn operation(bytes: &[u8]) -> Value {
     serde_json::to_value(form).expect("a form of strings is JSON")
 }
 
-/// The bytes of an operation written as JSON, within every bound.
+/// Encodes an operation that was written as JSON, and checks its limits.
 pub(super) fn parse(value: &Value) -> Result<Vec<u8>, CheckError> {
     let encoded = match Form::deserialize(value).map_err(refused)? {
         Form::Put {
@@ -170,9 +169,9 @@ pub(super) fn parse(value: &Value) -> Result<Vec<u8>, CheckError> {
     encoded.map_err(refused)
 }
 
-/// An outcome as JSON: `code`, its name as `status`, and what the operation gives: `existed` of
-/// put, `value` and `encoding` of get, `present` of compare-and-set, the digest of the value there
-/// is.
+/// Converts an outcome to JSON, with its `code` and the code's name as `status`. A put adds
+/// `existed`, a get adds `value` and `encoding`, and a failed compare-and-set adds the digest of
+/// the current value as `present`.
 pub(super) fn outcome(operation: &[u8], outcome: &Outcome) -> Value {
     let bytes = &outcome.bytes[..];
     let Ok(code) = Code::try_from(outcome.code) else {

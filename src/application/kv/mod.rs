@@ -1,12 +1,10 @@
-//! The key-value machine: put, get, delete, compare-and-set over an authenticated map.
+//! The `kv` application: put, get, delete and compare-and-set on an authenticated [`Map`].
 //!
-//! Source: this file is the specification of its results.
-//! In: operations, requests. Out: outcomes, roots, proofs, changes.
-//! Holds: an operation whose code is not `Done` changed nothing; the root is that of [`Map`].
-//! Elsewhere: encodings (`operation`, `snapshot`, `json`), the map (`map`), the tables (`storage`).
+//! The whole state is kept in memory. A block's changes are collected and applied to the map
+//! together, and the root is computed only at sealed heights. An operation whose code is not `Done`
+//! changes nothing.
 //!
-//! The whole state is in memory, values included. The map takes the changes of a block at once,
-//! after its last operation; its root is computed at sealed heights.
+//! This module defines the results of operations. They are certified, so they must never change.
 
 mod handler;
 pub(super) mod json;
@@ -37,21 +35,21 @@ use super::{
 };
 use crate::crypto::{Digest, Domain, Hasher};
 
-/// Bytes of keys, values and [`ENTRY_BYTES`] each that a state may hold; a put beyond is `Full`.
-/// Part of the rules of the chain: outcomes depend on it.
+/// The maximum size of the state, counting each entry's key and value plus [`ENTRY_BYTES`]. A put
+/// beyond it fails with `Full`, so all members must use the same value.
 pub const STATE_BYTES_MAX: u64 = 4 << 30;
 
-/// What changes count that wait for the end of their block, at most.
+/// The size of the pending changes at which they are applied to the map before the block ends.
 const WAITING_BYTES_MAX: u64 = 4 << 20;
 
-/// What an entry counts besides its key and value: about what a long one takes in memory, four
-/// times what a short one does. As much a rule of the chain.
+/// The overhead that is counted for each entry. It is about the real memory overhead of a long
+/// entry, and four times that of a short one. Outcomes depend on it, so it must not change.
 pub const ENTRY_BYTES: u64 = 320;
 
-/// Sealed roots that stay provable; when full the lowest height goes first.
+/// The maximum number of sealed states that are retained for proofs. The oldest is released first.
 pub const ROOTS_MAX: usize = 256;
 
-/// How a genesis document names this machine.
+/// The plug-in that a genesis file selects with the name `kv`.
 pub static PLUGIN: Plugin = Plugin {
     name: "kv",
     about: "keys and values with certified reads: put, get, delete, compare-and-set",
@@ -60,19 +58,19 @@ pub static PLUGIN: Plugin = Plugin {
 
 inventory::submit!(Registration(&PLUGIN));
 
-/// The key-value machine.
+/// The key-value application.
 #[derive(Clone, Debug)]
 pub struct Kv {
     view: View,
-    /// [`STATE_BYTES_MAX`] but in tests.
+    /// [`STATE_BYTES_MAX`], except in tests.
     state_bytes_max: u64,
-    /// What the tables do not hold yet; grows until it is drained, at most one entry per key.
+    /// The latest value of each key that has changed since the last `drain_changes`.
     changes: BTreeMap<Bytes, Option<Bytes>>,
-    /// What the map does not hold yet: the newest changes of the block that executes, in order.
+    /// The current block's changes that are not applied to the map yet, in order.
     edits: Vec<Edit>,
-    /// What these count, each for itself.
+    /// The total size of `edits`.
     waiting: u64,
-    /// What the state counts with these.
+    /// The accounted size of the state, including `edits`.
     bytes: u64,
 }
 
@@ -83,7 +81,7 @@ impl Default for Kv {
 }
 
 impl Kv {
-    /// An empty machine at height 0.
+    /// Creates an empty state at height 0.
     pub fn new() -> Self {
         Self {
             view: View::default(),
@@ -95,7 +93,7 @@ impl Kv {
         }
     }
 
-    /// The authenticated map as it is after the last block.
+    /// Returns the authenticated map as of the last block.
     pub fn map(&self) -> &Map {
         &self.view.map
     }
@@ -132,7 +130,7 @@ impl Kv {
         }
     }
 
-    /// Executes `block`, each operation by `apply`.
+    /// Executes `block`, calling `apply` for each operation.
     fn execute_by(
         &mut self,
         block: &Block<'_>,
@@ -158,16 +156,17 @@ impl Kv {
         }
     }
 
-    /// The value of `key`, whose path is `path`, as the last operation left it.
+    /// Returns the latest value of `key`, including pending changes. `path` is the key's path.
     fn value(&self, path: &Digest, key: &[u8]) -> Option<ValueRef<'_>> {
-        // A change that is in the map too is the same there.
+        // `changes` always has the latest value, whether or not it has been applied to the map.
         match self.changes.get(key) {
             Some(changed) => changed.as_ref().map(ValueRef::Shared),
             None => self.view.map.value_at(path, key),
         }
     }
 
-    /// Whether `key` is there, and what the state counts once it has `value`.
+    /// Returns whether `key` exists, and the accounted size that the state would have if it were
+    /// set to `value`.
     fn counts_with(&self, path: &Digest, key: &[u8], value: Option<&[u8]>) -> (bool, u64) {
         let before = self
             .value(path, key)
@@ -177,8 +176,7 @@ impl Kv {
         (before.is_some(), bytes)
     }
 
-    /// Sets `key` to `value`, or removes it, and says whether it was there; whoever calls this
-    /// keeps the bounds.
+    /// Sets or removes `key`, and returns whether it existed. The caller must enforce the limits.
     fn change(&mut self, key: Bytes, value: Option<Bytes>) -> bool {
         let path = key_path(&key);
         let (was_there, bytes) = self.counts_with(&path, &key, value.as_deref());
@@ -188,14 +186,14 @@ impl Kv {
         was_there
     }
 
-    /// Sets a value and says whether there was one, or gives `None` where the state is full.
+    /// Sets `key`, and returns whether it existed. Returns `None` if the state is full.
     fn set(&mut self, key: &[u8], value: &[u8]) -> Option<bool> {
         let path = key_path(key);
         let (was_there, bytes) = self.counts_with(&path, key, Some(value));
         if bytes > self.state_bytes_max {
             return None;
         }
-        // One allocation for both.
+        // The key and the value share one allocation.
         let entry = Bytes::from([key, value].concat());
         let (key, value) = (entry.slice(..key.len()), Some(entry.slice(key.len()..)));
         self.edit(Edit::new(path, key, value), bytes);
@@ -207,7 +205,8 @@ impl Kv {
         self.waiting += entry_bytes(&edit.key, edit.value.as_deref().unwrap_or_default());
         self.edits.push(edit);
         self.bytes = bytes;
-        // A few bytes of an operation may make a long value, and the next one another in its place.
+        // A handler can turn a short operation into a long value, so the size of a block does not
+        // bound the pending edits.
         if self.waiting > WAITING_BYTES_MAX {
             self.apply_edits();
         }
@@ -218,7 +217,7 @@ impl Kv {
         self.waiting = 0;
     }
 
-    /// Keeps the present state under its root.
+    /// Retains the current state for proofs, and returns its root.
     fn seal(&mut self) -> Digest {
         let root = self.view.map.root();
         let sealed = &mut self.view.sealed;
@@ -247,7 +246,7 @@ pub(super) fn outcome(code: Code, bytes: Bytes) -> Outcome {
     }
 }
 
-/// What an entry counts.
+/// Returns the accounted size of an entry.
 fn entry_bytes(key: &[u8], value: &[u8]) -> u64 {
     key.len() as u64 + value.len() as u64 + ENTRY_BYTES
 }
@@ -256,7 +255,8 @@ fn state_bytes(map: &Map) -> u64 {
     map.bytes() + map.len() * ENTRY_BYTES
 }
 
-/// The digest of a whole state: the machine's name, the number of keys, the map's root.
+/// Returns the state digest, which covers the application's name, the number of keys and the map's
+/// root.
 fn state_digest(map: &Map) -> Digest {
     let mut hasher = Hasher::new(Domain::State);
     hasher
@@ -386,20 +386,20 @@ impl Application for Kv {
     }
 }
 
-/// Entries that wait for their place in a map that is filled, at most; they go in at once. Few in
-/// tests, which have few entries.
+/// How many entries are buffered before they are inserted into the map together. Tests use a small
+/// number so that they reach it.
 const FILLING_MAX: usize = if cfg!(test) { 100 } else { 1 << 16 };
 
-/// Bytes that these entries may count.
+/// The maximum accounted size of the buffered entries.
 const FILLING_BYTES_MAX: u64 = 32 << 20;
 
-/// A map that is filled from stored entries, each within every bound and there once.
+/// Builds a map from stored entries, and rejects duplicates and entries that exceed a limit.
 struct Filling {
     map: Map,
     state_bytes_max: u64,
-    /// Entries that are not in the map yet, as they came.
+    /// The buffered entries, in input order.
     edits: Vec<Edit>,
-    /// What the state counts with these.
+    /// The accounted size of the state, including the buffered entries.
     bytes: u64,
 }
 

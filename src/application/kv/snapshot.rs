@@ -1,16 +1,12 @@
-//! Writes a state of the key-value machine as a stream of bytes, and reads it back.
+//! The snapshot format of the `kv` application.
 //!
-//! Source: this file is the specification. In: a map, or chunks cut anywhere.
-//! Out: chunks, or a map. Holds: one state has one stream, so members cut equal segments; reading
-//! one back needs little memory besides the map.
-//! Elsewhere: segments and their digests (`checkpoint`).
+//! A state has exactly one encoding, so all members produce the same segments. Each piece is the
+//! largest subtree of the trie that fits, so changing an entry affects only the piece that contains
+//! it. Decoding is streamed, and needs little memory besides the map.
 //!
-//! The stream is cut where the map forks: a piece is the largest part of the trie that fits, so a
-//! change alters the piece that it is in and no other.
-//!
-//! Bytes, integers little-endian: version u8, height u64, number of entries u64, then the entries
-//! in the order of their keys' digests: key length u32, key, value length u32, value. Nothing
-//! follows.
+//! The stream consists of the version (u8), the height (u64), the number of entries (u64), and the
+//! entries in the order of their keys' digests. Each entry is a key and a value, both prefixed with
+//! their length (u32). Integers are little-endian, and trailing bytes are not allowed.
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -19,13 +15,13 @@ use super::super::read::{Cursor, ReadError};
 use super::super::{Chunks, RestoreError};
 use super::Filling;
 
-/// The first byte of a snapshot.
+/// The format version, which is the first byte of a snapshot.
 pub const SNAPSHOT_VERSION: u8 = 1;
 
-/// What an entry has besides its key and value.
+/// The size of an entry's two length prefixes.
 const ENTRY_OVERHEAD: u64 = 4 + 4;
 
-/// No entry is longer than this.
+/// The maximum size of an encoded entry.
 const ENTRY_BYTES_MAX: usize = 4 + KEY_BYTES_MAX + 4 + VALUE_BYTES_MAX;
 
 const HEAD_BYTES: usize = 1 + 8 + 8;
@@ -87,15 +83,15 @@ pub(super) fn read(chunks: Chunks<'_>, state_bytes_max: u64) -> Result<(Map, u64
     Ok((filling.finish()?, height))
 }
 
-/// Chunks on the way in.
+/// A buffered reader over a snapshot's chunks.
 struct Stream<'a> {
     chunks: Chunks<'a>,
-    /// What is not read yet: less than one entry and one chunk.
+    /// The unread bytes, which are fewer than one entry plus one chunk.
     held: BytesMut,
 }
 
 impl Stream<'_> {
-    /// Takes chunks until `count` bytes are held or the chunks end.
+    /// Buffers chunks until `count` bytes are available or the input ends.
     fn fill(&mut self, count: usize) -> Result<(), RestoreError> {
         while self.held.len() < count {
             let Some(chunk) = self.chunks.next() else {
@@ -109,7 +105,7 @@ impl Stream<'_> {
     fn entry(&mut self) -> Result<(Bytes, Bytes), RestoreError> {
         self.fill(ENTRY_BYTES_MAX)?;
         let mut cursor = Cursor(&self.held);
-        // Copies, so that no entry keeps a whole chunk in memory.
+        // Copy the bytes, so that an entry does not keep a whole chunk in memory.
         let key = Bytes::copy_from_slice(cursor.bytes(KEY)?);
         let value = Bytes::copy_from_slice(cursor.bytes(VALUE)?);
         let left = cursor.0.len();

@@ -1,7 +1,7 @@
-//! Values that callers asked for as [`Bytes`], for as long as the map does not change.
+//! A cache that lets `Map::get` return `&Bytes` for short values, which are stored packed.
 //!
-//! In: paths, values. Out: references that live as long as the map is borrowed.
-//! Holds: a path is there once. Elsewhere: where values are otherwise (`part`).
+//! Each value is copied on first use. Entries are only ever added, so this works through a shared
+//! reference. The map discards the cache whenever it changes.
 
 use std::sync::OnceLock;
 
@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::crypto::Digest;
 
-/// A trie that only grows: two bits of a path lead from one entry to the next.
+/// An append-only trie in which each level consumes two bits of the path.
 #[derive(Debug, Default)]
 pub(super) struct Lent(OnceLock<Box<Entry>>);
 
@@ -20,7 +20,7 @@ struct Entry {
     below: [Lent; 4],
 }
 
-/// A clone lends for itself.
+/// A clone starts with an empty cache.
 impl Clone for Lent {
     fn clone(&self) -> Self {
         Self::default()
@@ -28,7 +28,7 @@ impl Clone for Lent {
 }
 
 impl Lent {
-    /// The value of `path` as [`Bytes`], copied from `value` the first time.
+    /// Returns the cached value for `path`, and copies it from `value` if it is not cached yet.
     pub(super) fn get(&self, path: &Digest, value: &[u8]) -> &Bytes {
         let turns = path
             .0

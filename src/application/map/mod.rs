@@ -1,18 +1,17 @@
-//! The authenticated map: keys and values in memory under one root digest.
+//! An in-memory Merkle map, which can prove a key's value or its absence under one root digest.
 //!
-//! Source: PATRICIA (Morrison, 1968), binary tries also known as crit-bit, with BLAKE3 over each
-//! node. In: keys and values. Out: roots, [`MapProof`]s, entries in path order.
-//! Holds: the shape is a function of the set of keys alone, so the root is one of the contents;
-//! bits grow on the way down; a clone costs one count and shares everything.
-//! Elsewhere: what keys mean (`kv`), which roots stay provable (`kv`).
+//! The map is a persistent PATRICIA trie (Morrison, 1968), also known as a crit-bit tree, hashed
+//! with BLAKE3. A key's *path* is its digest. Each branch tests the first bit in which the paths
+//! below it differ, and its hash covers that bit index. Following a key's bits therefore leads to
+//! exactly one leaf, which is either the key's own or proves that the key is absent.
 //!
-//! A path is the digest of a key. A branch names the first bit in which the paths below it differ
-//! and its hash binds that bit, so a walk by one key's bits ends at one leaf: the key's own, or
-//! proof that the key is absent.
+//! To save memory, subtrees of up to eight short entries are packed into one allocation, called a
+//! *part*. An entry then takes about 70 bytes besides its key and value. Parts are hashed when they
+//! change, and the branches above them only when the root is requested.
 //!
-//! The trie ends in parts: up to eight neighbours in one allocation, with the hashes of the forks
-//! between them. So an entry costs about 70 bytes besides its key and value. Parts are hashed when
-//! they change, what is above them when a root is asked for, along changed nodes.
+//! Invariants:
+//! - The trie's shape depends only on the set of keys, so the root depends only on the contents.
+//! - Bit indexes strictly increase from the root down.
 
 mod lent;
 mod node;
@@ -32,10 +31,10 @@ pub use self::proof::{MapProof, PROOF_BYTES_MAX, ProofError};
 use super::read::Bound;
 use crate::crypto::Digest;
 
-/// Longest key in bytes; a longer one is refused where it is decoded.
+/// The maximum length of a key in bytes. Decoders reject longer keys.
 pub const KEY_BYTES_MAX: usize = 1024;
 
-/// Longest value in bytes; a longer one is refused where it is decoded.
+/// The maximum length of a value in bytes. Decoders reject longer values.
 pub const VALUE_BYTES_MAX: usize = 128 * 1024;
 
 pub(crate) const KEY: Bound = Bound {
@@ -49,7 +48,7 @@ pub(crate) const VALUE: Bound = Bound {
     max: VALUE_BYTES_MAX,
 };
 
-/// A map with a root digest, whose clones are snapshots that cost nothing.
+/// A Merkle map. Cloning it takes constant time, and the clone is an independent snapshot.
 #[derive(Clone, Debug, Default)]
 pub struct Map {
     root: Option<Node>,
@@ -57,28 +56,28 @@ pub struct Map {
 }
 
 impl Map {
-    /// An empty map.
+    /// Creates an empty map.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Number of keys.
+    /// Returns the number of keys.
     pub fn len(&self) -> u64 {
         self.root.as_ref().map_or(0, Node::count)
     }
 
-    /// Whether there is no key.
+    /// Returns whether the map is empty.
     pub fn is_empty(&self) -> bool {
         self.root.is_none()
     }
 
-    /// Bytes of all keys and values.
+    /// Returns the total size of all keys and values.
     pub fn bytes(&self) -> u64 {
         self.root.as_ref().map_or(0, Node::bytes)
     }
 
-    /// The value of `key`. A short one is copied, and the copy stays until the map changes; where
-    /// its bytes do, [`Map::value`] costs less.
+    /// Returns the value of `key`. A short value is copied into a cache that lasts until the map
+    /// changes, so prefer [`Map::value`] if a slice is enough.
     pub fn get(&self, key: &[u8]) -> Option<&Bytes> {
         let path = key_path(key);
         Some(match self.value_at(&path, key)? {
@@ -87,7 +86,7 @@ impl Map {
         })
     }
 
-    /// The bytes of the value of `key`.
+    /// Returns the value of `key` as a slice, without copying.
     pub fn value(&self, key: &[u8]) -> Option<&[u8]> {
         Some(match self.value_at(&key_path(key), key)? {
             ValueRef::Slice(value) => value,
@@ -95,17 +94,17 @@ impl Map {
         })
     }
 
-    /// The value of `key`, whose path is `path`.
+    /// Returns the value of `key`, whose path the caller has already computed.
     pub(crate) fn value_at(&self, path: &Digest, key: &[u8]) -> Option<ValueRef<'_>> {
         self.root.as_ref()?.value(path, key)
     }
 
-    /// Sets the value of `key` and gives the one before.
+    /// Sets the value of `key`, and returns the previous value.
     pub fn insert(&mut self, key: Bytes, value: Bytes) -> Option<Bytes> {
         self.replace(key, Some(value))
     }
 
-    /// Removes `key` and gives its value.
+    /// Removes `key`, and returns its value.
     pub fn remove(&mut self, key: &[u8]) -> Option<Bytes> {
         self.replace(Bytes::copy_from_slice(key), None)
     }
@@ -117,7 +116,7 @@ impl Map {
         before
     }
 
-    /// Does all `edits` at once; of several with one key the last one counts.
+    /// Applies `edits` in one pass. If several have the same key, the last one wins.
     pub(crate) fn apply(&mut self, mut edits: Vec<Edit>) {
         edits.sort_by_key(|edit| edit.path);
         edits.dedup_by(|later, kept| {
@@ -131,17 +130,18 @@ impl Map {
         self.lent = Lent::default();
     }
 
-    /// The digest of the contents; hashes what changed since it was last asked for.
+    /// Returns the root digest. Only nodes that have changed since the last call are hashed.
     pub fn root(&self) -> Digest {
         self.root.as_ref().map_or_else(empty_hash, Node::hash)
     }
 
-    /// A proof of the value of `key`, or of its absence, under [`Map::root`].
+    /// Returns a proof of the value or the absence of `key` under [`Map::root`].
     pub fn prove(&self, key: &[u8]) -> MapProof {
         self.prove_with(key, None)
     }
 
-    /// As [`Map::prove`]; `value` is that of `key`, where the map holds only its digest.
+    /// Like [`Map::prove`], for a map that stores only digests. The caller supplies the key's
+    /// `value`.
     pub(crate) fn prove_with(&self, key: &[u8], value: Option<Bytes>) -> MapProof {
         let path = key_path(key);
         let Some(root) = &self.root else {
@@ -164,9 +164,9 @@ impl Map {
         MapProof::other(path, key_path(&found), held_digest(&held, is_digest), steps)
     }
 
-    /// The entries in path order, cut into the largest parts of the trie that have at most `most`
-    /// bytes, where an entry counts its key, its value and `overhead`; one that is longer by itself
-    /// is a piece of its own.
+    /// Splits the entries, in path order, into the largest subtrees of at most `most` bytes. An
+    /// entry counts as its key, its value and `overhead`. An entry that is larger than `most` forms
+    /// its own piece.
     pub fn pieces(&self, overhead: u64, most: usize) -> Pieces {
         Pieces {
             todo: self.root.iter().map(Trie::new).collect(),
@@ -175,7 +175,7 @@ impl Map {
         }
     }
 
-    /// Every key and value in path order, of the map as it is now, whatever happens to it later.
+    /// Returns all entries in path order. Later changes to the map do not affect the iterator.
     pub fn entries(&self) -> Entries {
         Entries {
             todo: self.root.iter().map(Trie::new).collect(),
@@ -183,7 +183,7 @@ impl Map {
     }
 }
 
-/// The entries of one state of a map, in pieces that follow its shape.
+/// An iterator over the subtrees of a map, created by [`Map::pieces`].
 #[derive(Clone, Debug)]
 pub struct Pieces {
     todo: Vec<Trie>,
@@ -205,10 +205,10 @@ impl Iterator for Pieces {
     }
 }
 
-/// The entries of one state of a map, in the order of their keys' digests.
+/// An iterator over the entries of a map, in the order of their keys' digests.
 #[derive(Clone, Debug)]
 pub struct Entries {
-    /// What is still to be visited, the next on top; as deep as the trie, at most 257.
+    /// The stack of subtrees to visit. The depth of the trie limits it to 257 entries.
     todo: Vec<Trie>,
 }
 

@@ -1,11 +1,18 @@
-//! Nodes of the trie: their hashes, and the one act that changes it.
+//! The trie's nodes, their hashes, and the batch update that builds a new trie from an old one.
 //!
-//! Source: this file is the specification of the hashes, all BLAKE3 under `Domain::Map` of a first
-//! byte and: `00` nothing (the empty map); `01` path, value digest (a leaf); `02` bit, low, high
-//! (a branch); `03` value; `04` key. In: nodes, edits. Out: nodes.
-//! Holds: a branch has two children, whose paths agree below its bit and differ in it; what fits
-//! into one part is one. Elsewhere: the entries of a part (`part`), what a map is (`map`), the same
-//! hashes folded from a proof (`proof`).
+//! Every hash is BLAKE3 under `Domain::Map`, over a tag byte and the following input:
+//!
+//! | Tag | Hash of | Input |
+//! |---|---|---|
+//! | `00` | the empty map | nothing |
+//! | `01` | a leaf | the path and the value's digest |
+//! | `02` | a branch | the bit index and the hashes of the low and high children |
+//! | `03` | a value | the value |
+//! | `04` | a key, giving its path | the key |
+//!
+//! Invariants:
+//! - A branch has two children, whose paths agree before its bit and differ in that bit.
+//! - A subtree that fits in one part is stored as one.
 
 use std::ops::{Deref, Range};
 use std::sync::{Arc, OnceLock};
@@ -25,7 +32,8 @@ pub(super) fn empty_hash() -> Digest {
     hash(0, &[])
 }
 
-// Leaves and branches are hashed in one piece: they are most of the work at a sealed height.
+// Leaves and branches are hashed from one buffer, because they are most of the work at a sealed
+// height.
 pub(super) fn leaf_hash(path: &Digest, value: &Digest) -> Digest {
     let mut bytes = [0; 65];
     bytes[0] = 1;
@@ -42,40 +50,40 @@ pub(super) fn branch_hash(bit: u8, [low, high]: [&Digest; 2]) -> Digest {
     Digest::of(Domain::Map, &bytes)
 }
 
-/// The digest of a value, as leaves bind it.
+/// Returns the digest of a value, as it appears in a leaf's hash.
 pub fn value_digest(value: &[u8]) -> Digest {
     hash(3, value)
 }
 
-/// The path of a key.
+/// Returns the path of a key, which is its digest.
 pub(crate) fn key_path(key: &[u8]) -> Digest {
     hash(4, key)
 }
 
-/// Which child `path` leads to at `bit`, counted from the highest bit of the first byte.
+/// Returns the value of `bit` in `path`, counting from the most significant bit of the first byte.
 pub(super) fn side(path: &Digest, bit: u8) -> usize {
     (path.0[usize::from(bit / 8)] >> (7 - bit % 8) & 1).into()
 }
 
-/// The first bit in which two paths differ.
+/// Returns the index of the first bit in which two paths differ.
 pub(super) fn first_difference(one: &Digest, other: &Digest) -> Option<u8> {
     let byte = one.0.iter().zip(&other.0).position(|(a, b)| a != b)?;
     let bit = (one.0[byte] ^ other.0[byte]).leading_zeros();
     Some(u8::try_from(byte as u32 * 8 + bit).expect("a path has 256 bits"))
 }
 
-/// What becomes of a key: its value, or `None` where it is removed.
+/// A change to one key. A `value` of `None` removes it.
 #[derive(Clone, Debug)]
 pub(crate) struct Edit {
     pub(crate) path: Digest,
     pub(crate) key: Bytes,
     pub(crate) value: Option<Bytes>,
-    /// Whether `value` is the [`value_digest`] of one that is kept elsewhere.
+    /// Whether `value` is only the [`value_digest`] of a value that is stored elsewhere.
     pub(crate) is_digest: bool,
 }
 
 impl Edit {
-    /// Sets `key`, whose path is `path`, to `value`, or removes it.
+    /// Creates an edit that sets or removes `key`, whose path is `path`.
     pub(crate) fn new(path: Digest, key: Bytes, value: Option<Bytes>) -> Self {
         Self {
             path,
@@ -85,7 +93,8 @@ impl Edit {
         }
     }
 
-    /// As [`Edit::new`], and the map keeps only the digest of `value`: the root is the same.
+    /// Like [`Edit::new`], but the map stores only the digest of `value`. The root is the same
+    /// either way.
     pub(crate) fn of_digest(key: Bytes, value: Option<&[u8]>) -> Self {
         Self {
             path: key_path(&key),
@@ -96,7 +105,7 @@ impl Edit {
     }
 }
 
-/// The digest of the value for which an entry holds `held`.
+/// Returns the value digest of an entry that stores `held`, which may already be that digest.
 pub(super) fn held_digest(held: &[u8], is_digest: bool) -> Digest {
     match held.try_into() {
         Ok(digest) if is_digest => Digest(digest),
@@ -104,26 +113,27 @@ pub(super) fn held_digest(held: &[u8], is_digest: bool) -> Digest {
     }
 }
 
-/// A shared node.
+/// An immutable, reference-counted subtree.
 #[derive(Clone, Debug)]
 pub(super) enum Node {
     Branch(Arc<Branch>),
     Part(Part),
-    /// An entry that is too long for a part.
+    /// A single entry that is too long for a part.
     Leaf(Arc<Leaf>),
 }
 
-/// A fork: the paths below differ first in `bit`.
+/// An inner node, whose two subtrees first differ in `bit`.
 #[derive(Debug)]
 pub(super) struct Branch {
     bit: u8,
-    /// The first bits of some path below; those above `bit` are the same in all of them.
+    /// The first 32 bits of one of the paths below. The bits before `bit` are common to all of
+    /// them.
     prefix: u32,
     children: [Node; 2],
     hash: OnceLock<Digest>,
-    /// Entries below.
+    /// The number of entries below.
     count: u64,
-    /// Bytes of their keys and values.
+    /// The total size of their keys and values.
     bytes: u64,
 }
 
@@ -137,7 +147,7 @@ pub(super) struct Leaf {
 }
 
 impl Node {
-    /// Number of entries.
+    /// Returns the number of entries.
     pub(super) fn count(&self) -> u64 {
         match self {
             Node::Branch(branch) => branch.count,
@@ -146,7 +156,7 @@ impl Node {
         }
     }
 
-    /// Bytes of their keys and values.
+    /// Returns the total size of the keys and values.
     pub(super) fn bytes(&self) -> u64 {
         match self {
             Node::Branch(branch) => branch.bytes,
@@ -155,7 +165,7 @@ impl Node {
         }
     }
 
-    /// The hash, computed once; the depth of the calls is at most that of a path, 256.
+    /// Returns the subtree's hash, which is cached. The recursion is at most 256 levels deep.
     pub(super) fn hash(&self) -> Digest {
         match self {
             Node::Branch(branch) => *branch.hash.get_or_init(|| {
@@ -169,7 +179,7 @@ impl Node {
         }
     }
 
-    /// The value of `key`, whose path is `path`.
+    /// Returns the value of `key`, whose path is `path`.
     pub(super) fn value(&self, path: &Digest, key: &[u8]) -> Option<ValueRef<'_>> {
         let mut node = self;
         loop {
@@ -183,7 +193,7 @@ impl Node {
         }
     }
 
-    /// The path of some entry below.
+    /// Returns the path of an arbitrary entry in the subtree.
     fn some_path(&self) -> Digest {
         let mut node = self;
         loop {
@@ -195,7 +205,8 @@ impl Node {
         }
     }
 
-    /// The first bit in which `path` differs from all paths below, where there is one.
+    /// Returns the bit at which `path` leaves the subtree's common prefix, or `None` if it belongs
+    /// inside the subtree.
     fn parting(&self, path: &Digest) -> Option<u8> {
         match self {
             Node::Branch(branch) => {
@@ -210,17 +221,17 @@ impl Node {
     }
 }
 
-/// A value, where it is.
+/// A borrowed value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ValueRef<'a> {
-    /// In the middle of a part.
+    /// A slice of a packed part.
     Slice(&'a [u8]),
-    /// By itself, so that others can share it.
+    /// A separate allocation, which can be shared without copying.
     Shared(&'a Bytes),
 }
 
 impl ValueRef<'_> {
-    /// The value by itself, copied where it cannot be shared.
+    /// Returns the value as [`Bytes`], copying it if it cannot be shared.
     pub(crate) fn to_bytes(self) -> Bytes {
         match self {
             Self::Slice(value) => Bytes::copy_from_slice(value),
@@ -239,8 +250,8 @@ impl Deref for ValueRef<'_> {
     }
 }
 
-/// The trie that `node` is after `edits`, which are in the order of their paths and have each path
-/// once. Shares with `node` what they do not touch.
+/// Returns the trie that results from applying `edits` to `node`, sharing all untouched subtrees.
+/// The edits must be sorted by path, without duplicates.
 pub(super) fn merge(node: Option<&Node>, edits: &[Edit]) -> Option<Node> {
     let (Some(first), Some(last)) = (edits.first(), edits.last()) else {
         return node.cloned();
@@ -248,7 +259,7 @@ pub(super) fn merge(node: Option<&Node>, edits: &[Edit]) -> Option<Node> {
     let (node, parting) = match node {
         None => return build(&edits.iter().filter_map(Entry::set).collect::<Vec<_>>()),
         Some(Node::Part(part)) => return build(&part.edited(edits)),
-        // Edits ascend: where any of them parts from what is below, an outermost one does first.
+        // The edits are sorted, so the earliest divergence is in the first or the last one.
         Some(node) => (node, [first, last].map(|edit| node.parting(&edit.path))),
     };
     let split = |bit| edits.split_at(edits.partition_point(|edit| side(&edit.path, bit) == 0));
@@ -268,12 +279,12 @@ pub(super) fn merge(node: Option<&Node>, edits: &[Edit]) -> Option<Node> {
             let (low, high) = split(branch.bit);
             join(branch.bit, [merge(left, low), merge(right, high)])
         }
-        // The one edit that does not part from a leaf is of its key.
+        // An edit that does not diverge from a leaf has the same key, and replaces it.
         Node::Part(_) | Node::Leaf(_) => merge(None, edits),
     }
 }
 
-/// The trie of `entries`, which are in the order of their paths.
+/// Builds a trie from `entries`, which must be sorted by path.
 fn build(entries: &[Entry<'_>]) -> Option<Node> {
     let (first, last) = (entries.first()?, entries.last()?);
     if let ([_], Some(edit), true) = (entries, first.edit, first.is_long()) {
@@ -294,7 +305,7 @@ fn build(entries: &[Entry<'_>]) -> Option<Node> {
     join(bit, [build(low), build(high)])
 }
 
-/// What is above two sides that differ first in `bit`.
+/// Combines two subtrees that first differ in `bit`, into one part if they fit.
 fn join(bit: u8, children: [Option<Node>; 2]) -> Option<Node> {
     let (low, high) = match children {
         [Some(low), Some(high)] => (low, high),
@@ -322,11 +333,11 @@ fn join(bit: u8, children: [Option<Node>; 2]) -> Option<Node> {
     })))
 }
 
-/// What is below one fork, also one inside a part, or one entry.
+/// A subtree of the logical trie, which may be only some of the entries of a part.
 #[derive(Clone, Debug)]
 pub(super) struct Trie {
     node: Node,
-    /// Which entries of a part; one place for a leaf, and none for a branch.
+    /// The range of entries within a part. It has length one for a leaf, and is empty for a branch.
     places: Range<usize>,
 }
 
@@ -341,7 +352,7 @@ impl Trie {
         Self { node, places }
     }
 
-    /// The bit of the topmost fork, and what is on its two sides; none above one entry.
+    /// Returns the bit index and the two children of the top branch, or `None` for a single entry.
     pub(super) fn fork(&self) -> Option<(u8, [Self; 2])> {
         match &self.node {
             Node::Branch(branch) => Some((branch.bit, branch.children.each_ref().map(Self::new))),
@@ -365,7 +376,7 @@ impl Trie {
         }
     }
 
-    /// Bytes of all entries, each with `overhead`.
+    /// Returns the size of all entries, adding `overhead` for each.
     pub(super) fn weight(&self, overhead: u64) -> u64 {
         match &self.node {
             Node::Part(part) => {
@@ -376,7 +387,7 @@ impl Trie {
         }
     }
 
-    /// Whether its first entry holds the digest of its value.
+    /// Returns whether the first entry stores only the digest of its value.
     pub(super) fn is_digest(&self) -> bool {
         match &self.node {
             Node::Branch(_) => false,
@@ -385,7 +396,7 @@ impl Trie {
         }
     }
 
-    /// Takes the first entry out, where no branch is above it.
+    /// Removes and returns the first entry of a part or leaf. Returns `None` for a branch.
     pub(super) fn take_first(&mut self) -> Option<(Bytes, Bytes)> {
         let place = self.places.next()?;
         match &self.node {

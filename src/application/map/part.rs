@@ -1,11 +1,8 @@
-//! Neighbouring entries of the map in one allocation: the ends of the trie.
+//! Packs a small subtree of the map into one immutable allocation, called a *part*.
 //!
-//! In: entries in the order of their paths. Out: the same, and the hashes above them.
-//! Holds: a part never changes; its hashes are those that the trie would have if each entry was a
-//! leaf and each fork a branch. Elsewhere: the trie above, and what a hash is of (`node`).
-//!
-//! A part keeps the hash of each fork and of no leaf: a change hashes the forks above it again, and
-//! the leaf next to it where the two share a fork.
+//! A part has the same hash as if each entry were a leaf and each *fork* between entries were a
+//! branch. It stores the hashes of the forks but not of the leaves. Changing an entry therefore
+//! rehashes the forks above it, and any sibling leaves directly below those forks.
 
 use std::mem;
 use std::ops::Range;
@@ -14,63 +11,68 @@ use std::sync::Arc;
 use super::node::{Edit, branch_hash, first_difference, held_digest, key_path, leaf_hash, side};
 use crate::crypto::Digest;
 
-/// Entries of a part: with more of them a change copies more, with fewer there are more branches.
+/// The maximum number of entries in a part. A higher limit makes each change copy more, and a lower
+/// one needs more branches.
 const ENTRIES_MAX: usize = 8;
 
-/// Bytes of all keys and values in a part.
+/// The maximum total size of the keys and values in a part.
 const BYTES_MAX: usize = 2048;
 
-/// Bytes of the key and value of one entry; a longer one is a leaf of its own, which shares them.
+/// The maximum size of one entry's key and value. A longer entry gets its own leaf, so that it is
+/// not copied.
 const ENTRY_BYTES_MAX: usize = 256;
 
-/// Before the entries: the hash above all of them, bytes of keys and values u16, entries u8.
+/// The size of the header: the part's hash, the size of its keys and values (u16), and the number
+/// of entries (u8).
 const HEAD: usize = 32 + 2 + 1;
 
-/// For each entry: the first bits of its path u32, where its key begins u16 and ends u16.
+/// The size of an entry's slot: the first bits of its path (u32), and the start and end offsets of
+/// its key (u16 each).
 const PLACE: usize = 4 + 2 + 2;
 
-/// Set in the end of a key where the digest of its value follows.
+/// A flag in a key's end offset, which says that only the value's digest is stored.
 const IS_DIGEST: usize = 1 << 15;
 
-/// What a part is made from before it is filled.
+/// Zeros from which a new part is allocated in one step.
 static BLANK: [u8; HEAD + ENTRIES_MAX * (PLACE + 32) + BYTES_MAX] =
     [0; HEAD + ENTRIES_MAX * (PLACE + 32) + BYTES_MAX];
 
-/// Entries in the order of their paths, at least one.
+/// One or more entries, sorted by path.
 ///
-/// Bytes: the head, a place for each entry, the hash of the fork between each entry and the next,
-/// the keys and values.
+/// The layout is the header, a slot for each entry, the hash of the fork between each pair of
+/// neighbours, and then the keys and values.
 #[derive(Clone, Debug)]
 pub(super) struct Part(Arc<[u8]>);
 
-/// An entry of a part, or on the way into one.
+/// An entry that is read from a part, or is about to be written to one.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry<'a> {
     pub(super) prefix: u32,
     pub(super) key: &'a [u8],
     pub(super) value: &'a [u8],
     pub(super) is_digest: bool,
-    /// The edit that it comes from; one without comes from a part.
+    /// The edit that sets the entry, or `None` if it comes from an existing part.
     pub(super) edit: Option<&'a Edit>,
-    /// The hash of the fork between the entry before it and itself, in the part it comes from.
+    /// The hash of the fork between the previous entry and this one, in the part that it comes
+    /// from.
     fork: Option<&'a [u8; 32]>,
-    /// Whether forks above it may have hashes that hold no more.
+    /// Whether the stored hashes of the forks above this entry may be out of date.
     is_changed: bool,
 }
 
-/// The first bits of a path, which tell nearly all neighbours apart.
+/// Returns the first 32 bits of a path, which are nearly always enough to compare neighbours.
 pub(super) fn prefix(path: &Digest) -> u32 {
     let [a, b, c, d, ..] = path.0;
     u32::from_be_bytes([a, b, c, d])
 }
 
-/// Whether so many entries with so many bytes of keys and values are a part.
+/// Returns whether `count` entries with `bytes` of keys and values fit in one part.
 pub(super) fn fits(count: u64, bytes: u64) -> bool {
     count <= ENTRIES_MAX as u64 && bytes <= BYTES_MAX as u64
 }
 
 impl<'a> Entry<'a> {
-    /// The entry that `edit` sets, if it sets one.
+    /// Returns the entry that `edit` sets, or `None` for a removal.
     pub(super) fn set(edit: &'a Edit) -> Option<Self> {
         let value = edit.value.as_ref()?;
         Some(Self {
@@ -101,7 +103,7 @@ impl<'a> Entry<'a> {
         leaf_hash(&self.path(), &held_digest(self.value, self.is_digest))
     }
 
-    /// The first bit in which the paths of two entries differ.
+    /// Returns the first bit in which the paths of two entries differ.
     pub(super) fn difference(&self, other: &Self) -> u8 {
         match (self.prefix ^ other.prefix).leading_zeros() {
             32 => first_difference(&self.path(), &other.path()).expect("two keys have two paths"),
@@ -124,7 +126,7 @@ impl<'a> Entry<'a> {
 }
 
 impl Part {
-    /// A part of `entries`, which are in the order of their paths and [fit](fits).
+    /// Packs `entries`, which must be sorted by path and [fit](fits) in one part.
     pub(super) fn new(entries: &[Entry<'_>]) -> Self {
         let count = entries.len();
         let bytes: usize = entries.iter().map(Entry::bytes).sum();
@@ -153,17 +155,17 @@ impl Part {
         Self(part)
     }
 
-    /// Number of entries.
+    /// Returns the number of entries.
     pub(super) fn len(&self) -> usize {
         self.0[34].into()
     }
 
-    /// Bytes of all keys and values.
+    /// Returns the total size of the keys and values.
     pub(super) fn bytes(&self) -> usize {
         u16::from_le_bytes(*self.at(32)).into()
     }
 
-    /// The hash above all entries.
+    /// Returns the hash of the whole subtree.
     pub(super) fn hash(&self) -> Digest {
         Digest(*self.at(0))
     }
@@ -172,7 +174,7 @@ impl Part {
         self.0[at..].first_chunk().expect("a part is whole")
     }
 
-    /// The hash of the fork between the entry before `place` and that of `place`.
+    /// Returns the hash of the fork between the entries at `place - 1` and `place`.
     fn fork(&self, place: usize) -> &[u8; 32] {
         self.at(HEAD + self.len() * PLACE + (place - 1) * 32)
     }
@@ -181,7 +183,7 @@ impl Part {
         u32::from_le_bytes(*self.at(HEAD + place * PLACE))
     }
 
-    /// The entry at `place`.
+    /// Returns the entry at index `place`.
     pub(super) fn entry(&self, place: usize) -> Entry<'_> {
         let count = self.len();
         let length = |at| usize::from(u16::from_le_bytes(*self.at(at)));
@@ -200,17 +202,17 @@ impl Part {
         }
     }
 
-    /// The first entry.
+    /// Returns the first entry.
     pub(super) fn first(&self) -> Entry<'_> {
         self.entry(0)
     }
 
-    /// All entries.
+    /// Returns all entries in path order.
     pub(super) fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
         (0..self.len()).map(|place| self.entry(place))
     }
 
-    /// The value of `key`, whose path is `path`.
+    /// Returns the value of `key`, whose path is `path`.
     pub(super) fn value(&self, path: &Digest, key: &[u8]) -> Option<&[u8]> {
         let prefix = prefix(path);
         let alike = (0..self.len()).filter(|place| self.prefix(*place) == prefix);
@@ -218,7 +220,8 @@ impl Part {
         Some(alike.find(|entry| entry.key == key)?.value)
     }
 
-    /// The bit of the fork above the entries at `places`, and where its higher side begins.
+    /// Returns the bit of the top fork above the entries at `places`, and the index at which its
+    /// high side starts.
     pub(super) fn top(&self, places: &Range<usize>) -> (u8, usize) {
         let (first, last) = (self.entry(places.start), self.entry(places.end - 1));
         let bit = first.difference(&last);
@@ -227,7 +230,7 @@ impl Part {
         (bit, high.expect("the last one is on the higher side"))
     }
 
-    /// The hash above the entries at `places`, which are all those below one fork, or one.
+    /// Returns the hash of the entries at `places`, which must form a complete subtree.
     pub(super) fn hash_of(&self, places: &Range<usize>) -> Digest {
         match places.len() {
             1 => self.entry(places.start).hash(),
@@ -235,11 +238,12 @@ impl Part {
         }
     }
 
-    /// The entries as they are after `edits`, which are in the order of their paths too.
+    /// Returns the entries after applying `edits`, which must be sorted by path.
     pub(super) fn edited<'a>(&'a self, edits: &'a [Edit]) -> Vec<Entry<'a>> {
         let mut entries: Vec<Entry<'_>> = Vec::with_capacity(self.len() + edits.len());
         let mut old = self.entries().peekable();
-        // Whatever was above an entry that is gone was above one of its neighbours too.
+        // Every fork above a removed entry is also above one of its neighbours, so marking the
+        // neighbours as changed invalidates those forks.
         let mut is_beside_gone = false;
         for edit in edits {
             while let Some(mut entry) = old.next_if(|entry| entry.is_before(edit)) {
@@ -265,24 +269,25 @@ impl Part {
     }
 }
 
-/// Neighbours that are all those below one fork, or one entry.
+/// A completed subtree during hashing, which is a fork or a single entry.
 struct Below {
-    /// Where the higher side of the fork begins, or where the entry is.
+    /// The index at which the fork's high side starts, or the index of the entry.
     at: usize,
     is_fork: bool,
     is_changed: bool,
 }
 
-/// The lower side of a fork whose higher side is not complete.
+/// A fork whose low side is complete, and whose high side is still being read.
 struct Low {
     below: Below,
-    /// The bit of the fork.
+    /// The bit that the fork tests.
     bit: u8,
-    /// Where its higher side begins.
+    /// The index at which its high side starts.
     high: usize,
 }
 
-/// Fills in the hash of the fork between each of `entries` and the next, and gives that above all.
+/// Writes the hash of the fork between each pair of neighbouring `entries` into `forks`, and
+/// returns the top hash. Unchanged forks reuse their old hashes.
 fn hash_forks(entries: &[Entry<'_>], forks: &mut [[u8; 32]]) -> Digest {
     let hash = |below: &Below, forks: &[[u8; 32]]| {
         if below.is_fork {
@@ -291,8 +296,8 @@ fn hash_forks(entries: &[Entry<'_>], forks: &mut [[u8; 32]]) -> Digest {
             entries[below.at].hash()
         }
     };
-    // Their bits grow from the first to the last. A fork is complete at the entry whose next one
-    // differs in a higher place, and so is not below it any more.
+    // The stack of unfinished forks, with increasing bit indexes. A fork is complete when the next
+    // entry differs at an earlier bit, and so lies outside it.
     let mut open: Vec<Low> = Vec::with_capacity(ENTRIES_MAX);
     let mut above = Digest::ZERO;
     for (place, entry) in entries.iter().enumerate() {

@@ -1,13 +1,16 @@
-//! Proofs that a key has a value, or that it is absent, under a root of the map.
+//! Merkle proofs that a key has a given value, or is absent, under a root of the map.
 //!
-//! Source: this file is the specification. In: a root and a key, or bytes.
-//! Out: a verdict, or bytes. Holds: one proof has one encoding; a proof that verifies was made for
-//! this key and this root. Elsewhere: the hashes (`node`), who certified the root (`committee`).
+//! The canonical encoding is the version `01`, a kind byte, and then:
 //!
-//! Bytes: version `01`; kind; then by kind: `00` absent from an empty map: path 32. `01` present:
-//! u32 length, value. `02` absent, the walk ends at another leaf: path 32, that leaf's path 32,
-//! its value digest 32. Kinds 1 and 2 go on: u16 count, then from the root down (bit u8, sibling
-//! 32). Integers are little-endian, bits strictly increase, nothing follows.
+//! | Kind | Meaning | Fields |
+//! |---|---|---|
+//! | `00` | The map is empty. | the key's path |
+//! | `01` | The key is present. | the value's length (u32), the value, the steps |
+//! | `02` | The key leads to another leaf. | the key's path, the leaf's path and value digest, the steps |
+//!
+//! The steps are a count (u16), followed by each branch from the root down as its bit index (u8)
+//! and the sibling's hash. Paths and hashes have 32 bytes, and integers are little-endian. Bit
+//! indexes must strictly increase, and trailing bytes are not allowed.
 
 use bytes::Bytes;
 
@@ -18,31 +21,32 @@ use super::node::{
 use super::{VALUE, VALUE_BYTES_MAX};
 use crate::crypto::Digest;
 
-/// The first byte of an encoded proof.
+/// The format version, which is the first byte of an encoded proof.
 const PROOF_VERSION: u8 = 1;
 
-/// Steps of the longest walk: one per bit of a path.
+/// The maximum number of steps, which is one per bit of a path.
 const STEPS_MAX: usize = 256;
 
-/// Length of the longest encoded proof; longer bytes are refused.
+/// The maximum size of an encoded proof.
 pub const PROOF_BYTES_MAX: usize = 1 + 1 + 4 + VALUE_BYTES_MAX + 2 + STEPS_MAX * 33;
 
-/// A walk from the root to the leaf that a key leads to.
+/// A Merkle path from the root to the leaf that a key leads to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MapProof {
     end: End,
-    /// From the root down: the bit of a branch and the hash of the child not taken.
+    /// Each branch from the root down, as its bit index and the hash of the child that is not
+    /// followed.
     steps: Vec<(u8, Digest)>,
 }
 
-/// Where a walk ends.
+/// The end of the Merkle path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum End {
     /// The map is empty.
     Nothing { path: Digest },
-    /// At the key's leaf.
+    /// The path ends at the key's own leaf.
     Present { value: Bytes },
-    /// At another key's leaf.
+    /// The path ends at another key's leaf, so the key is absent.
     Other {
         path: Digest,
         leaf: Digest,
@@ -58,13 +62,14 @@ impl MapProof {
         }
     }
 
-    /// The walk that ends at its key's entry.
+    /// Creates a proof that a key has `value`.
     pub(super) fn present(value: Bytes, steps: Vec<(u8, Digest)>) -> Self {
         let end = End::Present { value };
         Self { end, steps }
     }
 
-    /// The walk of `path` that ends at the entry of `leaf`, whose value has the digest `value`.
+    /// Creates a proof that `path` is absent, because it leads to the entry with the path `leaf`
+    /// and the value digest `value`.
     pub(super) fn other(
         path: Digest,
         leaf: Digest,
@@ -75,10 +80,13 @@ impl MapProof {
         Self { end, steps }
     }
 
-    /// The value of `key` under `root`, or `None` where the proof shows that it is absent.
+    /// Verifies the proof for `key` under `root`. Returns the key's value, or `None` if the key is
+    /// proved to be absent.
     ///
-    /// Errors: [`ProofError::Key`] where the proof is for another key, [`ProofError::Root`] where
-    /// it does not lead to `root`, [`ProofError::Walk`] where it is none.
+    /// # Errors
+    ///
+    /// Returns [`ProofError::Key`] if the proof is for another key, [`ProofError::Root`] if it does
+    /// not lead to `root`, and [`ProofError::Walk`] if its steps are inconsistent.
     pub fn verify(&self, root: &Digest, key: &[u8]) -> Result<Option<&Bytes>, ProofError> {
         let asked = key_path(key);
         self.check_shape()?;
@@ -90,8 +98,8 @@ impl MapProof {
             End::Present { value } => (leaf_hash(&asked, &value_digest(value)), Some(value)),
             End::Other { leaf, value, .. } => (leaf_hash(leaf, value), None),
         };
-        // Which side was taken follows from the key alone, so a walk cannot be bent to another
-        // leaf.
+        // The side at each branch comes from the key and not from the proof, so a prover cannot
+        // steer the path to another leaf.
         let folded = self.steps.iter().rev().fold(leaf, |node, (bit, sibling)| {
             let pair = [&node, sibling];
             let high = side(&asked, *bit);
@@ -103,9 +111,11 @@ impl MapProof {
         Ok(value)
     }
 
-    /// The encoding that the head describes, at most [`PROOF_BYTES_MAX`] bytes.
+    /// Encodes the proof, in at most [`PROOF_BYTES_MAX`] bytes.
     ///
-    /// Errors: [`ProofError::Read`] where the value is longer than a map may hold.
+    /// # Errors
+    ///
+    /// Returns [`ProofError::Read`] if the value is too long.
     pub fn to_bytes(&self) -> Result<Vec<u8>, ProofError> {
         let mut bytes = vec![PROOF_VERSION];
         match &self.end {
@@ -134,9 +144,12 @@ impl MapProof {
         Ok(bytes)
     }
 
-    /// Reads what [`MapProof::to_bytes`] wrote.
+    /// Decodes a proof without verifying it.
     ///
-    /// Errors: [`ProofError::Read`] and [`ProofError::Walk`].
+    /// # Errors
+    ///
+    /// Returns [`ProofError::Read`] if it is malformed, and [`ProofError::Walk`] if its steps are
+    /// inconsistent.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, ProofError> {
         let mut cursor = Cursor(bytes);
         match cursor.u8()? {
@@ -181,7 +194,8 @@ impl MapProof {
         Ok(proof)
     }
 
-    /// Bits grow on the way down, and another leaf is another and lies on the same walk.
+    /// Checks that the bit indexes increase. For an absence proof, also checks that the other leaf
+    /// has a different path, which agrees with the key's at every step.
     fn check_shape(&self) -> Result<(), ProofError> {
         if !self
             .steps
@@ -205,22 +219,22 @@ impl MapProof {
     }
 }
 
-/// Why a proof proves nothing. Whoever gave it is at fault.
+/// The reason why a proof is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProofError {
-    /// The bytes are no proof.
+    /// The proof cannot be decoded.
     #[error("unreadable proof: {0}")]
     Read(#[from] ReadError),
-    /// The steps are none that a map has.
+    /// The steps cannot occur in any map.
     #[error("the proof's steps are not a walk through a map")]
     Walk,
-    /// It was made for another key.
+    /// The proof is for a different key.
     #[error("the proof is for another key")]
     Key,
-    /// It leads to another root: another value, another key or another state.
+    /// The proof leads to a different root, so its key, value or state is wrong.
     #[error("the proof leads to root {got}")]
     Root {
-        /// Where it leads.
+        /// The root that the proof leads to.
         got: Digest,
     },
 }

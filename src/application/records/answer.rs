@@ -1,9 +1,9 @@
-//! The reads that answer each query: the member makes them, and whoever checks its proof again.
+//! Evaluates queries on the ordered tree. The member runs this code to build a proof, and the
+//! verifier runs it again on the tree pages in that proof.
 //!
-//! Source: `docs/reference/records.md`. In: a query, a walk of the tree. Out: one page.
-//! Holds: a page has every item from its beginning up to where it says that the next one begins;
-//! where pages of the tree are missing it ends earlier, after one row at least.
-//! Elsewhere: the questions (`query`), the pages that a walk noted (`proof`).
+//! A page of results contains every item from its start up to the position that it gives for the
+//! next page. If tree pages are missing, for example because the proof reached its size limit, the
+//! results end early, but only after at least one row.
 
 use bytes::Bytes;
 
@@ -13,9 +13,8 @@ use super::query::{Answer, Difference, Entry, Moment, Next, Query, Range};
 use super::rows::{self, ENTRY, Head, SPACE, SUCCEEDED, Version};
 use super::space::Space;
 
-/// The page that `query` asks for.
-///
-/// Errors: `walk` lacks what the first row needs, or its rows are none of `records`.
+/// Returns the page of results for `query`. Fails if `walk` lacks the tree pages for the first row,
+/// or if that row is malformed.
 pub(super) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
     let past = Past::new(walk, query)?;
     let mut page = Answer::default();
@@ -36,7 +35,7 @@ pub(super) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
             let head = read_head(&body)?;
             let before = past.entry(&key, &head, Some(*since))?;
             let after = past.entry(&key, &head, *until)?;
-            // Two versions that are kept no longer may have been different ones.
+            // If neither version is retained, they may have differed, so report the key.
             let is_unknown = before.as_ref().is_some_and(|it| it.version.is_none());
             if before != after || is_unknown {
                 page.differences.push(Difference { key, before, after });
@@ -51,8 +50,8 @@ pub(super) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
     Ok(page)
 }
 
-/// Gives `each` the keys and bodies of the rows of `kind` in `range`, until it says that it has
-/// as many items as the limit; gives where the next page begins.
+/// Calls `each` with the key and body of the rows of `kind` in `range`, until the item count that
+/// it returns reaches the limit. Returns the start of the next page.
 fn each_row(
     walk: &Walk,
     kind: u8,
@@ -86,7 +85,7 @@ fn spaces(walk: &Walk, range: &Range, found: &mut Vec<Space>) -> Result<Option<N
     for length in 1..range.prefix.len() {
         let shorter = &range.prefix[..length];
         if let Some(body) = walk.get(&rows::row(SPACE, shorter))? {
-            // Spaces do not overlap, so there is no other.
+            // Spaces do not overlap, so a space that contains the whole prefix is the only match.
             found.push(space(shorter, &body)?);
             return Ok(None);
         }
@@ -140,10 +139,11 @@ fn read_head(body: &Bytes) -> Result<Head, Missing> {
     Head::from_body(body).or(Err(Missing))
 }
 
-/// Finds what keys held at a moment.
+/// Looks up the version that a key had at a given moment.
 struct Past<'a> {
     walk: &'a Walk,
-    /// Versions before this time are a predecessor's, and so older than every height here.
+    /// The time of this ledger's first block, if it is a successor. Earlier versions carry the
+    /// predecessor's heights, and precede every height of this ledger.
     succeeded_us: u64,
 }
 
@@ -157,7 +157,7 @@ impl<'a> Past<'a> {
         Ok(Self { walk, succeeded_us })
     }
 
-    /// The newest version of `key` at `moment`; none where it had none yet.
+    /// Returns the entry for `key` at `moment`, or `None` if the key had no version yet.
     fn entry(
         &self,
         key: &Bytes,
@@ -172,7 +172,7 @@ impl<'a> Past<'a> {
             }
         };
         let mut version = Some(head.version.clone()).filter(was_there);
-        // The first version that was not there is from `low` to `high`.
+        // Binary search for the first version after `moment`, which is within `low..=high`.
         let high = head.version.number;
         let (mut low, mut high) = (version.as_ref().map_or(head.oldest, |_| high), high);
         while low < high {

@@ -1,9 +1,11 @@
-//! The state while a block executes: rows that wait for the tree, versions that come and expire.
+//! The mutable state of `records` while a block executes.
 //!
-//! Source: `docs/reference/records.md`. In: new values with their signer.
-//! Out: the next state, changes for the tables. Holds: the map has exactly the newest values of the
-//! tree, and the tree's root under the empty key; each step of expiry has a bound.
-//! Elsewhere: whether a change may happen (`execute`), the rows (`rows`).
+//! Changed rows are buffered and applied to the tree and the map in batches. This module also moves
+//! replaced versions into the history and expires them, a bounded number at a time. `execute`
+//! decides whether a change is allowed.
+//!
+//! Invariant: the map contains exactly the digests of the tree's current values, and the tree's
+//! root under the empty key.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -17,18 +19,20 @@ use super::super::tree::{Cache, Tree};
 use super::rows::{self, DUE, ENTRY, Head, Version};
 use super::space::{Keep, Space};
 
-/// Bytes of all rows, history included, beyond which a put is `Full`. A rule of the chain.
+/// The total size of all rows, including history, above which a put fails with `Full`. Results
+/// depend on it, so it must not change.
 pub const ROWS_BYTES_MAX: u64 = 64 << 30;
 
-/// Bytes of rows that wait for the end of their block, at most. Pages end where batches made them
-/// end, so this is a rule of the chain, as are the next two.
+/// The size of the buffered rows at which they are applied before the block ends. Batch boundaries
+/// affect the tree's pages and thus the state root, so this and the next two constants must not
+/// change.
 const WAITING_BYTES_MAX: u64 = 4 << 20;
-/// Versions of one key that go in one step.
+/// The maximum number of versions of one key that are dropped in one step.
 const DROPPED_MAX: u64 = 16;
-/// Keys of which something expires in one block, beside one for each operation.
+/// How many keys are checked for expiry per block, in addition to one per operation.
 const EXPIRED_MAX: usize = 64;
 
-/// One state of `records`, whose clones cost nothing.
+/// The map and the tree at one point in time. Cloning it takes constant time.
 #[derive(Clone, Debug)]
 pub(super) struct State {
     pub(super) map: Map,
@@ -36,14 +40,15 @@ pub(super) struct State {
 }
 
 impl State {
-    /// The state of `tree`, whose newest values `map` has.
+    /// Creates the state from a `tree` and the `map` of its current values.
     pub(super) fn new(map: Map, tree: Tree) -> Self {
         let mut state = Self { map, tree };
         state.bind(Vec::new());
         state
     }
 
-    /// Does `edits` to the map, and puts the tree's root where no operation can write.
+    /// Applies `edits` to the map, and stores the tree's root under the empty key, which no
+    /// operation can write.
     fn bind(&mut self, mut edits: Vec<Edit>) {
         let root = Bytes::copy_from_slice(&self.tree.root().0);
         edits.push(Edit::new(key_path(&[]), Bytes::new(), Some(root)));
@@ -51,18 +56,19 @@ impl State {
     }
 }
 
-/// The state, and what it does not hold yet.
+/// The state together with its buffered changes.
 #[derive(Debug)]
 pub(super) struct Draft {
     pub(super) state: State,
     pub(super) cache: Cache,
     rows: BTreeMap<Bytes, Option<Bytes>>,
     edits: Vec<Edit>,
-    /// Bytes of `rows`, each counted whenever it was set.
+    /// The total size of all writes to `rows`, including those that were overwritten.
     waiting: u64,
-    /// What the tables do not hold yet, in the order in which it happened.
+    /// The changes that the local database has not received yet, in the order in which they were
+    /// made.
     changes: Vec<Change>,
-    /// [`ROWS_BYTES_MAX`] but in tests.
+    /// [`ROWS_BYTES_MAX`], except in tests.
     pub(super) rows_bytes_max: u64,
 }
 
@@ -79,7 +85,8 @@ impl Draft {
         }
     }
 
-    /// Whether puts are refused. The map counts as that of `kv` does, with digests for values.
+    /// Returns whether puts must be rejected. The map has the same limit as in `kv`, but stores
+    /// digests instead of values.
     pub(super) fn is_full(&self) -> bool {
         let State { map, tree } = &self.state;
         let entries = map.len() + self.edits.len() as u64;
@@ -87,7 +94,7 @@ impl Draft {
             || tree.bytes() + self.waiting > self.rows_bytes_max
     }
 
-    /// The newest version of `key`, as the last operation left it.
+    /// Returns the newest version of `key`, including buffered changes.
     pub(super) fn head(&self, key: &[u8]) -> Option<Head> {
         let body = self.row(&rows::row(ENTRY, key))?;
         Some(Head::from_body(&body).expect("entries are read as they were written or loaded"))
@@ -97,7 +104,8 @@ impl Draft {
         self.set(rows::row(ENTRY, key), Some(head.to_body()));
     }
 
-    /// Makes `next`, whose number is given here, the newest version of `key` after `head`.
+    /// Makes `next` the newest version of `key` and assigns its number. The current `head` moves
+    /// into the history, which is trimmed by the space's retention rules.
     pub(super) fn write(
         &mut self,
         (key, space): (&[u8], Option<&Space>),
@@ -142,8 +150,8 @@ impl Draft {
         self.set(rows::row(ENTRY, key), None);
     }
 
-    /// Gives `each` the rows that begin with `prefix` as the last operation left them, in no
-    /// order, as long as it asks for more.
+    /// Calls `each` for the rows that start with `prefix`, including buffered ones, until it
+    /// returns false. The rows are not sorted.
     pub(super) fn rows_of(&self, prefix: &Bytes, mut each: impl FnMut(Bytes, Bytes) -> bool) {
         let waiting = self.rows.range::<Bytes, _>(prefix..);
         let waiting = waiting.take_while(|(key, _)| key.starts_with(prefix));
@@ -154,7 +162,8 @@ impl Draft {
         }
     }
 
-    /// Lets go what has been kept long enough, before a block of so many operations.
+    /// Drops versions whose retention time has passed. It runs before each block, and does more
+    /// work if the block has more `operations`.
     pub(super) fn expire<'a>(
         &mut self,
         (now_us, operations): (u64, usize),
@@ -185,7 +194,8 @@ impl Draft {
             self.drop_oldest(key, &mut head);
             next = self.expiry(key, &head, keep);
         }
-        // Outside of spaces a deleted key goes too, or keys that come and go would fill the state.
+        // Outside spaces, remove a deleted key completely. Otherwise short-lived keys would
+        // eventually fill the state.
         if next.is_none() && space.is_none() && head.version.value.is_none() {
             return self.purge(key, head);
         }
@@ -196,7 +206,8 @@ impl Draft {
         self.set_head(key, &head);
     }
 
-    /// When the oldest version of `key` goes; none where it is the newest, or stays for ever.
+    /// Returns when the oldest version of `key` expires, or `None` if it is the current version or
+    /// there is no time limit.
     fn expiry(&self, key: &[u8], head: &Head, keep: Keep) -> Option<u64> {
         if keep.seconds == 0 || head.oldest == head.version.number {
             return None;
@@ -216,17 +227,18 @@ impl Draft {
         waiting.unwrap_or_else(|| self.state.tree.get(key))
     }
 
-    /// Sets a row, or removes it.
+    /// Sets or removes a row.
     pub(super) fn set(&mut self, key: Bytes, body: Option<Bytes>) {
         self.waiting += (key.len() + body.as_ref().map_or(0, Bytes::len)) as u64;
         self.rows.insert(key, body);
-        // A few bytes of an operation may move a long value into history, and the next ones too.
+        // A short operation can move a long value into the history, so the size of a block does not
+        // bound the buffer.
         if self.waiting > WAITING_BYTES_MAX {
             self.apply();
         }
     }
 
-    /// Makes the state hold everything.
+    /// Applies the buffered rows to the tree and the map.
     pub(super) fn apply(&mut self) {
         if self.rows.is_empty() {
             return;
@@ -239,7 +251,7 @@ impl Draft {
         self.waiting = 0;
     }
 
-    /// What changed since the last call: the last of each key, in the order of keys.
+    /// Returns the last change to each key since the previous call, sorted by key.
     pub(super) fn drain_changes(&mut self) -> Vec<Change> {
         let mut changes = mem::take(&mut self.changes);
         changes.reverse();
@@ -253,7 +265,7 @@ fn keep(space: Option<&Space>) -> Keep {
     space.map_or(Keep::OUTSIDE, |space| space.rules.keep)
 }
 
-/// When a version that was replaced at `time_us` has been kept long enough.
+/// Returns when a version that was replaced at `time_us` expires.
 fn after(time_us: u64, keep: Keep) -> u64 {
     time_us.saturating_add(u64::from(keep.seconds) * 1_000_000)
 }

@@ -1,17 +1,18 @@
-//! Values that can be forgotten: the ledger holds a salted digest, and the bytes travel beside it.
+//! Stand-ins for forgettable values. The ledger stores only a salted digest, and members store the
+//! value itself separately, so that they can erase it.
 //!
-//! Source: `docs/reference/records.md`. In: a key, a salt, a value. Out: what stands in the ledger.
-//! Holds: the digest binds the key, so no other space can keep the bytes alive; without the salt
-//! it tells nothing of them. Elsewhere: who keeps and erases the bytes (`node`).
+//! Without the salt, the digest reveals nothing about the value. It also covers the key, so copying
+//! a stand-in to another key cannot keep the value from being erased.
 
 use bytes::Bytes;
 
 use crate::crypto::{Digest, Domain, Hasher};
 
-/// What a value of a forgettable space begins with; 64 lower-case hex digits follow.
+/// The prefix of a stand-in, which is followed by 64 lower-case hex digits.
 const MARK: &str = "forgettable:";
 
-/// What stands in the ledger for `value` under `key`; `salt` is secret and drawn at random.
+/// Returns the stand-in that the ledger stores for `value` under `key`. `salt` must be random and
+/// secret.
 pub fn stand_in(key: &[u8], salt: &[u8; 32], value: &[u8]) -> Bytes {
     let mut hasher = Hasher::new(Domain::Map);
     hasher
@@ -21,7 +22,7 @@ pub fn stand_in(key: &[u8], salt: &[u8; 32], value: &[u8]) -> Bytes {
     format!("{MARK}{digest}").into()
 }
 
-/// The salted digest that `value` is, if it has the form of a [`stand_in`].
+/// Returns the salted digest in `value`, if it has the form of a [`stand_in`].
 pub fn digest_in(value: &[u8]) -> Option<Digest> {
     let digits = str::from_utf8(value).ok()?.strip_prefix(MARK)?;
     let is_lower = !digits.contains(|c: char| c.is_ascii_uppercase());

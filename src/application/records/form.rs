@@ -1,25 +1,22 @@
-//! What the encodings of operations, queries and spaces have in common.
-//!
-//! In: bytes, fields. Out: the other, or [`FormError`]. Holds: a flag is `00` or `01`.
-//! Elsewhere: lengths and their bounds (`application::read`).
+//! Helpers that the encodings of operations, queries and spaces share.
 
 use bytes::Bytes;
 
 use super::super::read::{Bound, Cursor, ReadError};
 
-/// Why an operation or a query has no encoding, or bytes are none. Whoever made it is at fault.
+/// The reason why an operation or query cannot be encoded or decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FormError {
-    /// A field is cut off, out of its bound or unknown.
+    /// A field is truncated, has an invalid length, or has an unknown value.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The fields break this rule.
+    /// The fields violate the rule that this message describes.
     #[error("{0}")]
     Rule(&'static str),
 }
 
-/// Refuses with `rule` unless it `holds`.
+/// Fails with the message `rule` unless `holds` is true.
 pub(super) fn demand(holds: bool, rule: &'static str) -> Result<(), FormError> {
     holds.then_some(()).ok_or(FormError::Rule(rule))
 }
@@ -39,7 +36,7 @@ pub(super) fn read_flag(cursor: &mut Cursor<'_>) -> Result<bool, ReadError> {
     }
 }
 
-/// `00`, or `01` and the value.
+/// Reads an optional value, which is encoded as `00`, or as `01` followed by the value.
 pub(super) fn read_some<'a, T, E: From<ReadError>>(
     cursor: &mut Cursor<'a>,
     read: impl FnOnce(&mut Cursor<'a>) -> Result<T, E>,
@@ -47,7 +44,7 @@ pub(super) fn read_some<'a, T, E: From<ReadError>>(
     read_flag(cursor)?.then(|| read(cursor)).transpose()
 }
 
-/// Writes what [`read_some`] reads.
+/// Writes an optional value for [`read_some`].
 pub(super) fn write_some<T>(
     value: Option<&T>,
     out: &mut Vec<u8>,

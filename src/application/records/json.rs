@@ -1,9 +1,8 @@
-//! Operations and answers of `records` as JSON.
+//! Converts the operations and query results of `records` to and from JSON, as
+//! `src/api/openapi.json` specifies.
 //!
-//! Source: `src/api/openapi.json`. In: operations and answers, or JSON. Out: the other.
-//! Holds: an operation that is written out reads back the same; where some of its bytes are not
-//! UTF-8 all are hex, and `"encoding": "hex"` says so.
-//! Elsewhere: the forms of `kv` (`kv::json`), queries (`parameters`).
+//! If any key or value in an operation is not valid UTF-8, all of them are written in hex, and
+//! `"encoding": "hex"` is added. An operation therefore always converts back to the same bytes.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +17,7 @@ use super::query::{Answer, Entry, Next, Query};
 use super::space::{Keep, Mode, Rules, Space, Who};
 use crate::blocks::time;
 
-/// What [`Form`] is tagged with.
+/// The JSON tags of the variants of [`Form`].
 const NAMES: [&str; 5] = [
     "transact",
     "create_space",
@@ -174,7 +173,8 @@ fn transact(transaction: &Transaction) -> Form {
     }
 }
 
-/// The bytes of an operation written as JSON; none where it names none of these.
+/// Encodes an operation that was written as JSON. Returns `None` if it has none of the tags in
+/// [`NAMES`].
 pub(super) fn parse(value: &Value) -> Option<Result<Vec<u8>, CheckError>> {
     NAMES.iter().find(|name| value.get(name).is_some())?;
     let read = Form::deserialize(value).map_err(refused).and_then(read);
@@ -248,14 +248,14 @@ fn read(form: Form) -> Result<Operation, CheckError> {
     })
 }
 
-/// An outcome with a code of `records`.
+/// Converts a rejection with one of the codes of `records` to JSON.
 pub(super) fn refusal(outcome: &Outcome) -> Value {
     let reason = String::from_utf8_lossy(&outcome.bytes);
     json!({ "code": outcome.code, "status": code_name(outcome.code), "reason": reason })
 }
 
 impl Answer {
-    /// The page as JSON: the list that `query` asks for, and `next`.
+    /// Converts the page to JSON, with the list that belongs to `query` and the field `next`.
     pub fn to_json(&self, query: &Query) -> Map<String, Value> {
         let mut page = Map::new();
         let (name, items) = match query {
@@ -287,7 +287,7 @@ impl Answer {
 }
 
 impl Entry {
-    /// The entry as JSON; `state` is `present`, `deleted`, `forgotten` or `not_kept`.
+    /// Converts the entry to JSON. The field `state` is the value of [`Entry::state`].
     pub fn to_json(&self) -> Value {
         let mut entry = Map::new();
         text(&mut entry, ("key", "key_encoding"), &self.key);
@@ -307,7 +307,7 @@ impl Entry {
         entry.into()
     }
 
-    /// `present`, `deleted`, `forgotten` or `not_kept`.
+    /// Returns `present`, `deleted`, `forgotten` or `not_kept`.
     pub fn state(&self) -> &'static str {
         match &self.version {
             None => "not_kept",
@@ -319,7 +319,7 @@ impl Entry {
 }
 
 impl Space {
-    /// The space as JSON.
+    /// Converts the space to JSON.
     pub fn to_json(&self) -> Value {
         let Self { owner, rules, .. } = self;
         let encoding = Encoding::of(&[&self.prefix]);
@@ -336,7 +336,7 @@ impl Space {
     }
 }
 
-/// Puts `bytes` as text under `name`, and how they stand there under `how`.
+/// Inserts `bytes` as text in the field `name`, and its encoding in the field `how`.
 fn text(object: &mut Map<String, Value>, (name, how): (&str, &str), bytes: &[u8]) {
     let encoding = Encoding::of(&[bytes]);
     object.insert(name.into(), encoding.write(bytes).into());

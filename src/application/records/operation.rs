@@ -1,8 +1,7 @@
-//! What `records` does beyond `kv`: its operations, their one encoding, and the codes of refusals.
+//! The operations that `records` adds to those of `kv`, their canonical encoding, and their
+//! rejection codes.
 //!
-//! Source: `docs/reference/records.md`. In: bytes. Out: [`Operation`]s, and back.
-//! Holds: one operation has one encoding; what decodes is within every bound.
-//! Elsewhere: put, get, delete and compare-and-set (`kv`), what operations do (`execute`).
+//! The encoding is specified in `docs/reference/records.md`.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +13,7 @@ use super::super::read::{Bound, Cursor};
 use super::form::{FormError, copy, demand, read_some, unknown, write_some};
 use super::space::{Mode, Rules, Who};
 
-/// The first byte of the first operation here; those of `kv` are below.
+/// The lowest tag of a `records` operation. The tags of `kv` are all below it.
 const TRANSACT: u8 = 0x10;
 const CREATE_SPACE: u8 = 0x11;
 const CHANGE_SPACE: u8 = 0x12;
@@ -26,75 +25,80 @@ const PREFIX: Bound = Bound {
     ..KEY
 };
 
-/// One act on the records, beside those of [`kv::Operation`].
+/// An operation of `records`, in addition to those of [`kv::Operation`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Operation {
-    /// Several changes, all or none.
+    /// Applies several changes atomically.
     Transact(Transaction),
-    /// Makes a space of a prefix that has no entries; the signer, a member or its client, owns it.
+    /// Creates a space for a prefix that has no entries. The signer must be a member or one of its
+    /// listed clients, and becomes the owner.
     CreateSpace(Bytes, Rules),
-    /// Changes the space of a prefix: by its owner, or where that loosens it, by a vote.
+    /// Changes the space with this prefix. The owner may do this, unless the change loosens the
+    /// rules, which requires a vote of the members.
     ChangeSpace(Bytes, SpaceChange),
-    /// Has every value erased that a key of a forgettable space has held so far; by its owner.
+    /// Erases all past and current values of a key in a forgettable space (owner only).
     Forget(Bytes),
-    /// Ends the space of a prefix: by its owner while nothing was written there, else by a vote,
-    /// which leaves its entries open to everybody. A forgettable one with entries stays.
+    /// Removes the space with this prefix. The owner may do this if it has no entries. Otherwise it
+    /// requires a vote, and anyone can then change the entries. A forgettable space with entries
+    /// cannot be removed.
     RemoveSpace(Bytes),
 }
 
-/// Changes that happen together, if all conditions hold and the signer may make each.
+/// Changes that are applied atomically, if all conditions hold and the signer may make every
+/// change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transaction {
-    /// What must stand under these keys before.
+    /// The conditions on the state before the transaction, each with its key.
     pub conditions: Vec<(Bytes, Condition)>,
-    /// The new value of each key, which stands here once; none deletes it.
+    /// The new value of each key, or `None` to delete it. A key may appear only once.
     pub changes: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// What must stand under a key.
+/// A condition on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Condition {
-    /// Nothing.
+    /// The key has no value.
     Absent,
-    /// This value.
+    /// The key has this value.
     Value(Bytes),
-    /// The version of this number, a deletion too; 0 for a key that has none.
+    /// The key's newest version, which may be a deletion, has this number. Use 0 for a key without
+    /// any version.
     Version(u64),
 }
 
-/// What becomes otherwise in a space; the default is nothing.
+/// The changes to make to a space. The default changes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpaceChange {
-    /// Who owns it from now on.
+    /// The new owner.
     pub owner: Option<Who>,
-    /// Who may write from now on.
+    /// The writers to add.
     pub add_writers: BTreeSet<Who>,
-    /// Who may not any more.
+    /// The writers to remove.
     pub remove_writers: BTreeSet<Who>,
-    /// What may become of entries.
+    /// The new mode, which says how entries may change.
     pub mode: Option<Mode>,
-    /// See [`Keep`](super::Keep).
+    /// The new limit on the number of versions. See [`Keep`](super::Keep).
     pub keep_versions: Option<u32>,
-    /// See [`Keep`](super::Keep).
+    /// The new limit on the age of versions. See [`Keep`](super::Keep).
     pub keep_seconds: Option<u32>,
 }
 
 impl Transaction {
-    /// The same, which also sets `key` to `value`.
+    /// Adds a change that sets `key` to `value`.
     pub fn put(mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
         self.changes.push((key.into(), Some(value.into())));
         self
     }
 
-    /// The same, which also deletes `key`.
+    /// Adds a change that deletes `key`.
     pub fn delete(mut self, key: impl Into<Bytes>) -> Self {
         self.changes.push((key.into(), None));
         self
     }
 
-    /// The same, but only if `condition` holds of `key`.
+    /// Adds a condition on `key`.
     pub fn only_if(mut self, key: impl Into<Bytes>, condition: Condition) -> Self {
         self.conditions.push((key.into(), condition));
         self
@@ -178,12 +182,13 @@ impl SpaceChange {
 }
 
 impl Operation {
-    /// Whether `bytes` are meant as one of these, and not as one of `kv`.
+    /// Returns whether `bytes` has the tag of a `records` operation, as opposed to a `kv`
+    /// operation.
     pub(super) fn is_meant(bytes: &[u8]) -> bool {
         bytes.first() >= Some(&TRANSACT)
     }
 
-    /// The keys or the prefix that it changes.
+    /// Returns the keys or the prefix that the operation changes.
     pub fn keys(&self) -> Vec<Bytes> {
         match self {
             Self::Transact(all) => all.changes.iter().map(|(key, _)| key.clone()).collect(),
@@ -196,9 +201,11 @@ impl Operation {
         }
     }
 
-    /// Its encoding.
+    /// Encodes the operation.
     ///
-    /// Errors: [`FormError`] where a field is out of its bound, or a key changes twice.
+    /// # Errors
+    ///
+    /// Returns [`FormError`] if a field exceeds its limit, or if a transaction changes a key twice.
     pub fn to_bytes(&self) -> Result<Vec<u8>, FormError> {
         let mut out = Vec::new();
         match self {
@@ -228,9 +235,11 @@ impl Operation {
         Ok(out)
     }
 
-    /// Reads what [`Operation::to_bytes`] wrote.
+    /// Decodes an operation.
     ///
-    /// Errors: [`FormError`] for everything else.
+    /// # Errors
+    ///
+    /// Returns [`FormError`] if `bytes` is not a valid encoding.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, FormError> {
         let cursor = &mut Cursor(bytes);
         let operation = match cursor.u8()? {
@@ -252,27 +261,27 @@ fn write_count(count: usize, out: &mut Vec<u8>) -> Result<(), FormError> {
     Ok(())
 }
 
-/// Why an operation changed nothing, beside the codes of [`kv::Code`]. The bytes of its outcome
-/// say it in words, with the space and its owner.
+/// The rejection codes that `records` adds to [`kv::Code`]. The result bytes give the reason as
+/// text, with the space and its owner if there is one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u16)]
 #[non_exhaustive]
 pub enum Code {
-    /// The signer lacks the right.
+    /// The signer is not permitted to do this.
     Denied = 6,
-    /// The entry stays as it is, or may only grow.
+    /// The space's mode forbids this change to an existing entry.
     Fixed = 7,
-    /// A condition of a transaction does not hold.
+    /// A condition of the transaction does not hold.
     Unmet = 8,
     /// The prefix overlaps a space, or has entries.
     Occupied = 9,
-    /// The change loosens the rules: the members have to vote on it.
+    /// The change loosens the space's rules, so it requires a vote of the members.
     NeedsVote = 10,
-    /// Nobody could write or own, a name is no member's, or the rules contradict each other.
+    /// The rules are invalid, for example because they leave no writer or name an unknown member.
     BadRules = 11,
-    /// No space has this prefix, or the key is in no forgettable one.
+    /// No space has this prefix, or the key is not in a forgettable space.
     NoSpace = 12,
-    /// A forgettable space takes salted digests alone.
+    /// The value is not a stand-in, which a forgettable space requires.
     Forgettable = 13,
 }
 
@@ -295,7 +304,7 @@ impl TryFrom<u16> for Code {
     }
 }
 
-/// The word for the code of a result of `records`, in snake case; those of `kv` are among them.
+/// Returns the name of a result code of `records` or `kv`, in snake case.
 pub fn code_name(code: u16) -> Option<&'static str> {
     let found = CODES.iter().find(|(known, _)| *known as u16 == code);
     let of_kv = || kv::Code::try_from(code).ok().map(kv::Code::name);

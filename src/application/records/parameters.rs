@@ -1,8 +1,5 @@
-//! Queries as addresses have them: a name, and parameters.
-//!
-//! Source: `src/api/openapi.json`. In: a query, or the name and parameters of one. Out: the other.
-//! Holds: a query that is written out reads back the same; a parameter that it does not take is
-//! refused. Elsewhere: the routes (`api`), the bytes of a query (`query`).
+//! Converts queries to and from URL parameters, as `src/api/openapi.json` specifies. Unknown
+//! parameters are rejected.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -14,7 +11,7 @@ use super::super::QueryError;
 use super::query::{LIMIT, LIMIT_MAX, Query, Range};
 
 impl Query {
-    /// Its name, and its parameters with keys in hex.
+    /// Returns the query's name and its URL parameters, with keys in hex.
     pub fn to_parameters(&self) -> (&'static str, Vec<(&'static str, String)>) {
         let some = |name, value: Option<String>| value.map(|value| (name, value));
         let moment = |name, at: &Option<_>| some(name, at.as_ref().map(ToString::to_string));
@@ -52,9 +49,11 @@ impl Query {
         (name, all)
     }
 
-    /// The query of this name and these parameters.
+    /// Parses a query from its name and URL parameters.
     ///
-    /// Errors: [`QueryError::Malformed`], which names the parameter.
+    /// # Errors
+    ///
+    /// Returns [`QueryError::Malformed`], whose reason names the invalid parameter.
     pub fn from_parameters(
         name: &str,
         parameters: BTreeMap<String, String>,
@@ -93,7 +92,7 @@ impl Query {
     }
 }
 
-/// Parameters that are not read yet.
+/// The parameters that have not been consumed yet.
 struct Given {
     parameters: BTreeMap<String, String>,
     is_hex: bool,

@@ -1,13 +1,12 @@
-//! Proofs of answers: the query, the way to the tree's root, and the pages that its reads open.
+//! Proofs for query results.
 //!
-//! Source: `docs/reference/records.md`. In: a state and a query, or a root and bytes.
-//! Out: bytes, or the query with its answer. Holds: a proof holds no answer, so it cannot lie about
-//! one; it has one form, and every byte of it counts.
-//! Elsewhere: the reads (`answer`), who certified the root (`blocks::proof`).
+//! A proof contains the query, the Merkle path from the state root to the ordered tree's root, and
+//! the tree pages that the query reads. It does not contain the result, which the verifier computes
+//! by running the query on those pages. The encoding is canonical, so unused pages are rejected.
 //!
-//! It stands where a proof of state has the path through the map, under the empty key. Bytes: `02`,
-//! the digest of the query, then parts behind their lengths u32: the query, the map's proof of the
-//! empty key, the pages by ascending digest.
+//! A query proof takes the place of a map proof for the empty key. It consists of `02`, the query's
+//! digest, and then these parts, each with a u32 length prefix: the query, the map's proof for the
+//! empty key, and the pages in ascending order of digest.
 
 use std::collections::BTreeMap;
 
@@ -23,10 +22,10 @@ use super::form::{FormError, demand, unknown};
 use super::query::{Answer, Query};
 use crate::crypto::{Digest, Domain};
 
-/// The first byte; that of a path through the map is `01`.
+/// The first byte of a query proof. A map proof starts with `01`.
 const VERSION: u8 = 2;
 
-/// Bytes of pages after which an answer ends, whatever its limit.
+/// The total size of tree pages after which a result is cut short, regardless of the query's limit.
 const PAGES_BYTES: usize = if cfg!(test) { 32 << 10 } else { 1 << 20 };
 
 const PART: Bound = Bound {
@@ -35,12 +34,11 @@ const PART: Bound = Bound {
     max: 1 << 20,
 };
 
-/// The proof of what `state` answers to `query`.
-///
-/// Errors: [`FormError`] where `query` is none.
+/// Returns the proof for the encoded `query` on `state`. Fails if the query is invalid.
 pub(super) fn prove(state: &State, query: &[u8]) -> Result<Vec<u8>, FormError> {
     let walk = Walk::of_tree(&state.tree, PAGES_BYTES);
-    // A state that a lying predecessor left may have rows that are none; its proof shows nothing.
+    // Ignore a failure, which can occur if a faulty predecessor ledger left malformed rows. The
+    // verifier then rejects the proof.
     answer(&walk, &Query::from_bytes(query)?).ok();
     let way = state.map.prove(&[]).to_bytes();
     let mut out = vec![VERSION];
@@ -53,14 +51,17 @@ pub(super) fn prove(state: &State, query: &[u8]) -> Result<Vec<u8>, FormError> {
     Ok(out)
 }
 
-/// The query in `proof`, and what the state whose root is `root` answers to it.
+/// Verifies `proof` against the state root `root`, and returns the query that it contains with its
+/// result.
 ///
-/// Errors: [`VerifyError`] where it shows nothing.
+/// # Errors
+///
+/// Returns [`VerifyError`] if the proof is invalid.
 pub fn check_answer(root: &Digest, proof: &Bytes) -> Result<(Query, Answer), VerifyError> {
     check(root, proof).map(|(_, query, answer)| (query, answer))
 }
 
-/// As [`check_answer`], and before that the root of the tree.
+/// Like [`check_answer`], but also returns the root of the ordered tree.
 pub(super) fn check(root: &Digest, proof: &Bytes) -> Result<(Digest, Query, Answer), VerifyError> {
     let (query, way, pages) = parts(proof).map_err(refused)?;
     let way = MapProof::from_bytes(way).map_err(refused)?;
@@ -86,7 +87,8 @@ fn parts(proof: &Bytes) -> Result<(Query, &[u8], Vec<Page>), FormError> {
         value => return Err(unknown("proof version", value).into()),
     }
     let (digest, query) = (cursor.digest()?, cursor.bytes(PART)?);
-    // Another limit, say, could have the same pages: still true, but not the file that was given.
+    // A modified query, for example with another limit, could need the same pages. Its result would
+    // still be true, but we want to detect any change to a proof file.
     demand(digest == query_digest(query), "its query was changed")?;
     let (query, way, mut pages) = (Query::from_bytes(query)?, cursor.bytes(PART)?, Vec::new());
     while !cursor.0.is_empty() {

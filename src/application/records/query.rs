@@ -1,8 +1,6 @@
-//! What can be asked of `records`, what is answered, and the one encoding of a question.
+//! The queries of `records`, their canonical encoding, and the types of their results.
 //!
-//! Source: `docs/reference/records.md`. In: bytes. Out: [`Query`]s, and back.
-//! Holds: one query has one encoding; what decodes is within every bound.
-//! Elsewhere: the reads that answer it (`answer`), what proves them (`proof`).
+//! The encoding is specified in `docs/reference/records.md`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,12 +14,12 @@ use super::rows::Version;
 use super::space::Space;
 use crate::blocks::time;
 
-/// Items of one page, at most.
+/// The maximum number of items in one page of results.
 pub const LIMIT_MAX: u16 = 1000;
-/// Items of one page, where nobody says.
+/// The default number of items in one page of results.
 pub const LIMIT: u16 = 100;
 
-/// The first byte of the first query here; the request of `kv` is below.
+/// The lowest tag of a query. The tag of a `kv` read request is below it.
 const GET: u8 = 0x20;
 const LIST: u8 = 0x21;
 const HISTORY: u8 = 0x22;
@@ -33,23 +31,24 @@ const PREFIX: Bound = Bound {
     min: 0,
     max: KEY_BYTES_MAX,
 };
-/// One more than a key: a page may go on right after the longest.
+/// This may be one byte longer than a key, so that a page can start right after a key of the
+/// maximum length.
 const FROM: Bound = Bound {
     field: "from",
     min: 0,
     max: KEY_BYTES_MAX + 1,
 };
 
-/// A place in the past: after every block up to there.
+/// A point in the ledger's history, which includes all blocks up to and including it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// By height.
+    /// A block height.
     Height(u64),
-    /// By the time of blocks, in microseconds since the Unix epoch.
+    /// A block time in microseconds since the Unix epoch.
     Time(u64),
 }
 
-/// The text names no moment. Whoever wrote it is at fault.
+/// The text is neither a block height nor a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "expected a block height, or a time such as 2026-12-25 or 2026-12-25T18:30:00Z (UTC unless it \
@@ -76,19 +75,20 @@ impl fmt::Display for Moment {
     }
 }
 
-/// One page of the keys that begin with a prefix, in the order of their bytes.
+/// Selects one page of the keys that start with a prefix, in byte order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Range {
-    /// Empty for all keys.
+    /// The prefix. An empty one matches all keys.
     pub prefix: Bytes,
-    /// The lowest key of the page; empty for the first page.
+    /// The key at which the page starts. It is empty for the first page.
     pub from: Bytes,
-    /// 1 to [`LIMIT_MAX`]; a page may have fewer and still not be the last.
+    /// The maximum number of items, from 1 to [`LIMIT_MAX`]. A page with fewer items is not
+    /// necessarily the last.
     pub limit: u16,
 }
 
 impl Range {
-    /// The first page of `prefix`.
+    /// Returns the range for the first page of `prefix`.
     pub fn of(prefix: impl Into<Bytes>) -> Self {
         Self {
             prefix: prefix.into(),
@@ -113,31 +113,31 @@ impl Range {
     }
 }
 
-/// A question about one state. Where a moment is none, the present is meant.
+/// A provable query on one state. A moment of `None` means the present.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Query {
-    /// What a key held; its deletion too.
+    /// The version of a key at a moment, even if it is a deletion.
     Get(Bytes, Option<Moment>),
-    /// The keys that held something, and what.
+    /// The keys that had a value at a moment, with their versions.
     List(Range, Option<Moment>),
-    /// The versions of a key, from the newest down.
+    /// The versions of a key, newest first.
     History {
-        /// The key.
+        /// The key whose history is requested.
         key: Bytes,
-        /// The highest number of the page; none for the newest.
+        /// The version number at which the page starts, or `None` for the newest.
         from: Option<u64>,
-        /// 1 to [`LIMIT_MAX`].
+        /// The maximum number of versions, from 1 to [`LIMIT_MAX`].
         limit: u16,
     },
-    /// The keys whose versions at two moments are not the same.
+    /// The keys whose versions differ between two moments.
     Diff(Range, Moment, Option<Moment>),
-    /// The spaces that have keys of the prefix.
+    /// The spaces that overlap the prefix.
     Spaces(Range),
 }
 
 impl Query {
-    /// Whether `bytes` are meant as one of these, and not as the request of `kv`.
+    /// Returns whether `bytes` has the tag of a query, as opposed to a `kv` read request.
     pub(super) fn is_meant(bytes: &[u8]) -> bool {
         bytes.first() >= Some(&GET)
     }
@@ -150,13 +150,14 @@ impl Query {
         }
     }
 
-    /// Whether it names a time after `time_us`, so that a later block may change its answer.
+    /// Returns whether the query refers to a time after `time_us`, so that a later block could
+    /// change its result.
     pub fn looks_beyond(&self, time_us: u64) -> bool {
         let is_beyond = |moment| matches!(moment, Some(Moment::Time(time)) if time > time_us);
         self.moments().into_iter().any(is_beyond)
     }
 
-    /// The highest height that it names.
+    /// Returns the highest height that the query refers to.
     pub fn height(&self) -> Option<u64> {
         let height = |moment| match moment {
             Some(Moment::Height(height)) => Some(height),
@@ -165,7 +166,7 @@ impl Query {
         self.moments().into_iter().filter_map(height).max()
     }
 
-    /// The same with another limit.
+    /// Returns the query with its limit set to `most`.
     pub fn limited(mut self, most: u16) -> Self {
         match &mut self {
             Self::List(range, _) | Self::Diff(range, ..) | Self::Spaces(range) => {
@@ -177,7 +178,7 @@ impl Query {
         self
     }
 
-    /// The query for the page after `answer`; none after the last.
+    /// Returns the query for the page after `answer`, or `None` if that was the last page.
     pub fn after(&self, answer: &Answer) -> Option<Self> {
         let mut query = self.clone();
         match (&mut query, answer.next.clone()?) {
@@ -193,9 +194,11 @@ impl Query {
         Some(query)
     }
 
-    /// Its encoding.
+    /// Encodes the query.
     ///
-    /// Errors: [`FormError`] where a field is out of its bound.
+    /// # Errors
+    ///
+    /// Returns [`FormError`] if a field exceeds its limit.
     pub fn to_bytes(&self) -> Result<Vec<u8>, FormError> {
         let mut out = Vec::new();
         match self {
@@ -234,9 +237,11 @@ impl Query {
         Ok(out)
     }
 
-    /// Reads what [`Query::to_bytes`] wrote.
+    /// Decodes a query.
     ///
-    /// Errors: [`FormError`] for everything else.
+    /// # Errors
+    ///
+    /// Returns [`FormError`] if `bytes` is not a valid encoding.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, FormError> {
         let cursor = &mut Cursor(bytes);
         let query = match cursor.u8()? {
@@ -283,47 +288,47 @@ fn read_moment(cursor: &mut Cursor<'_>) -> Result<Option<Moment>, FormError> {
     }
 }
 
-/// One page. Of its lists the one that belongs to the query is filled.
+/// One page of results. Only the list that belongs to the query is filled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Answer {
-    /// Of get, list and history.
+    /// The results of a get, list or history query.
     pub entries: Vec<Entry>,
-    /// Of diff.
+    /// The results of a diff query.
     pub differences: Vec<Difference>,
-    /// Of spaces.
+    /// The results of a spaces query.
     pub spaces: Vec<Space>,
-    /// Where the next page begins; none on the last.
+    /// The start of the next page, or `None` if this is the last.
     pub next: Option<Next>,
 }
 
-/// A key, and what it held.
+/// A key with one of its versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry {
-    /// The key.
+    /// The key that the version belongs to.
     pub key: Bytes,
-    /// None where the version of that moment is kept no longer.
+    /// The version, or `None` if the one for the requested moment is no longer retained.
     pub version: Option<Version>,
 }
 
-/// A key at two moments; none at one before which it had no version.
+/// A key whose version differs between two moments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Difference {
-    /// The key.
+    /// The key that changed.
     pub key: Bytes,
-    /// At the first moment.
+    /// Its entry at the first moment, or `None` if it had no version yet.
     pub before: Option<Entry>,
-    /// At the second.
+    /// Its entry at the second moment, or `None` if it had no version yet.
     pub after: Option<Entry>,
 }
 
-/// Where a page begins.
+/// The start of the next page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// [`Range::from`].
+    /// The value for [`Range::from`].
     Key(Bytes),
-    /// The `from` of [`Query::History`].
+    /// The value for the `from` field of [`Query::History`].
     Version(u64),
 }

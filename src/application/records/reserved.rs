@@ -1,9 +1,8 @@
-//! The keys that are set aside for members' tables, and what a transaction there tells.
+//! The key prefix that is reserved for shared tables, and the results of transactions under it.
 //!
-//! Source: `docs/reference/records.md`. In: prefixes, versions. Out: refusals, [`Effect`]s.
-//! Holds: whatever stands below `_tables/MEMBER/` was written by a transaction, in a space that
-//! this member made: nobody can take another's place, or fill it first.
-//! Elsewhere: what the keys there mean (`tables`).
+//! Keys under `_tables/MEMBER/` can be written only by transactions, and only in a space that this
+//! member has created. No one can therefore claim or fill another member's prefix. The `tables`
+//! module defines what the keys mean.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,14 +11,15 @@ use super::super::{Outcome, Signer};
 use super::operation::Code;
 use super::rights::refused;
 
-/// How the keys of shared tables begin.
+/// The prefix of all keys of shared tables.
 pub const TABLES: &str = "_tables/";
 
 pub(super) fn is_reserved(key: &[u8]) -> bool {
     key.starts_with(TABLES.as_bytes())
 }
 
-/// Refuses a space that would have such keys, unless it is the one of the signer's member.
+/// Rejects a space that overlaps the reserved prefix, unless it is exactly `_tables/MEMBER/` for
+/// the signer's member.
 pub(super) fn check_space(prefix: &[u8], signer: &Signer) -> Result<(), Outcome> {
     let overlaps = is_reserved(prefix) || TABLES.as_bytes().starts_with(prefix);
     let own = signer.member().map(|member| format!("{TABLES}{member}/"));
@@ -35,22 +35,24 @@ pub(super) fn refusal() -> Outcome {
     refused(Code::Denied, why)
 }
 
-/// What one change of a transaction did, with the version that it made. A transaction that has a
-/// key of [`TABLES`] tells them as its outcome, with spaces between.
+/// The effect of one change in a transaction, with the version number that it created. If a
+/// transaction changes any key under [`TABLES`], its result lists the effects of all its changes,
+/// separated by spaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// `c1`: the key had no value.
+    /// The key had no value before. It is written as, for example, `c1`.
     Created(u64),
-    /// `u2`: it had another, or the same.
+    /// The key's value was replaced, possibly by the same one. It is written as `u2`.
     Updated(u64),
-    /// `d3`.
+    /// The key's value was deleted. It is written as `d3`.
     Deleted(u64),
-    /// `-`: a key without a value was deleted.
+    /// The change deleted a key that had no value. It is written as `-`.
     Nothing,
 }
 
 impl Effect {
-    /// Of a change that makes `version` of a key that `had` a value or not, and `has` one or not.
+    /// Returns the effect of a change, given whether the key `had` a value before and `has` one
+    /// afterwards.
     pub(super) fn of(version: u64, had: bool, has: bool) -> Self {
         match (had, has) {
             (false, true) => Self::Created(version),

@@ -1,9 +1,13 @@
-//! Who may do what: the spaces of a ledger, and every refusal that follows from them.
+//! Access control: who may create, change and write to spaces, as `docs/reference/records.md`
+//! specifies.
 //!
-//! Source: `docs/reference/records.md`; the words of a refusal are a rule of the chain.
-//! In: a signer and what it wants. Out: the space as it would be, or the refusal.
-//! Holds: spaces do not overlap; each has a writer and an owner; no owner loosens one alone.
-//! Elsewhere: what a space is (`space`), doing what is allowed (`execute`).
+//! The rejection texts in this file are part of certified results. Changing one would make members
+//! compute different headers.
+//!
+//! Invariants:
+//! - Spaces do not overlap.
+//! - Every space has an owner and at least one writer.
+//! - Only a vote of the members can loosen a space's mode or retention.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -16,15 +20,15 @@ use super::operation::{Code, SpaceChange};
 use super::space::{Mode, Rules, Space, WRITERS_MAX, Who};
 use crate::crypto::{Digest, PublicKey};
 
-/// Spaces of one ledger, at most; a further one is `Full`.
+/// The maximum number of spaces in a ledger. Creating another fails with `Full`.
 pub const SPACES_MAX: usize = 16_384;
 
-/// Every space, by prefix.
+/// All spaces, by prefix.
 #[derive(Debug, Default)]
 pub(super) struct Spaces(BTreeMap<Bytes, Space>);
 
 impl Spaces {
-    /// The space that `key` is in.
+    /// Returns the space that contains `key`.
     pub(super) fn of(&self, key: &[u8]) -> Option<&Space> {
         let mut below = self.0.range::<[u8], _>((Unbounded, Included(key)));
         let (prefix, space) = below.next_back()?;
@@ -35,14 +39,15 @@ impl Spaces {
         self.0.insert(space.prefix.clone(), space);
     }
 
-    /// The space that `signer` would make of `prefix`, if that has no entries.
+    /// Validates and returns the space that `signer` wants to create. The caller must check that
+    /// the prefix has no entries.
     pub(super) fn created(
         &self,
         (prefix, rules): (Bytes, Rules),
         signer: &Signer,
         signers: &Signers,
     ) -> Result<Space, Outcome> {
-        // Else any key could take the letters of the alphabet from everybody.
+        // Anonymous keys may not create spaces, because anyone could then claim all short prefixes.
         let owner = match signer {
             Signer::Member { member, .. } => Who::Member(member.to_string()),
             Signer::Client { member, name, .. } => {
@@ -72,7 +77,7 @@ impl Spaces {
         }
     }
 
-    /// The space of `prefix` as `signer` would change it.
+    /// Validates a change by `signer`, and returns the resulting space.
     pub(super) fn changed(
         &self,
         (prefix, change): (&[u8], &SpaceChange),
@@ -102,7 +107,8 @@ impl Spaces {
         Ok(space)
     }
 
-    /// Ends the space of `prefix`, if `signer` may.
+    /// Removes the space with this `prefix`, if `signer` may. `was_written` says whether it has
+    /// entries.
     pub(super) fn remove(
         &mut self,
         (prefix, was_written): (&[u8], bool),
@@ -119,14 +125,14 @@ impl Spaces {
         Ok(())
     }
 
-    /// The space of `prefix`, if `signer` decides about it.
+    /// Returns the space with this `prefix`, if `signer` has its owner's rights.
     fn owned(&self, prefix: &[u8], signer: &Signer) -> Result<&Space, Outcome> {
         let none = || refused(Code::NoSpace, "no space has this prefix");
         let space = self.0.get(prefix).ok_or_else(none)?;
         space.check_owner(signer).map(|()| space)
     }
 
-    /// Refuses to forget `key` unless `signer` owns a forgettable space that it is in.
+    /// Checks that `key` is in a forgettable space and that `signer` has its owner's rights.
     pub(super) fn check_forget(&self, key: &[u8], signer: &Signer) -> Result<(), Outcome> {
         let space = self.of(key).filter(|space| space.rules.is_forgettable);
         let none = || refused(Code::NoSpace, "the key is in no forgettable space");
@@ -134,7 +140,8 @@ impl Spaces {
     }
 }
 
-/// Why nobody should want `space`, in which those who are `named` are new.
+/// Returns the reason why `space` is invalid, if it is. `named` lists the writers and owner that
+/// are being added.
 fn flaw<'a>(
     space: &Space,
     named: impl IntoIterator<Item = &'a Who>,
@@ -144,7 +151,7 @@ fn flaw<'a>(
         if let Some(name) = who.member().filter(|name| !signers.is_member(name)) {
             return Some(format!("no member is called {name}"));
         }
-        // No client gets such a name, and anybody can sign for the key of zeros.
+        // No client can have such a name, and anyone can sign for the all-zero key.
         let is_odd = matches!(who, Who::Client(_, name) if name.contains(['/', ',', '#']));
         if is_odd || *who == Who::Key(PublicKey(Digest::ZERO)) {
             return Some(format!("nobody can be {who}"));
@@ -166,7 +173,7 @@ fn flaw<'a>(
 }
 
 impl Space {
-    /// Refuses `signer` unless it may write here.
+    /// Checks that `signer` may write in this space.
     pub(super) fn check_writer(&self, signer: &Signer) -> Result<(), Outcome> {
         match self.rules.writers.iter().any(|who| who.writes_as(signer)) {
             true => Ok(()),
@@ -174,7 +181,7 @@ impl Space {
         }
     }
 
-    /// Refuses to make `new` of an entry that holds `old`, where the rules forbid it.
+    /// Checks that the space's rules allow a value to change from `old` to `new`.
     pub(super) fn check_change(
         &self,
         old: Option<&[u8]>,
@@ -197,7 +204,7 @@ impl Space {
         }
     }
 
-    /// `space PREFIX of OWNER: WHY`.
+    /// Returns a rejection with the text `space PREFIX of OWNER: WHY`.
     fn refused(&self, code: Code, why: &str) -> Outcome {
         let rest = format!(" of {}: {why}", self.owner);
         refused(

@@ -1,8 +1,8 @@
-//! What `records` keeps in the ordered tree: the keys of its rows, and versions as their bodies.
+//! The layout of the rows that `records` stores in the ordered tree, as `docs/reference/records.md`
+//! specifies.
 //!
-//! Source: `docs/reference/records.md`. In: keys, versions. Out: rows, and back.
-//! Holds: entries stand in the order of their keys, the earlier versions of a key together, from
-//! the newest down. Elsewhere: who writes them (`draft`), who reads them (`query`).
+//! The first byte of a row's key gives its kind. Current entries sort by key, and the earlier
+//! versions of a key are adjacent and sort newest first.
 
 use bytes::Bytes;
 
@@ -11,23 +11,26 @@ use super::super::read::{Cursor, ReadError};
 use super::form::{read_flag, unknown};
 use crate::crypto::PublicKey;
 
-/// Then a key; the body is its [`Head`].
+/// The prefix of a current entry. The key follows, and the body is its [`Head`].
 pub(super) const ENTRY: u8 = b'e';
-/// Then key length u16, key, and the inverted number u64, big-endian; the body is that version.
+/// The prefix of an earlier version. The key's length (u16), the key and the bitwise inverse of the
+/// version number (u64) follow, in big-endian. The body is the version.
 const EARLIER: u8 = b'h';
-/// The time u64 of the first block of a successor ledger: older versions have another's heights.
+/// The row that stores the time of a successor ledger's first block. Older versions carry the
+/// predecessor's heights.
 pub(super) const SUCCEEDED: &[u8] = b"m";
-/// Then a prefix; the body is its space.
+/// The prefix of a space. The space's own prefix follows, and the body is its owner and rules.
 pub(super) const SPACE: u8 = b's';
-/// Then a time u64, big-endian, and a key, of which something may expire then; no body.
+/// The prefix of a scheduled expiry check. The time (big-endian u64) and the key follow, and the
+/// body is empty.
 pub(super) const DUE: u8 = b'x';
 
-/// The key of the row of `kind` for `key`.
+/// Returns the row key for `key` with the prefix `kind`.
 pub(super) fn row(kind: u8, key: &[u8]) -> Bytes {
     [&[kind], key].concat().into()
 }
 
-/// The key of the row for version `number` of `key`, once a later one replaced it.
+/// Returns the row key for the earlier version `number` of `key`.
 pub(super) fn earlier(key: &[u8], number: u64) -> Bytes {
     let length = u16::try_from(key.len()).expect("a key is short");
     let parts = [
@@ -39,41 +42,41 @@ pub(super) fn earlier(key: &[u8], number: u64) -> Bytes {
     parts.concat().into()
 }
 
-/// The key of the row that has `key` looked at again at `time_us`.
+/// Returns the row key that schedules an expiry check of `key` at `time_us`.
 pub(super) fn due(time_us: u64, key: &[u8]) -> Bytes {
     [&[DUE], &time_us.to_be_bytes()[..], key].concat().into()
 }
 
-/// The time and the key of a row of [`DUE`].
+/// Parses the key of a [`DUE`] row into its time and key.
 pub(super) fn read_due(row: &[u8]) -> Option<(u64, &[u8])> {
     let (time, key) = row.strip_prefix(&[DUE])?.split_first_chunk()?;
     KEY.check(key.len()).ok()?;
     Some((u64::from_be_bytes(*time), key))
 }
 
-/// What one change made of a key.
+/// The result of one change to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Version {
-    /// Counts the changes of the key, from 1.
+    /// The version number, which counts the key's changes from 1.
     pub number: u64,
-    /// The block in which it happened.
+    /// The height of the block that made the change.
     pub height: u64,
-    /// That block's time, in microseconds since the Unix epoch.
+    /// That block's time in microseconds since the Unix epoch.
     pub time_us: u64,
-    /// The key that signed; zeros for a vote of the members.
+    /// The key that signed the change, or all zeros for a vote of the members.
     pub client: PublicKey,
-    /// What that key was called then: `alice`, `alice/billing`.
+    /// The signer's name at that time, such as `alice` or `alice/billing`.
     pub signer: Option<String>,
-    /// The value; none where the key was deleted.
+    /// The value, or `None` if the key was deleted.
     pub value: Option<Bytes>,
-    /// Whether the value is a salted digest whose bytes the owner had erased.
+    /// Whether the value is a stand-in for data that the owner has had erased.
     pub is_forgotten: bool,
 }
 
 impl Version {
-    /// Number, height, time, client, the signer's name behind its length u8, `00` or `01` and the
-    /// value up to the end.
+    /// Appends the number, height, time and client, and then the signer's name with a u8 length
+    /// prefix. The rest is `00` for a deletion, or `01` followed by the value.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         for number in [self.number, self.height, self.time_us] {
             out.extend_from_slice(&number.to_le_bytes());
@@ -86,7 +89,8 @@ impl Version {
         out.extend_from_slice(self.value.as_deref().unwrap_or_default());
     }
 
-    /// Reads what [`Version::write`] wrote; values up to the version `forgotten` are erased.
+    /// Decodes a version. It is marked as forgotten if it has a value and its number is at most
+    /// `forgotten`.
     pub(super) fn read(body: &Bytes, forgotten: u64) -> Result<Self, ReadError> {
         let mut cursor = Cursor(body);
         let (number, height, time_us) = (cursor.u64()?, cursor.u64()?, cursor.u64()?);
@@ -111,20 +115,20 @@ impl Version {
     }
 }
 
-/// The newest version of a key, and what is known of the earlier ones.
+/// The newest version of a key, with metadata about its history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Head {
-    /// The lowest number that is kept; every one from there on is.
+    /// The lowest retained version number. All later versions are retained too.
     pub(super) oldest: u64,
-    /// Values up to this number are erased.
+    /// The values of the versions up to this number have been erased.
     pub(super) forgotten: u64,
-    /// Whether a row of [`DUE`] names the key.
+    /// Whether a [`DUE`] row exists for the key.
     pub(super) is_due: bool,
     pub(super) version: Version,
 }
 
 impl Head {
-    /// `oldest`, `forgotten`, `is_due` u8, the version.
+    /// Encodes `oldest`, `forgotten`, `is_due` (u8) and the version as a row body.
     pub(super) fn to_body(&self) -> Bytes {
         let value = self.version.value.as_ref().map_or(0, Bytes::len);
         let name = self.version.signer.as_ref().map_or(0, String::len);

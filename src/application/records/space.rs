@@ -1,7 +1,7 @@
-//! Spaces: a prefix with an owner, and rules for the entries below it.
+//! Spaces, which give a key prefix an owner and rules for its entries.
 //!
-//! Source: `docs/reference/records.md`. In: bytes, signers. Out: spaces, whether a signer may.
-//! Holds: one space has one encoding. Elsewhere: who may make and change one (`rights`).
+//! This module defines the types and their canonical encoding, which `docs/reference/records.md`
+//! specifies. `rights` enforces the rules.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,7 +15,7 @@ use super::form::{FormError, demand, read_flag, unknown};
 use crate::blocks::{Signer, is_name};
 use crate::crypto::PublicKey;
 
-/// Writers of one space, at most.
+/// The maximum number of writers of one space.
 pub const WRITERS_MAX: usize = 32;
 
 const TOO_MANY: &str = "a space has at most 32 writers";
@@ -26,29 +26,29 @@ const WHO: Bound = Bound {
     max: 129,
 };
 
-/// Somebody who may write or own.
+/// A principal that can write to or own a space.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 #[non_exhaustive]
 pub enum Who {
-    /// `everybody`: any key that may submit.
+    /// Any key that may submit transactions. It is written as `everybody`.
     Everybody,
-    /// `alice`: a member. It writes by its identity key or any client that it lists, and owns by
-    /// its identity key alone.
+    /// A member, written as `alice`. As a writer, it includes the member's identity key and all its
+    /// listed clients. As an owner, it includes only the identity key.
     Member(String),
-    /// `alice/billing`: whichever key the member lists under that name.
+    /// The key that a member currently lists under a client name, written as `alice/billing`.
     Client(String, String),
-    /// 64 hex digits: one key.
+    /// One specific key, written as 64 hex digits.
     Key(PublicKey),
 }
 
-/// The text names nobody. Whoever wrote it is at fault.
+/// The text is not a valid [`Who`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("'{0}' is nobody: write MEMBER, MEMBER/CLIENT, a key of 64 hex digits, or everybody")]
 pub struct WhoError(String);
 
 impl Who {
-    /// The member that it names.
+    /// Returns the name of the member, for a member or one of its clients.
     pub fn member(&self) -> Option<&str> {
         match self {
             Self::Member(member) | Self::Client(member, _) => Some(member),
@@ -56,7 +56,7 @@ impl Who {
         }
     }
 
-    /// Whether `signer` writes as this one.
+    /// Returns whether `signer` matches this principal as a writer.
     pub(super) fn writes_as(&self, signer: &Signer) -> bool {
         match (self, signer) {
             (Self::Everybody, _) => true,
@@ -69,8 +69,8 @@ impl Who {
         }
     }
 
-    /// Whether `signer` decides about what this one owns. A member does for its clients: it could
-    /// list another key under their name anyway.
+    /// Returns whether `signer` has the rights of this principal as an owner. A vote always does. A
+    /// member has its clients' rights, because it could list another key under their names anyway.
     pub(super) fn owns_as(&self, signer: &Signer) -> bool {
         match (self, signer) {
             (_, Signer::Vote) => true,
@@ -95,7 +95,7 @@ impl Who {
         who.ok_or(FormError::Rule("a writer or owner is nobody"))
     }
 
-    /// Their number u8, then each, in the order of their text.
+    /// Writes the count (u8) and then each principal, sorted by their text.
     pub(super) fn write_all(all: &BTreeSet<Self>, out: &mut Vec<u8>) -> Result<(), FormError> {
         demand(all.len() <= WRITERS_MAX, TOO_MANY)?;
         out.push(all.len() as u8);
@@ -157,21 +157,21 @@ impl From<Who> for String {
     }
 }
 
-/// What may become of an entry; each allows less than the one before.
+/// How the entries of a space may change. Each mode is stricter than the previous one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
-    /// It may change and go.
+    /// Entries can be changed and deleted.
     #[default]
     Change,
-    /// It stays, and each value begins with the one before.
+    /// Entries are append-only: each new value must start with the previous one.
     Grow,
-    /// It stays as it was first written.
+    /// Entries are write-once, and cannot be changed or deleted.
     Once,
 }
 
 impl Mode {
-    /// Its name in output.
+    /// Returns the mode's name as it appears in output.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Change => "change",
@@ -180,7 +180,7 @@ impl Mode {
         }
     }
 
-    /// Whether an entry that holds `old` may come to hold `new`.
+    /// Returns whether an entry may change from `old` to `new`.
     pub(super) fn allows(self, old: Option<&[u8]>, new: Option<&[u8]>) -> bool {
         match (self, old) {
             (Self::Change, _) | (_, None) => true,
@@ -197,40 +197,43 @@ impl Mode {
     }
 }
 
-/// How long earlier versions of a key stay; the newest one always does. 0 is no bound.
+/// How long the earlier versions of a key are retained. The newest version is always retained, and
+/// 0 means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Keep {
-    /// So many of the newest, the present one counted.
+    /// The number of versions to retain, including the current one.
     pub versions: u32,
-    /// For so long after the next one replaced it.
+    /// How many seconds a version is retained after it has been replaced.
     pub seconds: u32,
 }
 
 impl Keep {
-    /// Outside of every space, where a deleted key also goes after that time.
+    /// The retention for keys outside all spaces. There, a deleted key is removed completely after
+    /// this time.
     pub const OUTSIDE: Self = Self {
         versions: 10,
         seconds: 30 * 86_400,
     };
 
-    /// Whether it keeps whatever `other` does.
+    /// Returns whether this retains every version that `other` does.
     pub(super) fn covers(self, other: Self) -> bool {
-        // Less one, no bound is the highest.
+        // Subtracting one with wraparound turns 0, which means no limit, into the highest value.
         let covers = |ours: u32, theirs: u32| ours.wrapping_sub(1) >= theirs.wrapping_sub(1);
         covers(self.versions, other.versions) && covers(self.seconds, other.seconds)
     }
 }
 
-/// What holds for the entries of a space.
+/// The rules for the entries of a space.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
-    /// Who may put and delete; at least one.
+    /// Who may put and delete entries. There must be at least one writer.
     pub writers: BTreeSet<Who>,
-    /// What may become of an entry.
+    /// How existing entries may change.
     pub mode: Mode,
-    /// How long history stays.
+    /// How long earlier versions are retained.
     pub keep: Keep,
-    /// Whether values are salted digests of bytes that travel beside the ledger; never changes.
+    /// Whether the ledger stores only stand-ins for the values, so that they can be erased. This
+    /// cannot be changed later.
     pub is_forgettable: bool,
 }
 
@@ -257,20 +260,20 @@ impl Rules {
     }
 }
 
-/// All keys that begin with a prefix. Spaces do not overlap.
+/// A key prefix with an owner and rules. Spaces do not overlap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Space {
-    /// 1 to 1024 bytes.
+    /// The prefix, of 1 to 1024 bytes.
     pub prefix: Bytes,
-    /// Who changes the rules and has values forgotten.
+    /// Who may change the rules and have values erased.
     pub owner: Who,
-    /// What holds for its entries.
+    /// The rules for the entries under the prefix.
     pub rules: Rules,
 }
 
 impl Space {
-    /// The body of its row: owner, rules.
+    /// Encodes the owner and the rules as a row body.
     pub(super) fn to_body(&self) -> Bytes {
         let mut out = Vec::new();
         let written = self.owner.write(&mut out).map_err(FormError::from);

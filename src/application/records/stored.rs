@@ -1,11 +1,9 @@
-//! A state of `records` as the tables and snapshots hold it, and the way back.
+//! Writes the state of `records` as a snapshot, and rebuilds it from a snapshot or from the local
+//! database.
 //!
-//! Source: `docs/reference/records.md`. In: a state, or its entries. Out: chunks, or the state.
-//! Holds: the tree is stored, the map and the spaces follow from it; one state has one stream.
-//! Elsewhere: the entries of a tree (`tree`), segments and their digests (`checkpoint`).
-//!
-//! A snapshot: version u8, height u64, the entries by ascending key as rows of a page, and a row
-//! whose key is empty.
+//! Only the ordered tree is stored, because the map and the spaces can be derived from it. A
+//! snapshot consists of the version (u8), the height (u64), the tree's entries in ascending key
+//! order, and a final entry with an empty key. Entries are encoded like the rows of a page.
 
 use std::io;
 
@@ -23,7 +21,7 @@ use super::space::Space;
 
 const VERSION: u8 = 1;
 
-/// Keys that wait for their place in the map, at most; they go in at once.
+/// How many keys are buffered before they are inserted into the map together.
 const FILLING_MAX: usize = if cfg!(test) { 100 } else { 1 << 16 };
 
 pub(super) fn write(
@@ -39,7 +37,7 @@ pub(super) fn write(
         .chain([end.into()])
 }
 
-/// The height of a snapshot and its state.
+/// Decodes a snapshot into its height, state and spaces.
 pub(super) fn restore(
     chunks: Chunks<'_>,
     cache: &mut Cache,
@@ -69,7 +67,8 @@ pub(super) fn restore(
     Ok((height, state, spaces))
 }
 
-/// The state of `entries`. Those that ascend, as tables give them, need not fit into memory.
+/// Rebuilds the state from `entries`. Sorted input, which the local database provides, is streamed.
+/// Unsorted input is collected in memory first.
 pub(super) fn load(
     entries: TableEntries<'_>,
     cache: &mut Cache,
@@ -93,10 +92,11 @@ pub(super) fn load(
     Ok(filling.finish())
 }
 
-/// A state that is filled from entries by ascending key.
+/// Builds the state from entries in ascending key order.
 struct Filling<'a> {
     loader: Loader<'a>,
-    /// The fences that came: few beside the rows.
+    /// The fences seen so far, in case the input turns out to be unsorted. They are few compared
+    /// with the rows.
     fences: Vec<Bytes>,
     map: Map,
     edits: Vec<Edit>,
@@ -146,7 +146,7 @@ impl<'a> Filling<'a> {
         Ok(())
     }
 
-    /// The entries that came.
+    /// Returns all entries that have been added.
     fn all_so_far(self) -> Vec<(Bytes, Bytes)> {
         let rows = self.loader.finish().entries();
         let rows = rows.filter(|(key, _)| !Loader::is_fence(key));
@@ -160,15 +160,15 @@ impl<'a> Filling<'a> {
     }
 }
 
-/// Chunks on the way in.
+/// A buffered reader over a snapshot's chunks.
 struct Stream<'a> {
     chunks: Chunks<'a>,
-    /// What is not read yet: less than one row and one chunk.
+    /// The unread bytes, which are fewer than one row plus one chunk.
     held: BytesMut,
 }
 
 impl Stream<'_> {
-    /// What `read` makes of the next bytes, once there are enough of them.
+    /// Decodes the next item with `read`, buffering more chunks until it has enough input.
     fn read<T>(
         &mut self,
         read: impl Fn(&mut Cursor<'_>) -> Result<T, ReadError>,

@@ -1,8 +1,7 @@
-//! Keeps the newest leaves in memory, and moves older ones into the host's store.
+//! Keeps the most recently written leaves in memory, and moves older ones to the host's [`Store`].
 //!
-//! In: new leaves. Out: nothing that a reader of the tree could tell.
-//! Holds: leaves in memory have about [`MEMORY_BYTES`], unless there is no store or no room in it;
-//! a leaf that is replaced soon is never written. Elsewhere: the store (`application::store`).
+//! A leaf that is replaced soon is therefore never written to disk. If there is no store or it is
+//! full, all leaves stay in memory. Readers of the tree see no difference.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -11,21 +10,22 @@ use super::super::Store;
 use super::node::{Leaf, Node};
 use super::page::Page;
 
-/// Bytes of the leaves that stay in memory. Few in tests, which have few rows.
+/// The approximate size of the leaves that stay in memory. Tests use a small size so that they
+/// reach it.
 const MEMORY_BYTES: usize = if cfg!(test) { 16 << 10 } else { 16 << 20 };
 
-/// The leaves of one tree and its clones that are in memory.
+/// Tracks the in-memory leaves of a tree and its clones.
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
     store: Option<Arc<dyn Store>>,
-    /// From the oldest on, each with its bytes; some are gone.
+    /// The leaves with their sizes, oldest first. Some may already have been dropped.
     leaves: VecDeque<(Weak<Leaf>, usize)>,
-    /// Bytes of the leaves that were made since the last look.
+    /// The size of the leaves created since the last eviction pass.
     made: usize,
 }
 
 impl Cache {
-    /// Leaves that are made from now on may go to `store`.
+    /// Creates a cache that evicts leaves to `store`.
     pub(crate) fn new(store: Arc<dyn Store>) -> Self {
         Self {
             store: Some(store),
@@ -33,7 +33,7 @@ impl Cache {
         }
     }
 
-    /// The leaf of `page`.
+    /// Creates a leaf node for `page`, and evicts older leaves if necessary.
     pub(super) fn leaf(&mut self, page: Page) -> Node {
         let bytes = page.bytes().len();
         let leaf = Leaf::new(page);

@@ -1,8 +1,8 @@
-//! Makes the ordered tree again from the entries that it stored.
+//! Rebuilds the ordered tree from its stored entries, which are the fences and then the rows, in
+//! ascending order.
 //!
-//! In: fences, then rows, by ascending key. Out: the tree that had them.
-//! Holds: of the rows one leaf is in memory beside what the cache keeps; fences of another tree
-//! give another root, and nothing worse. Elsewhere: who compares that root (`node`).
+//! Apart from the cache, only one leaf's rows are in memory at a time. Wrong fences only lead to a
+//! different root, which the caller detects by comparing it with the certified one.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,13 +13,13 @@ use super::node::{Child, Node};
 use super::page::Page;
 use super::{FENCE, Tree};
 
-/// A tree that is being filled.
+/// A tree under construction.
 pub(crate) struct Loader<'a> {
     cache: &'a mut Cache,
-    /// By level, the fences that are not passed yet.
+    /// The fences of each level that have not been reached yet.
     fences: BTreeMap<u8, VecDeque<Bytes>>,
     leaves: Vec<Child>,
-    /// The leaf that is being filled: its lowest key and its rows.
+    /// The lower bound of the leaf that is being filled with `rows`.
     low: Bytes,
     rows: Vec<(Bytes, Bytes)>,
 }
@@ -35,12 +35,12 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// Whether `key` is that of a fence, and not of a row.
+    /// Returns whether `key` belongs to a fence, as opposed to a row.
     pub(crate) fn is_fence(key: &[u8]) -> bool {
         matches!(key, [FENCE, _, ..])
     }
 
-    /// Takes the next entry, whose key is above all before.
+    /// Adds the next entry, whose key must be greater than all earlier ones.
     pub(crate) fn add(&mut self, key: Bytes, body: Bytes) {
         if Self::is_fence(&key) {
             let fences = self.fences.entry(key[1]).or_default();
@@ -74,13 +74,13 @@ impl<'a> Loader<'a> {
         Tree { root }
     }
 
-    /// The next fence of `level`, unless it is above `key`.
+    /// Removes and returns the next fence of `level`, unless it is above `key`.
     fn pass(&mut self, level: u8, key: Option<&Bytes>) -> Option<Bytes> {
         let fences = self.fences.get_mut(&level)?;
         fences.pop_front_if(|low| key.is_none_or(|key| *low <= *key))
     }
 
-    /// Ends the leaf that is being filled; the next one begins at `next`.
+    /// Finishes the current leaf, and starts one with the lower bound `next`.
     fn close(&mut self, next: Bytes) {
         let rows = self.rows.iter().map(|(key, body)| (&key[..], &body[..]));
         let node = self.cache.leaf(Page::leaf(rows));

@@ -1,11 +1,11 @@
-//! A page of the ordered tree: rows by ascending key, in the bytes that are hashed and proved.
+//! A page of the ordered tree, in the encoding that is hashed and included in proofs.
 //!
-//! Source: `docs/reference/records.md`. In: rows, or bytes. Out: the other, and their digest.
-//! Holds: the bytes of a page are whole rows. Elsewhere: where a page ends (`edit`).
+//! A page is `05` for a leaf or `06` for an inner page, followed by its rows in ascending key
+//! order. A row is the key's length (u16), the key, the body's length (u32) and the body, with
+//! little-endian lengths. In an inner page, each row is a child's lower bound and digest.
 //!
-//! Bytes: `05` for a leaf or `06` for an inner page, then for each row: key length u16, key, body
-//! length u32, body; little-endian. A row of an inner page is a child: the lowest key that it may
-//! hold, and its digest. The digest is BLAKE3 under `Domain::Map`, whose other kinds end at `04`.
+//! The digest is BLAKE3 under `Domain::Map`. It cannot collide with the map's hashes, whose tags
+//! end at `04`.
 
 use bytes::Bytes;
 
@@ -16,7 +16,7 @@ use crate::crypto::{Digest, Domain};
 const LEAF: u8 = 5;
 const INNER: u8 = 6;
 
-/// The body of a row: a value and what is said of it.
+/// The limits of a row's body, which is a value plus its metadata.
 pub(crate) const BODY: Bound = Bound {
     field: "row",
     min: 0,
@@ -26,7 +26,7 @@ pub(crate) const BODY: Bound = Bound {
 /// A key and its body.
 pub(super) type Row<'a> = (&'a [u8], &'a [u8]);
 
-/// Rows in one allocation.
+/// An encoded page, which always consists of whole rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Page(Bytes);
 
@@ -46,9 +46,7 @@ impl Page {
         Self(bytes.into())
     }
 
-    /// Reads what [`Page::bytes`] gave.
-    ///
-    /// Errors: [`ReadError`] for everything else.
+    /// Wraps `bytes` as a page, after checking that they consist of a known kind and whole rows.
     pub(crate) fn from_bytes(bytes: Bytes) -> Result<Self, ReadError> {
         let mut cursor = Cursor(&bytes);
         let (field, value) = ("page", cursor.u8()?);
@@ -65,7 +63,7 @@ impl Page {
         &self.0
     }
 
-    /// Its rows, as [`write_row`] wrote them.
+    /// Returns the encoded rows, without the kind byte.
     pub(super) fn row_bytes(&self) -> &[u8] {
         &self.0[1..]
     }
@@ -88,24 +86,24 @@ impl Page {
         })
     }
 
-    /// A key or a body of this page, without a copy.
+    /// Converts a slice of this page to [`Bytes`] without copying.
     pub(super) fn own(&self, part: &[u8]) -> Bytes {
         self.0.slice_ref(part)
     }
 
-    /// Which child of an inner page may hold `key`.
+    /// Returns the index of the child of an inner page whose range contains `key`.
     pub(super) fn child_of(&self, key: &[u8]) -> usize {
         let later = self.rows().skip(1);
         later.take_while(|(low, _)| *low <= key).count()
     }
 }
 
-/// Bytes that `row` takes in a page.
+/// Returns the encoded size of a row.
 pub(super) fn row_bytes((key, body): Row<'_>) -> usize {
     2 + key.len() + 4 + body.len()
 }
 
-/// Appends a row.
+/// Appends an encoded row to `out`.
 pub(crate) fn write_row(key: &[u8], body: &[u8], out: &mut Vec<u8>) {
     let length = u16::try_from(key.len()).expect("a row's key is short");
     out.extend_from_slice(&length.to_le_bytes());
@@ -114,9 +112,7 @@ pub(crate) fn write_row(key: &[u8], body: &[u8], out: &mut Vec<u8>) {
     written.expect("a row's body is within its bound");
 }
 
-/// Reads what [`write_row`] wrote.
-///
-/// Errors: [`ReadError`] for everything else.
+/// Decodes the next row.
 pub(crate) fn read_row<'a>(cursor: &mut Cursor<'a>) -> Result<Row<'a>, ReadError> {
     let length = cursor.u16()?;
     Ok((cursor.take(length.into())?, cursor.bytes(BODY)?))

@@ -1,9 +1,7 @@
-//! Reads rows and notes the pages on the way, which then prove what was read.
+//! Reads the ordered tree and records the pages that it opens, which then serve as the proof.
 //!
-//! Source: `docs/reference/records.md`. In: a tree, or a root with some pages. Out: rows, pages.
-//! Holds: whoever repeats the reads on the noted pages gets the same rows; no row between two that
-//! are given can be left out, since a scan opens every page between them.
-//! Elsewhere: which reads answer a query (`records::query`).
+//! Repeating the same reads on the recorded pages gives the same rows. A scan opens every page in
+//! its range, so a prover cannot omit a row.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -15,31 +13,31 @@ use super::node::{Leaf, Node};
 use super::page::Page;
 use crate::crypto::Digest;
 
-/// Levels of a tree in a proof, at most; no real one has half as many.
+/// The maximum depth of the tree in a proof. No real tree is even half as deep.
 const LEVELS_MAX: u8 = 32;
 
-/// A page that a read needs is not in the proof, or would make it too long.
+/// A read needs a page that is not in the proof, or that would make the proof too large.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Missing;
 
-/// Reads of one tree.
+/// A sequence of reads on one tree, with the pages that they have opened.
 pub(crate) struct Walk {
     root: Node,
     pages: RefCell<BTreeMap<Digest, Page>>,
-    /// Bytes of these.
+    /// The total size of `pages`.
     bytes: Cell<usize>,
-    /// Once they have more and something is answered, no further page is opened.
+    /// Once `bytes` exceeds this and a scan has returned a row, no further page is opened.
     bytes_max: usize,
     has_answer: Cell<bool>,
 }
 
 impl Walk {
-    /// Reads `tree`, until about `bytes_max` of pages are noted.
+    /// Starts a walk on `tree` that records about `bytes_max` of pages at most.
     pub(crate) fn of_tree(tree: &Tree, bytes_max: usize) -> Self {
         Self::new(tree.root.clone(), bytes_max)
     }
 
-    /// Reads as much of the tree of `root` as `pages` hold.
+    /// Starts a walk on the partial tree that `pages` form under `root`.
     pub(crate) fn of_pages(root: &Digest, mut pages: BTreeMap<Digest, Page>) -> Self {
         Self::new(link(&root.0, &mut pages, LEVELS_MAX), usize::MAX)
     }
@@ -54,12 +52,12 @@ impl Walk {
         }
     }
 
-    /// The body of the row of `key`.
+    /// Returns the body of the row with this `key`.
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Missing> {
         get(&self.root, key, |node| self.open(node))
     }
 
-    /// Gives `each` the rows from the key `from` on, as long as it asks for more.
+    /// Calls `each` for the rows from the key `from` onwards, until it returns false.
     pub(crate) fn scan(
         &self,
         from: &[u8],
@@ -73,7 +71,7 @@ impl Walk {
         scan(&self.root, from, &|node| self.open(node), &mut noted).map(drop)
     }
 
-    /// The pages that were opened, by their digests.
+    /// Returns the opened pages by digest.
     pub(crate) fn into_pages(self) -> BTreeMap<Digest, Page> {
         self.pages.into_inner()
     }
@@ -93,8 +91,9 @@ impl Walk {
     }
 }
 
-/// The node of the page whose digest is `hash`. An inner page is taken out of `pages`, so that
-/// made-up ones cannot name each other into a tree of any size; empty leaves may repeat.
+/// Builds the subtree with the digest `hash` from `pages`. Each page is used only once, because
+/// forged pages could otherwise share children to form an exponentially large tree. Only empty
+/// leaves may repeat.
 fn link(hash: &[u8], pages: &mut BTreeMap<Digest, Page>, levels: u8) -> Node {
     let hash = hash.try_into().map(Digest).ok().filter(|_| levels > 0);
     let Some(page) = hash.and_then(|hash| pages.remove(&hash)) else {
@@ -126,7 +125,7 @@ pub(super) fn get(
     }
 }
 
-/// Says whether `each` wants more.
+/// Scans the subtree, and returns false if `each` has stopped the scan.
 pub(super) fn scan(
     node: &Node,
     from: &[u8],
