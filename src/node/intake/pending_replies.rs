@@ -1,8 +1,11 @@
-//! Tells clients what became of their groups.
+//! Tracks the submissions that are waiting for a result, and responds to them.
 //!
-//! In: events of the replica. Out: one answer per submission, at the promise that it waits for.
-//! Holds: an answer never promises more than was reached; a submission is answered once.
-//! Elsewhere: what the events mean (`consortium`), the shape of answers (`host`).
+//! A client chooses the [`Promise`] that it waits for. The notifier reports the replica's events
+//! here, and a submission is answered when all of its transactions have reached that stage.
+//!
+//! Invariants:
+//! - A submission is answered at most once.
+//! - A response never claims a stage that has not been reached.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,76 +17,76 @@ use crate::committee::{Certificate, Height};
 use crate::consortium::{Answer, Applied, Denied, Verdict};
 use crate::crypto::{Digest, PublicKey};
 
-/// Submissions that wait for their answer at once; beyond it they are refused as busy.
+/// The maximum number of waiting submissions. Further ones are rejected as busy.
 pub(crate) const PENDING_REPLIES_MAX: usize = 65_536;
 
-/// How far a submission must be before it is answered; each promises more than the one before.
+/// The stage that a submission must reach before it is answered. Each implies the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Promise {
-    /// q ACCEPTs for it and everything below it.
+    /// A quorum has accepted its block and all earlier blocks.
     Ordered,
-    /// Executed here.
+    /// This member has executed it.
     Executed,
-    /// Under a block certificate.
+    /// A block certificate covers it.
     Durable,
 }
 
-/// Why a submission has no answer.
+/// The reason why a submission has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// The group is not in the format; the client is at fault.
+    /// The group is malformed.
     #[error(transparent)]
     Group(#[from] GroupError),
-    /// The application does not know the operation; the client is at fault.
+    /// An operation is not valid for the ledger or its application.
     #[error("transaction {sequence}: {reason}")]
     Operation {
-        /// Which.
+        /// The sequence number of the transaction.
         sequence: u64,
-        /// What the application says.
+        /// The reason why it is invalid.
         reason: String,
     },
-    /// The signature does not hold; the client is at fault.
+    /// The client's signature is invalid.
     #[error("the client's signature does not hold")]
     BadSignature,
-    /// The replica does not take it in.
+    /// The replica did not admit the group to its pool.
     #[error(transparent)]
     Denied(#[from] Denied),
-    /// The process ends; whether it was taken in is not known.
+    /// The member is shutting down. The group may or may not have been accepted.
     #[error("this member is ending")]
     Ending,
 }
 
 impl Refused {
-    /// No room; nothing was taken in.
+    /// The member has no room, and has not accepted the group.
     pub const BUSY: Refused = Refused::Denied(Denied::Busy {
         retry_after_ms: 500,
     });
 }
 
-/// What became of one transaction.
+/// The outcome of one transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Settled {
-    /// Ordered at this height; not executed yet.
+    /// The transaction was ordered at this height, but has not been executed yet.
     Ordered(Height),
-    /// A block answered it: the verdict and the digest of that block's header.
+    /// The transaction's verdict, and the digest of the header of the block that gave it.
     Answered(Verdict, Digest),
 }
 
-/// The answer to a submission.
+/// The response to a submission.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settlement {
-    /// One per transaction of the group, in order, with its sequence.
+    /// The sequence number and outcome of each transaction, in the order of the group.
     pub transactions: Vec<(u64, Settled)>,
-    /// A certificate at or above every height of it, where that was waited for.
+    /// A certificate that covers all of the transactions, if the client waited for durability.
     pub certificate: Option<Certificate>,
-    /// Who signed the group.
+    /// The key that signed the group.
     pub client: PublicKey,
 }
 
 type Reply = oneshot::Sender<Result<Settlement, Refused>>;
 type Name = (PublicKey, u64);
 
-/// One transaction that somebody waits for.
+/// A transaction that a client is waiting for.
 struct Asked {
     sequence: u64,
     /// The digest of its operation.
@@ -92,7 +95,8 @@ struct Asked {
 }
 
 impl Asked {
-    /// What `settled` means for it: the name may have gone to another operation of its client.
+    /// Returns the outcome to report. It is a conflict if another operation of the same client used
+    /// this sequence number.
     fn told(&self, settled: &Settled) -> Settled {
         match settled {
             Settled::Answered(Verdict::Executed(e) | Verdict::Repeated(e), block)
@@ -114,7 +118,8 @@ struct PendingReply {
 }
 
 impl PendingReply {
-    /// The promise that holds for all of it; nothing when one of its transactions has none.
+    /// Returns whether every transaction has reached the promised stage, apart from its
+    /// certificate.
     fn is_settled(&self) -> bool {
         self.transactions.iter().all(|asked| match &asked.settled {
             None => false,
@@ -123,7 +128,7 @@ impl PendingReply {
         })
     }
 
-    /// The highest height whose certificate it needs.
+    /// Returns the height that a certificate must cover.
     fn height(&self) -> Height {
         let heights = self.transactions.iter().map(|asked| match &asked.settled {
             Some(Settled::Ordered(height)) => *height,
@@ -141,7 +146,7 @@ impl PendingReply {
             certificate,
             client: self.client,
         };
-        // Whoever asked may have gone.
+        // The client may have stopped waiting.
         self.reply.send(Ok(settlement)).ok();
     }
 }
@@ -152,19 +157,20 @@ struct State {
     pending_replies: HashMap<u64, PendingReply>,
     by_name: HashMap<Name, Vec<u64>>,
     by_digest: HashMap<Digest, Vec<u64>>,
-    /// Settled ones that wait for a certificate, by the height that it must cover.
+    /// The submissions that only need a certificate, by the height that it must cover.
     uncertified: BTreeMap<Height, Vec<u64>>,
     certificate: Option<Certificate>,
-    /// Transactions that stood in a block again after they had executed.
+    /// The number of transactions that appeared in a block again after they had executed.
     copies: u64,
 }
 
-/// Submissions that wait for their answer.
+/// The submissions that are waiting for a result.
 #[derive(Default)]
 pub(crate) struct PendingReplies(Mutex<State>);
 
 impl PendingReplies {
-    /// Notes who waits for `group`; whether there was room, else they are told.
+    /// Registers a client that waits for `group`. If there is no room, responds as busy and returns
+    /// false.
     pub(crate) fn wait(&self, group: &Group, promise: Promise, reply: Reply) -> bool {
         let asked = group.transactions.iter().map(|one| Asked {
             sequence: one.sequence,
@@ -198,7 +204,7 @@ impl PendingReplies {
         true
     }
 
-    /// The replica did not take the group in.
+    /// Rejects the submissions of a group that the replica did not admit.
     pub(crate) fn denied(&self, digest: &Digest, why: Denied) {
         let mut state = self.state();
         for id in state.by_digest.get(digest).cloned().unwrap_or_default() {
@@ -208,12 +214,12 @@ impl PendingReplies {
         }
     }
 
-    /// What became of a group is known without another block.
+    /// Reports the remembered results of a group that has already executed.
     pub(crate) fn recalled(&self, group: &Digest, answers: &[Answer]) {
         let mut state = self.state();
         for id in state.by_digest.get(group).cloned().unwrap_or_default() {
             let pending_reply = state.pending_replies.get_mut(&id);
-            // Two clients may sign the same bytes.
+            // Two clients can sign groups with the same digest.
             let is_asked = |pending_reply: &&mut PendingReply| {
                 answers.iter().all(|a| a.client == pending_reply.client)
             };
@@ -221,14 +227,14 @@ impl PendingReplies {
                 continue;
             };
             for (asked, answer) in pending_reply.transactions.iter_mut().zip(answers) {
-                // The block that it executed in is looked up, as for a repeat in a block.
+                // The block's digest is looked up later, as for a repetition within a block.
                 asked.settled = Some(Settled::Answered(answer.verdict.clone(), Digest::ZERO));
             }
             state.settled(id);
         }
     }
 
-    /// Everything up to `height` is ordered, these among it.
+    /// Reports that the transactions in `names` have been ordered at `height`.
     pub(crate) fn ordered(&self, height: Height, names: &[Name]) {
         let mut state = self.state();
         if !state.pending_replies.is_empty() {
@@ -238,7 +244,7 @@ impl PendingReplies {
         }
     }
 
-    /// A block was applied.
+    /// Reports the verdicts of an applied block.
     pub(crate) fn applied(&self, applied: &Applied) {
         let mut state = self.state();
         let is_copy = |answer: &&Answer| matches!(answer.verdict, Verdict::Repeated(_));
@@ -254,7 +260,7 @@ impl PendingReplies {
         }
     }
 
-    /// Everything up to the certificate's height is durable.
+    /// Reports that everything up to the certificate's height is durable.
     pub(crate) fn certified(&self, certificate: &Certificate) {
         let mut state = self.state();
         let later = state
@@ -269,7 +275,7 @@ impl PendingReplies {
         state.certificate = Some(certificate.clone());
     }
 
-    /// The process ends: everybody is told.
+    /// Tells all waiting clients that the member is shutting down.
     pub(crate) fn end(&self) {
         let state = std::mem::take(&mut *self.state());
         for pending_reply in state.pending_replies.into_values() {
@@ -277,12 +283,12 @@ impl PendingReplies {
         }
     }
 
-    /// Transactions that stood in a block again after they had executed, since the start.
+    /// Returns how many transactions have appeared in a block again after executing, since startup.
     pub(crate) fn copies(&self) -> u64 {
         self.state().copies
     }
 
-    /// How many wait.
+    /// Returns the number of waiting submissions.
     pub(crate) fn count(&self) -> usize {
         self.state().pending_replies.len()
     }
@@ -319,7 +325,7 @@ impl State {
         let covering = newest
             .filter(|newest| newest.ballot.height >= height)
             .cloned();
-        // Where nothing was done there is nothing to certify: a new ledger has no certificate yet.
+        // If no transaction executed, no certificate is needed. A new ledger would not have one.
         let has_any = height > Height(0);
         if pending_reply.promise == Promise::Durable && has_any && covering.is_none() {
             let waiting = self.uncertified.entry(height).or_default();
@@ -344,7 +350,7 @@ impl State {
         Some(pending_reply)
     }
 
-    /// Forgets everybody who does not wait any more.
+    /// Removes the submissions whose clients have stopped waiting.
     fn sweep(&mut self) {
         let pending_replies = self.pending_replies.iter();
         let gone: Vec<u64> = pending_replies

@@ -1,11 +1,11 @@
-//! Signatures that were found to hold, so that the same one is not checked twice.
+//! Caches valid signatures, so that the same one is not verified twice.
 //!
-//! In: checks. Out: those that remain. Holds: a name covers key, statement and signature; only what
-//! held is noted; at most [`SIGNATURES_MAX`] names are kept, and the older half goes when they are
-//! full. Elsewhere: checking (`crypto`), the threads that do it (`intake::verifier`).
+//! Repeats are common. Every proposal includes a block certificate, which consists of PERSIST votes
+//! that we have already seen. A small batch arrives on its own, and again inside the proposal that
+//! orders it.
 //!
-//! A block certificate comes with every proposal and is made of PERSIST votes that came before; a
-//! small batch comes by itself and again inside the proposal that orders it.
+//! An entry is a digest of the key, the statement and the signature. When the cache is full, its
+//! older half is dropped.
 
 use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,7 +13,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use crate::consortium::Opened;
 use crate::crypto::{Check, Digest};
 
-/// Names that are kept, at most; what was forgotten is checked again.
+/// The maximum number of cached signatures.
 const SIGNATURES_MAX: usize = 8192;
 
 #[derive(Debug, Default)]
@@ -22,17 +22,17 @@ struct State {
     old: HashSet<Digest>,
 }
 
-/// Signatures that were found to hold; every thread may ask.
+/// The cache, which all threads share.
 #[derive(Debug, Default)]
 pub(crate) struct SignatureCache(Mutex<State>);
 
 impl SignatureCache {
-    /// The names of `checks`.
+    /// Returns the cache keys of `checks`.
     pub(crate) fn names(checks: &[Check]) -> Vec<Digest> {
         checks.iter().map(Check::name).collect()
     }
 
-    /// Leaves out of `opened` what is known to hold.
+    /// Removes the checks that are known to be valid from `opened`.
     pub(crate) fn sift(&self, opened: &mut Opened) {
         if opened.checks().is_empty() {
             return;
@@ -45,7 +45,7 @@ impl SignatureCache {
         });
     }
 
-    /// Notes what was found to hold.
+    /// Adds signatures that have been verified.
     pub(crate) fn note(&self, names: impl Iterator<Item = Digest>) {
         let mut state = self.state();
         for name in names {

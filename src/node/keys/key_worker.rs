@@ -1,8 +1,7 @@
-//! The thread that makes, takes over and erases the keys of this member's seats.
+//! The `keys` thread, which creates, activates and erases this member's consensus keys.
 //!
-//! In: calls for keys, views that begin. Out: keys for the replica, our part in a threshold key.
-//! Holds: a view begins only once the old secret is erased; where that fails the process ends.
-//! Elsewhere: the key files (`seat_keys`), when a committee is called (`consortium`).
+//! It also submits our contributions to threshold keys. A view starts only after the previous
+//! secret key has been erased. If that fails, the member stops.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,25 +20,25 @@ use crate::node::replica::own_transaction::OwnTransaction;
 use crate::node::replica::wakeup::WakingSender;
 use crate::node::status::SharedStatus;
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::outlets";
 
-/// Makes and erases the keys of seats.
+/// The state of the `keys` thread.
 pub(crate) struct KeyWorker {
     keys: SeatKeys,
     identity: SecretKey,
     chain: Digest,
     checks: Arc<Checks>,
-    /// Says our part in a threshold key.
+    /// Submits our contributions to a threshold key.
     own_transaction: OwnTransaction,
-    /// The step for which it said it last.
+    /// The step of key generation to which we last contributed.
     said: Option<(Call, Stage)>,
-    /// Whether the notifier's word waits in the queue.
+    /// Whether a `KeyWork::Generate` message is already in the queue.
     pub(crate) is_woken: Arc<AtomicBool>,
 }
 
 impl KeyWorker {
-    /// Works on the keys of `who`.
+    /// Creates the worker for the keys of `who`.
     pub(crate) fn new(
         keys: SeatKeys,
         who: &Who,
@@ -51,15 +50,15 @@ impl KeyWorker {
             identity: who.identity.clone(),
             chain: who.genesis.chain(),
             checks,
-            // A part that is late is refused and harms nobody.
+            // A late contribution is simply rejected, so a long expiry is harmless.
             own_transaction: OwnTransaction::new(who, submission_queue, 512, 1),
             said: None,
             is_woken: Arc::default(),
         }
     }
 
-    /// Makes, takes over and erases keys until the replica is gone, or until a file cannot be
-    /// written: then no view may begin, and the process ends.
+    /// Processes work until the replica has stopped. If the key files cannot be updated for a new
+    /// view, it stops the member.
     pub(crate) fn run(
         mut self,
         works: &Receiver<KeyWork>,
@@ -85,12 +84,13 @@ impl KeyWorker {
                 }
             };
             if let Some(command) = command {
-                to_replica.send(ToReplica::Command(command)).ok(); // at the end nobody listens
+                to_replica.send(ToReplica::Command(command)).ok(); // fails only during shutdown
             }
         }
     }
 
-    /// Says what we owe to the threshold key under way: its secrets follow from our fresh key's.
+    /// Submits our contribution to the threshold key that is being generated, if one is due. Its
+    /// secrets are derived from our fresh consensus key.
     fn generate(&mut self, height: Height, register: &Register) {
         let Some(generation) = register.generation() else {
             return;
@@ -108,7 +108,8 @@ impl KeyWorker {
         }
     }
 
-    /// A member that gives no key carries the one over that it has, so this ends nothing.
+    /// Creates our key for the next view. A failure is not fatal, because a member that provides no
+    /// key keeps its current one.
     fn answer(&mut self, call: Call, register: &Register) -> Option<Command> {
         if !self.keys.may_answer(register) {
             return None;

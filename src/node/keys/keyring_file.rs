@@ -1,7 +1,7 @@
-//! The keyring of a member as a file: one key a line, the first encrypts.
+//! Reads and writes a member's keyring file, which has one key per line, with the encryption key
+//! first.
 //!
-//! In: a member's directory. Out: a keyring. Holds: it is as private as every key file, and is
-//! replaced whole. Elsewhere: what may be done to a keyring (`net::keyring`).
+//! It needs the same permissions as the other key files, and is replaced atomically.
 
 use std::path::Path;
 
@@ -10,9 +10,7 @@ use crate::net::keyring::{Keyring, KeyringError};
 
 const KEYRING_FILE: &str = "keyring.key";
 
-/// The keyring of the member in `dir`; an empty one without a file.
-///
-/// Errors: [`KeyError`].
+/// Reads the keyring in `dir`. The keyring is empty if the file does not exist.
 pub(crate) fn read(dir: &Path) -> Result<Keyring, KeyError> {
     let path = dir.join(KEYRING_FILE);
     let text = match read_secret(&path) {
@@ -31,9 +29,7 @@ pub(crate) fn read(dir: &Path) -> Result<Keyring, KeyError> {
     })
 }
 
-/// Replaces the keyring of the member in `dir`.
-///
-/// Errors: [`KeyError`].
+/// Replaces the keyring in `dir`.
 pub(crate) fn write(dir: &Path, keyring: &Keyring) -> Result<(), KeyError> {
     check_folder(dir)?;
     replace_secret(&dir.join(KEYRING_FILE), keyring.reveal())

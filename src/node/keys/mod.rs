@@ -1,10 +1,15 @@
-//! Key files of one member: made, read, bound to one vote log, erased.
+//! Creates, reads and erases a member's key files.
 //!
-//! In: a member's directory. Out: secrets. Holds: secrets are written 0600 into a 0700
-//! directory; what others could read or replace is refused, but for the member's group where
-//! `CONSORTIUM_KEYS_OF_GROUP` is set; a consensus key is used with one vote log only; an erased
-//! secret was overwritten, synced, unlinked and its folder synced. Elsewhere: which key a view
-//! wants and when one is erased (`seat_keys`), who may sign (`committee::voter`).
+//! A member has a permanent identity key, and a consensus key that is replaced in each view. A
+//! consensus key file contains the id of the *store* (data directory) whose log records its votes.
+//! Before its first vote, the key is marked as *bound*, after which the member does not start
+//! without that log.
+//!
+//! Invariants:
+//! - Key files are created with mode 0600, in a directory with mode 0700.
+//! - A key that other users could read or replace is rejected. `CONSORTIUM_KEYS_OF_GROUP=true`
+//!   exempts the files' group.
+//! - An erased key has been overwritten, synced and unlinked, and its directory has been synced.
 
 pub(super) mod key_worker;
 pub(crate) mod keyring_file;
@@ -25,42 +30,42 @@ use crate::committee::{KeyProof, MemberId, ViewId};
 use crate::crypto::{Digest, SecretKey};
 use crate::storage::StoreId;
 
-/// The permanent key: who a member is.
+/// The file of the permanent key that identifies a member.
 pub const IDENTITY_FILE: &str = "identity.key";
-/// The key that votes.
+/// The file of the key that votes in the current view.
 pub const CONSENSUS_FILE: &str = "consensus.key";
-/// The key that was made for the view to come; it takes the other's place when that begins.
+/// The file of the key for the next view. It replaces the consensus key when that view starts.
 pub const NEXT_FILE: &str = "next.key";
-/// The client key with which members sign for their callers, where they share one.
+/// The file of the shared client key with which members sign their callers' operations.
 const CLIENT_FILE: &str = "client.key";
 
-/// Where it is `true`, the group of key files may read and replace them, as that of a volume whose
-/// modes are set anew at every mount.
+/// If this variable is `true`, the files' group may read and replace them. That is needed for
+/// volumes whose modes are reset at every mount.
 const GROUP_VARIABLE: &str = "CONSORTIUM_KEYS_OF_GROUP";
 
 const IDENTITY_HEAD: &str = "consortium identity key 1";
 const CONSENSUS_HEAD: &str = "consortium consensus key 1";
-/// As in the home of a client, whose key may be put here.
+/// This matches a client's own key file, so that one can be copied here.
 const CLIENT_HEAD: &str = "consortium client key 1";
-/// No key file is longer, in bytes.
+/// The maximum size of a key file.
 const FILE_BYTES_MAX: u64 = 512;
 
-/// Why a key file cannot be used.
+/// The reason why a key file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
-    /// The file is not there.
+    /// The file does not exist.
     #[error("{path} is missing")]
     Missing {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
     },
-    /// The file is there already; nothing was changed.
+    /// The file already exists, and was not changed.
     #[error("{path} exists; a member's keys are made once")]
     Exists {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
     },
-    /// Others than the owner may read it. The operator is at fault; nothing was read.
+    /// Other users could read or replace the key, so it was not loaded.
     #[error(
         "{path} has permissions {mode:04o}: others may read or replace it; type: chmod {want:o} \
          {}{}",
@@ -68,47 +73,51 @@ pub enum KeyError {
         way_for_groups(*mode)
     )]
     Permissions {
-        /// The file or folder.
+        /// The path of the file or directory.
         path: PathBuf,
-        /// What it has.
+        /// Its current mode.
         mode: u32,
-        /// What it may have.
+        /// The mode that it should have.
         want: u32,
     },
-    /// The file is not as it was written.
+    /// The file is malformed.
     #[error("{path} is no key file: {what}")]
     Damaged {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What is wrong.
+        /// What is wrong with it.
         what: &'static str,
     },
-    /// The environment failed.
+    /// A file operation failed.
     #[error("{path}: {source}")]
     Io {
-        /// The file or folder.
+        /// The path of the file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
 }
 
-/// The key that votes, and the one log that its votes stand in.
+/// A consensus key, and the one log that may record its votes.
 #[derive(Debug)]
 pub struct Consensus {
-    /// The key.
+    /// The secret key.
     pub secret: SecretKey,
-    /// The store of the vote log.
+    /// The id of the data directory that contains the log.
     pub store: StoreId,
-    /// Whether it may have voted: from then on it is unusable without that log.
+    /// Whether the key may have voted. If so, it must not be used without that log.
     pub is_bound: bool,
-    /// What it was made for; nothing for one that came with an admission.
+    /// The request for keys that this key answers, or `None` for the key with which the member was
+    /// admitted.
     pub call: Option<Call>,
 }
 
-/// Makes the keys of a new member in `dir`, and gives its public file.
+/// Generates the keys of a new member in `dir`, and returns its public information.
 ///
-/// Errors: [`KeyError::Exists`] when there is a key already, [`KeyError::Io`].
+/// # Errors
+///
+/// Returns [`KeyError::Exists`] if `dir` already has a key. It also fails if the directory's
+/// permissions are too open or a file cannot be written.
 pub fn generate(dir: &Path, name: &str, address: &str) -> Result<Founder, KeyError> {
     make_private(dir)?;
     let (identity, consensus) = (fresh_secret(dir)?, fresh_secret(dir)?);
@@ -122,18 +131,24 @@ pub fn generate(dir: &Path, name: &str, address: &str) -> Result<Founder, KeyErr
     Ok(founder(&identity, &consensus, name, address))
 }
 
-/// The public file of the member in `dir`.
+/// Returns the public information of the member in `dir`.
 ///
-/// Errors: as [`identity`] and [`consensus`].
+/// # Errors
+///
+/// Fails for the same reasons as [`identity`] and [`consensus`].
 pub fn show(dir: &Path, name: &str, address: &str) -> Result<Founder, KeyError> {
     let (identity, consensus) = (identity(dir)?, consensus(dir)?);
     Ok(founder(&identity, &consensus.secret, name, address))
 }
 
-/// Replaces the consensus keys by a fresh one, and erases the old ones. It belongs to the vote log
-/// `store`, or else to one that is made with it.
+/// Erases the consensus keys and generates a fresh one for `store`, or for a new store if that is
+/// `None`.
 ///
-/// The chain must certify the new key before it votes. Errors: [`KeyError`].
+/// The ledger must certify the new key before it can vote.
+///
+/// # Errors
+///
+/// Fails if the directory's permissions are too open, or a file cannot be erased or written.
 pub fn rotate(dir: &Path, store: Option<StoreId>) -> Result<Consensus, KeyError> {
     check_folder(dir)?;
     for name in [NEXT_FILE, CONSENSUS_FILE] {
@@ -147,10 +162,13 @@ pub fn rotate(dir: &Path, store: Option<StoreId>) -> Result<Consensus, KeyError>
     consensus(dir)
 }
 
-/// Makes the key that answers `call`, for the vote log `store`. One that answered another call is
-/// erased: its committee is never seated.
+/// Generates the key that answers `call`, for the log of `store`.
 ///
-/// Errors: [`KeyError`].
+/// A key that answered an earlier call is erased, because that committee will never take office.
+///
+/// # Errors
+///
+/// Fails if a file cannot be erased or written.
 pub fn make_next(dir: &Path, store: StoreId, call: Call) -> Result<SecretKey, KeyError> {
     let path = dir.join(NEXT_FILE);
     if path.exists() {
@@ -161,9 +179,11 @@ pub fn make_next(dir: &Path, store: StoreId, call: Call) -> Result<SecretKey, Ke
     Ok(secret)
 }
 
-/// Erases the consensus key and puts the one in its place that was made for the view.
+/// Erases the consensus key, and replaces it with the key for the next view.
 ///
-/// Errors: [`KeyError`].
+/// # Errors
+///
+/// Fails if a file cannot be erased or renamed.
 pub fn take_next(dir: &Path) -> Result<(), KeyError> {
     let (from, to) = (dir.join(NEXT_FILE), dir.join(CONSENSUS_FILE));
     if to.exists() {
@@ -174,7 +194,8 @@ pub fn take_next(dir: &Path) -> Result<(), KeyError> {
 }
 
 fn founder(identity: &SecretKey, consensus: &SecretKey, name: &str, address: &str) -> Founder {
-    // A founder's proofs speak of no chain: the chain's name is made of them.
+    // A founder's proof cannot include the chain id, because the chain id is a digest over these
+    // proofs.
     let proof = KeyProof::make(&Digest::ZERO, ViewId(0), &Digest::ZERO, identity, consensus);
     Founder {
         name: name.into(),
@@ -184,9 +205,11 @@ fn founder(identity: &SecretKey, consensus: &SecretKey, name: &str, address: &st
     }
 }
 
-/// The identity key in `dir`.
+/// Reads the identity key in `dir`.
 ///
-/// Errors: [`KeyError::Missing`], [`KeyError::Permissions`], [`KeyError::Damaged`].
+/// # Errors
+///
+/// Fails if the file is missing, unreadable, malformed or accessible to other users.
 pub fn identity(dir: &Path) -> Result<SecretKey, KeyError> {
     check_folder(dir)?;
     let path = dir.join(IDENTITY_FILE);
@@ -195,9 +218,7 @@ pub fn identity(dir: &Path) -> Result<SecretKey, KeyError> {
     fields.secret()
 }
 
-/// The client key in `dir`; nothing where the member shares none.
-///
-/// Errors: as [`identity`], but that the key may be missing.
+/// Reads the shared client key in `dir`, or returns `None` if there is none.
 pub(crate) fn client(dir: &Path) -> Result<Option<SecretKey>, KeyError> {
     check_folder(dir)?;
     let path = dir.join(CLIENT_FILE);
@@ -208,9 +229,8 @@ pub(crate) fn client(dir: &Path) -> Result<Option<SecretKey>, KeyError> {
     }
 }
 
-/// Makes one client key for the members in `dirs`, whose folders are there.
-///
-/// Errors: [`KeyError::Exists`] when one of them has a key already, [`KeyError::Io`].
+/// Generates one client key, and writes it to each of the existing directories in `dirs`. Fails if
+/// one of them already has a client key.
 pub(crate) fn share_client(dirs: &[PathBuf]) -> Result<(), KeyError> {
     let Some(first) = dirs.first() else {
         return Ok(());
@@ -223,25 +243,31 @@ pub(crate) fn share_client(dirs: &[PathBuf]) -> Result<(), KeyError> {
     dirs.iter().try_for_each(write)
 }
 
-/// The member that the identity key in `dir` is.
+/// Returns the member id of the identity key in `dir`.
 ///
-/// Errors: as [`identity`].
+/// # Errors
+///
+/// Fails for the same reasons as [`identity`].
 pub fn member(dir: &Path) -> Result<MemberId, KeyError> {
     identity(dir).map(|secret| MemberId::of(&secret.public()))
 }
 
-/// The consensus key in `dir`.
+/// Reads the consensus key in `dir`.
 ///
-/// Errors: as [`identity`].
+/// # Errors
+///
+/// Fails for the same reasons as [`identity`].
 pub fn consensus(dir: &Path) -> Result<Consensus, KeyError> {
     check_folder(dir)?;
     read_consensus(dir.join(CONSENSUS_FILE))
 }
 
-/// The consensus keys in `dir`: the one that votes, and the one for the view to come. What a crash
-/// left of one that was being erased is removed.
+/// Reads the current and the next consensus key in `dir`, and completes any erasure that a crash
+/// interrupted.
 ///
-/// Errors: as [`identity`], but that a key may be missing.
+/// # Errors
+///
+/// Fails for the same reasons as [`identity`], except that a missing key is `None`.
 pub fn held(dir: &Path) -> Result<[Option<Consensus>; 2], KeyError> {
     check_folder(dir)?;
     let read = |name: &str| match read_remains(dir.join(name)) {
@@ -260,16 +286,18 @@ fn read_remains(path: PathBuf) -> Result<Consensus, KeyError> {
     read_consensus(path)
 }
 
-/// Whether a key was overwritten, and the power went before it was unlinked.
+/// Returns whether a key file was overwritten but not yet unlinked before a crash.
 fn is_erased(path: &Path) -> Result<bool, KeyError> {
     let text = fs::read(path).map(Zeroizing::new);
     let text = text.map_err(missing_or_failed(path))?;
     Ok(text.iter().all(|byte| *byte == 0))
 }
 
-/// Whether the consensus keys in `dir` can be read, where there are any; changes nothing.
+/// Checks that the consensus keys in `dir` can be read, without changing any file.
 ///
-/// Errors: as [`identity`], but that a key may be missing.
+/// # Errors
+///
+/// Fails for the same reasons as [`identity`], except that a key may be missing.
 pub fn check_held(dir: &Path) -> Result<(), KeyError> {
     for name in [CONSENSUS_FILE, NEXT_FILE] {
         let path = dir.join(name);
@@ -295,7 +323,7 @@ fn read_consensus(path: PathBuf) -> Result<Consensus, KeyError> {
     let is_bound = match fields.get("bound")? {
         "yes" => true,
         "no " => false,
-        // The mark is written in place, over three letters.
+        // The trailing space is needed, because `bind` overwrites three bytes in place.
         "no" => {
             let what = "its line 'bound no' has lost the space at its end: put it back";
             return Err(KeyError::Damaged { path, what });
@@ -313,9 +341,11 @@ fn read_consensus(path: PathBuf) -> Result<Consensus, KeyError> {
     })
 }
 
-/// Notes, durably, that the consensus key may vote from now on.
+/// Durably marks the consensus key as bound to its log. The key must not vote before this returns.
 ///
-/// Only after this is durable may a vote leave. Errors: [`KeyError::Io`], [`KeyError::Damaged`].
+/// # Errors
+///
+/// Fails if the key file cannot be read or written.
 pub fn bind(dir: &Path) -> Result<(), KeyError> {
     let path = dir.join(CONSENSUS_FILE);
     let text = read_secret(&path)?;
@@ -326,16 +356,19 @@ pub fn bind(dir: &Path) -> Result<(), KeyError> {
     let at = (place + mark.len() - 3) as u64;
     let write = || {
         let file = OpenOptions::new().write(true).open(&path)?;
-        // Three bytes in place: the secret is never copied, and a torn write is found at reading.
+        // Writing in place avoids another copy of the secret. A torn write is detected when the
+        // file is read.
         file.write_all_at(b"yes", at)?;
         file.sync_all()
     };
     write().map_err(failed(&path))
 }
 
-/// Overwrites `path`, syncs, unlinks it and syncs its folder.
+/// Overwrites the file at `path` with zeros, syncs it, unlinks it and syncs its directory.
 ///
-/// Errors: [`KeyError::Io`].
+/// # Errors
+///
+/// Returns [`KeyError::Io`] if any of these steps fails.
 pub fn erase(path: &Path) -> Result<(), KeyError> {
     let wipe = || {
         let file = OpenOptions::new().write(true).open(path)?;
@@ -348,9 +381,11 @@ pub fn erase(path: &Path) -> Result<(), KeyError> {
     wipe().map_err(failed(path))
 }
 
-/// 32 bytes from the operating system, for keys and for seeds.
+/// Returns 32 random bytes from the operating system, for keys and seeds.
 ///
-/// Errors: what the system said.
+/// # Errors
+///
+/// Fails if the operating system's random number generator is unavailable.
 pub fn entropy() -> io::Result<[u8; 32]> {
     let mut bytes = [0; 32];
     let drawn = SysRng.try_fill_bytes(&mut bytes);
@@ -375,7 +410,8 @@ fn write_identity(dir: &Path, secret: &SecretKey) -> Result<(), KeyError> {
     write_secret(&dir.join(IDENTITY_FILE), text)
 }
 
-/// A key that answers a call is of the log that runs: it is bound to it from the start.
+/// Writes a consensus key. A key that answers a call is created by a running member, so it is bound
+/// immediately.
 fn write_consensus(
     path: &Path,
     secret: &SecretKey,
@@ -390,7 +426,8 @@ fn write_consensus(
     write_secret(path, with_secret(&head, secret))
 }
 
-/// A key file: `head`, and the seed as hex. It never grows, so no part of it is left elsewhere.
+/// Returns `head` followed by the secret in hexadecimal. The buffer is never reallocated, so it
+/// leaves no copy in memory.
 fn with_secret(head: &str, secret: &SecretKey) -> Zeroizing<String> {
     let seed = Zeroizing::new(hex::encode(secret.seed()));
     let mut text = Zeroizing::new(String::with_capacity(head.len() + 2 * seed.len()));
@@ -400,8 +437,8 @@ fn with_secret(head: &str, secret: &SecretKey) -> Zeroizing<String> {
     text
 }
 
-/// A file is there whole or not at all; what a crash leaves of the other name is overwritten by the
-/// next.
+/// Creates a key file atomically. A temporary file that a crash leaves behind is overwritten by the
+/// next attempt.
 fn write_secret(path: &Path, text: Zeroizing<String>) -> Result<(), KeyError> {
     if path.exists() {
         return Err(KeyError::Exists { path: path.into() });
@@ -409,7 +446,7 @@ fn write_secret(path: &Path, text: Zeroizing<String>) -> Result<(), KeyError> {
     replace_secret(path, text)
 }
 
-/// As [`write_secret`], over a file that may be there.
+/// Like [`write_secret`], but replaces an existing file.
 fn replace_secret(path: &Path, text: Zeroizing<String>) -> Result<(), KeyError> {
     let new = path.with_extension("new");
     let write = || {
@@ -430,7 +467,7 @@ fn replace_secret(path: &Path, text: Zeroizing<String>) -> Result<(), KeyError> 
 fn read_secret(path: &Path) -> Result<Zeroizing<String>, KeyError> {
     let mut file = File::open(path).map_err(missing_or_failed(path))?;
     check_private(path, 0o600, 0o600)?;
-    // With room for all of it, so that no part of it is left where the text grew out of.
+    // Reserve the full size, because a reallocation would leave a copy of the secret in memory.
     let room = usize::try_from(FILE_BYTES_MAX).unwrap_or_default();
     let mut text = Zeroizing::new(String::with_capacity(room));
     let mut read = Read::by_ref(&mut file).take(FILE_BYTES_MAX);
@@ -444,7 +481,7 @@ fn read_secret(path: &Path) -> Result<Zeroizing<String>, KeyError> {
     }
 }
 
-/// Makes `dir` for its owner alone; an existing one must be so already.
+/// Creates `dir` with mode 0700, or checks the permissions of an existing directory.
 fn make_private(dir: &Path) -> Result<(), KeyError> {
     if dir.is_dir() {
         return check_folder(dir);
@@ -453,12 +490,13 @@ fn make_private(dir: &Path) -> Result<(), KeyError> {
     made.map_err(failed(dir))
 }
 
-/// Others may list the folder of key files: it is no secret which there are.
+/// Checks that other users cannot write to `dir`. They may list it, because the file names are not
+/// secret.
 fn check_folder(dir: &Path) -> Result<(), KeyError> {
     check_private(dir, 0o700, 0o755)
 }
 
-/// Whether `path` has no right beyond those of `most`; `want` is what to give it.
+/// Fails if `path` has permissions beyond `most`. The error recommends the mode `want`.
 fn check_private(path: &Path, want: u32, most: u32) -> Result<(), KeyError> {
     let found = fs::metadata(path).map_err(missing_or_failed(path))?;
     let mode = found.permissions().mode() & 0o777;
@@ -471,7 +509,7 @@ fn check_private(path: &Path, want: u32, most: u32) -> Result<(), KeyError> {
     Ok(())
 }
 
-/// What else can be done where only the group has too many rights.
+/// Returns further advice if only the group has too many permissions.
 fn way_for_groups(mode: u32) -> String {
     match mode & 0o007 {
         0 => format!(", or let the member's own group: {GROUP_VARIABLE}=true"),
@@ -501,7 +539,7 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> KeyError {
     move |source| KeyError::Io { path, source }
 }
 
-/// The lines of a key file: a head, then `name value`.
+/// The lines of a key file after its first line, each of the form `name value`.
 struct Fields<'a> {
     path: &'a Path,
     lines: Vec<(&'a str, &'a str)>,
@@ -509,7 +547,8 @@ struct Fields<'a> {
 
 impl<'a> Fields<'a> {
     fn of(path: &'a Path, text: &'a str, head: &str) -> Result<Self, KeyError> {
-        // A key that was kept elsewhere may come back with marks of the editor that it was in.
+        // A key that was restored from a backup may have a byte-order mark or different line
+        // endings.
         let mut lines = text.trim_start_matches('\u{feff}').lines();
         if lines.next().map(str::trim_end) != Some(head) {
             let (path, what) = (path.into(), "its first line is another");

@@ -1,11 +1,13 @@
-//! The keys of a member's seats: made when an assemble block calls, taken over or erased when a
-//! view begins.
+//! Manages the lifecycle of a member's consensus keys across views.
 //!
-//! Source: SmartChain (Bessani et al., 2020), forgotten keys.
-//! In: calls, views that begin. Out: the key for a call, the secret of a seat.
-//! Holds: one key for one call, also after a restart; a secret votes only while its view lasts, and
-//! is erased before the next one begins unless that carries it over. Elsewhere: the files (`keys`),
-//! which keys count (`fsm::view`), when a view begins (`consortium::views`).
+//! An assemble block issues a *call* for the next committee's keys, and each member answers with a
+//! fresh key. When the next view starts, that key replaces the old one, which is erased. An
+//! attacker who later compromises the member therefore cannot sign for past views (as in
+//! SmartChain, Bessani et al., 2020).
+//!
+//! Invariants:
+//! - A call is always answered with the same key, even after a restart.
+//! - A secret key is erased before the next view starts, unless that view reuses it.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -25,18 +27,16 @@ pub(crate) struct SeatKeys {
     dir: PathBuf,
     me: MemberId,
     store: StoreId,
-    /// The one that votes.
+    /// The key for the current view.
     present: Option<Consensus>,
-    /// The one for the view to come.
+    /// The key for the next view.
     next: Option<Consensus>,
-    /// Keys that were made in this life of the process: nothing was signed with them before it.
+    /// The keys that this process generated, which no earlier run can have signed with.
     made: BTreeSet<PublicKey>,
 }
 
 impl SeatKeys {
-    /// The keys of `me` in `dir`, for the vote log `store`.
-    ///
-    /// Errors: [`KeyError`].
+    /// Loads the keys of `me` from `dir`. New keys will belong to the log of `store`.
     pub(crate) fn open(dir: &Path, me: MemberId, store: StoreId) -> Result<Self, KeyError> {
         let [present, next] = keys::held(dir)?;
         Ok(Self {
@@ -49,7 +49,8 @@ impl SeatKeys {
         })
     }
 
-    /// The secret of our seat in `view`; nothing without a seat, or where its secret is gone.
+    /// Returns the secret key of our seat in `view`, or `None` if we have no seat or have lost the
+    /// key.
     pub(crate) fn secret(&self, view: &View) -> Option<SecretKey> {
         let key = self.wanted(view)?;
         let held = self.present.iter().chain(&self.next);
@@ -57,7 +58,7 @@ impl SeatKeys {
         secrets.find(|secret| secret.public() == key).cloned()
     }
 
-    /// The public halves of what may vote with the log of this store.
+    /// Returns the public keys that are bound to this store's log.
     pub(crate) fn publics(&self) -> BTreeSet<PublicKey> {
         let held = self.present.iter().chain(&self.next);
         let ours = held.filter(|key| key.is_bound && key.store == self.store);
@@ -70,15 +71,13 @@ impl SeatKeys {
         unused.map(|key| key.secret.public())
     }
 
-    /// The secret of our fresh key for `call`, if we gave one.
+    /// Returns the secret key with which we answered `call`, if we did.
     pub(crate) fn called(&self, call: &Call) -> Option<SecretKey> {
         let next = self.next.as_ref().filter(|next| next.call == Some(*call));
         next.map(|next| next.secret.clone())
     }
 
-    /// Our fresh key for `call`: the one that answered it before, or a new one.
-    ///
-    /// Errors: [`KeyError`]; nothing was answered.
+    /// Answers `call` with a fresh key, or with the same key if we have answered it before.
     pub(crate) fn answer(
         &mut self,
         chain: &Digest,
@@ -98,9 +97,11 @@ impl SeatKeys {
         })))
     }
 
-    /// Whether our key may be asked for behind `register`. A key of an admission waits until that
-    /// is in force there: a committee named before has our place with an older key, and a fresh one
-    /// for it would not be what the chain certifies afterwards.
+    /// Returns whether we may answer a call, given `register`.
+    ///
+    /// If we have a key that is waiting for admission, we wait until the register shows it as
+    /// ready. An earlier committee lists us under an older key, and a fresh key for that committee
+    /// would differ from the one that the ledger certifies later.
     pub(crate) fn may_answer(&self, register: &Register) -> bool {
         let waits = self.present.as_ref().filter(|key| !key.is_bound);
         waits.is_none_or(|waits| {
@@ -125,9 +126,8 @@ impl SeatKeys {
         Ok(secret)
     }
 
-    /// `view` begins: every secret but that of our seat in it is erased.
-    ///
-    /// Errors: [`KeyError`]; the view must not begin.
+    /// Starts `view`, and erases the keys that it makes obsolete. If this fails, the view must not
+    /// start.
     pub(crate) fn enter(&mut self, view: &View) -> Result<Command, KeyError> {
         let (is_present, is_next) = self.seated(view);
         if is_next {
@@ -144,11 +144,11 @@ impl SeatKeys {
         Ok(self.entered(view))
     }
 
-    /// A start in `view` goes on where a hand-over was cut short. A key for the view to come stays:
-    /// others may hold its public half.
+    /// Completes any key handover that a crash interrupted, when the member starts in `view`. A key
+    /// for a future view is kept, because others may already have its public key.
     ///
-    /// Errors: [`KeyError::Missing`] where the secret of our seat is gone and none waits to take
-    /// its place, as after a `rejoin`; [`KeyError`]. Nothing may be voted.
+    /// Fails with [`KeyError::Missing`] if our seat's key is gone and `rejoin` has not created a
+    /// replacement. The member must not vote after an error.
     pub(crate) fn resume(&mut self, view: &View) -> Result<(), KeyError> {
         let is_fresh = self.present.as_ref().is_some_and(|key| !key.is_bound);
         if self.wanted(view).is_some() && self.secret(view).is_none() && !is_fresh {
@@ -161,8 +161,7 @@ impl SeatKeys {
         } else if !is_present {
             self.erase_used()?;
         }
-        // The view that the next key was made for may have been passed over, by a snapshot of a
-        // later one.
+        // A snapshot may have taken us past the view for which the next key was created.
         let is_past = |key: &Consensus| key.call.is_some_and(|call| call.next <= view.id());
         if self.next.take_if(|key| is_past(key)).is_some() {
             keys::erase(&self.dir.join(keys::NEXT_FILE))?;
@@ -170,7 +169,7 @@ impl SeatKeys {
         self.bind(view)
     }
 
-    /// From here on the secret of our seat may vote, and only with this log.
+    /// Binds our seat's key to this log, so that it may vote.
     fn bind(&mut self, view: &View) -> Result<(), KeyError> {
         let (is_present, _) = self.seated(view);
         if let Some(present) = self
@@ -184,7 +183,8 @@ impl SeatKeys {
         Ok(())
     }
 
-    /// Erases a present key that has no seat any more. One of an admission waits for its first.
+    /// Erases the current key after it has lost its seat. A key that is waiting for its first seat
+    /// is kept.
     fn erase_used(&mut self) -> Result<(), KeyError> {
         if self.present.as_ref().is_some_and(|key| key.is_bound) {
             self.present = None;
@@ -206,12 +206,12 @@ impl SeatKeys {
         Command::Enter(view.id(), secret.map(Box::new), is_fresh)
     }
 
-    /// The key of our seat.
+    /// Returns the public key of our seat in `view`.
     fn wanted(&self, view: &View) -> Option<PublicKey> {
         view.seat_of(&self.me).and_then(|seat| view.key(seat))
     }
 
-    /// Whether the present key, or else the next one, has our seat.
+    /// Returns whether our seat in `view` has the current key, and whether it has the next key.
     fn seated(&self, view: &View) -> (bool, bool) {
         let wanted = self.wanted(view);
         let has = |key: &Option<Consensus>| {

@@ -1,8 +1,8 @@
-//! What the overlay knew a moment ago, and the user events that came, for any thread to read.
+//! Shares the overlay's state and the received user events with other threads.
 //!
-//! In: the overlay, on the replica's thread; orders of the operator. Out: copies.
-//! Holds: nobody who reads waits for the replica; events and orders are bounded, and an order is
-//! carried out once. Elsewhere: when it is written (`replica::driver`), HTTP (`http::overlay`).
+//! The replica's thread publishes a recent copy here, so readers never wait for it. The board also
+//! remembers the operator's recent signed commands (*orders*), so that a replayed one is not
+//! executed twice.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,26 +14,26 @@ use crate::membership::{
     Accusation, Liveness, Offers, Overlay, OverlayReport, OverlayStats, PeerReport, UserEvent,
 };
 
-/// User events that are kept, at most; the oldest give way.
+/// The maximum number of retained user events. The oldest are dropped first.
 const EVENTS_MAX: usize = 512;
-/// An order is carried out while its time is this near to ours.
+/// An order is accepted only if its timestamp is within this distance of our clock.
 pub(crate) const ORDER_LASTS: Span = Span::from_ms(60_000);
-/// Orders that last, at most; more are refused as busy.
+/// The maximum number of remembered orders. Further ones are rejected as busy.
 const ORDERS_MAX: usize = 1_024;
 
-/// The overlay at one moment.
+/// A copy of the overlay's state at one moment.
 #[derive(Debug, Default)]
 pub(crate) struct Look {
     pub(crate) name: &'static str,
     pub(crate) offers: Offers,
     pub(crate) stats: OverlayStats,
     pub(crate) report: OverlayReport,
-    /// Those of whom it keeps something.
+    /// The peers for which the overlay has state.
     pub(crate) peers: BTreeMap<MemberId, (PeerReport, Vec<Accusation>)>,
 }
 
 impl Look {
-    /// Asks `overlay` about itself and about `ids`.
+    /// Captures the state of `overlay` and of the peers in `ids`.
     pub(crate) fn at<'a>(overlay: &dyn Overlay, ids: impl Iterator<Item = &'a MemberId>) -> Self {
         let of = |id: &MemberId| Some((*id, (overlay.peer(id)?, overlay.accusations(id))));
         Self {
@@ -45,7 +45,7 @@ impl Look {
         }
     }
 
-    /// How many stand in each state that anybody is in.
+    /// Returns the number of peers in each liveness state, omitting zero counts.
     pub(crate) fn states(&self) -> Vec<(&'static str, u64)> {
         let count = |state: &Liveness| {
             let peers = self.peers.values();
@@ -56,7 +56,7 @@ impl Look {
         counts.filter(|(_, count)| *count > 0).collect()
     }
 
-    /// What became of its messages.
+    /// Returns the overlay's message counters with their names.
     pub(crate) fn messages(&self) -> [(&'static str, u64); 5] {
         [
             ("sent", self.stats.sent),
@@ -68,34 +68,35 @@ impl Look {
     }
 }
 
-/// A user event that came: its number since the start, and who sent it.
+/// A received user event, with its number since startup and its sender.
 pub(crate) type Heard = (u64, MemberId, UserEvent);
 
-/// What is to be done with an order whose signature holds.
+/// The outcome of an order whose signature is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// Carry it out.
+    /// The order was new, and has been executed.
     Fresh,
-    /// It was carried out.
+    /// The order was executed before.
     Repeated,
-    /// Its time is too far from ours, or before our start: nobody knows whether it was.
+    /// Its timestamp is too far from our clock or precedes our start, so we cannot rule out a
+    /// replay.
     Untimely,
-    /// There is no room to remember it.
+    /// There was no room to remember or to execute it.
     Busy,
 }
 
-/// See the module's head.
+/// The overlay's published state, the user events and the recent orders.
 #[derive(Debug)]
 pub(crate) struct Board {
     look: Mutex<Arc<Look>>,
     started: Time,
     events: Mutex<VecDeque<Heard>>,
-    /// The earliest time of an order that is taken, and those since then.
+    /// The earliest acceptable timestamp, and the orders that were executed since then.
     orders: Mutex<(Time, BTreeSet<(Time, Signature)>)>,
 }
 
 impl Board {
-    /// Of a member that starts at `now` by the wall clock.
+    /// Creates the board of a member that starts at the wall clock time `now`.
     pub(crate) fn new(look: Look, now: Time) -> Self {
         Self {
             look: Mutex::new(Arc::new(look)),
@@ -113,7 +114,8 @@ impl Board {
         Arc::clone(&lock(&self.look))
     }
 
-    /// Notes a user event, unless it is of before the start: neighbours offer old ones again.
+    /// Records a user event, unless it predates our start. Neighbours resend old events to a member
+    /// that has restarted.
     pub(crate) fn hear(&self, origin: MemberId, event: UserEvent) {
         if event.time_us() < self.started.0 {
             return;
@@ -126,7 +128,7 @@ impl Board {
         events.push_back((number, origin, event));
     }
 
-    /// The events that are kept from number `from` on, and the number of the next.
+    /// Returns the retained events from number `from` on, and the number of the next event.
     pub(crate) fn events(&self, from: u64) -> (Vec<Heard>, u64) {
         let events = lock(&self.events);
         let since = events.iter().filter(|(number, ..)| *number >= from);
@@ -134,8 +136,8 @@ impl Board {
         (since.cloned().collect(), next)
     }
 
-    /// Judges the order of `time` at `now`, both by the wall clock. A fresh one is handed to
-    /// `carry_out`, and remembered if that says that it did.
+    /// Checks an order's timestamp against the wall clock time `now`. If the order is new, calls
+    /// `carry_out`, and remembers the order if that returns true.
     pub(crate) fn order(
         &self,
         now: Time,
@@ -143,7 +145,8 @@ impl Board {
         carry_out: impl FnOnce() -> bool,
     ) -> Order {
         let (earliest, orders) = &mut *lock(&self.orders);
-        // It never goes back with the clock: what was forgotten stays refused.
+        // This limit never moves back, even if the clock does, so a forgotten order cannot be
+        // replayed.
         *earliest = Time(now.0.saturating_sub(ORDER_LASTS.0)).max(*earliest);
         orders.retain(|(time, _)| time >= earliest);
         if time < *earliest || time > now + ORDER_LASTS {

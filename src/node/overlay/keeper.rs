@@ -1,9 +1,8 @@
-//! The thread `overlay`: follows the files of keyring and tags, writes what the overlay keeps, and
-//! says how it does.
+//! The `overlay` thread, which reloads the keyring and the tags, saves the overlay's state, and
+//! logs statistics.
 //!
-//! In: files, bytes to keep. Out: keyrings for the network, tags for the replica, lines of
-//! statistics. Holds: a file that is wrong is told of once, and what was read before stays.
-//! Elsewhere: who changes the files (`cli`).
+//! `cli` changes the keyring and the tags by rewriting their files, which this thread polls. If a
+//! file is invalid, it logs one warning and keeps the previous contents.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
@@ -22,22 +21,22 @@ use crate::node::keys::keyring_file;
 use crate::node::messages::ToReplica;
 use crate::node::replica::wakeup::WakingSender;
 
-/// How often the files are read.
+/// The interval at which the files are read.
 const READ_EVERY: Duration = Duration::from_secs(1);
 
-/// What the thread owns.
+/// The state of the `overlay` thread.
 pub(crate) struct Keeper {
     dir: PathBuf,
     keyring: Keyring,
     tags: Tags,
-    /// What was wrong with the files the last time.
+    /// The errors from the last poll, which are not logged again.
     complaints: Vec<String>,
-    /// Between two lines of statistics; zero for none.
+    /// The interval between lines of statistics, or zero for none.
     tells_every: Duration,
 }
 
 impl Keeper {
-    /// Of the member in `dir`, which starts with `keyring` and `tags`.
+    /// Creates the state for the member in `dir`, which starts with `keyring` and `tags`.
     pub(super) fn new(
         dir: &Path,
         settings: &OverlaySettings,
@@ -53,7 +52,7 @@ impl Keeper {
         }
     }
 
-    /// Runs until the replica's thread has ended, and the last that it `kept` is written.
+    /// Runs until the replica's thread has stopped and its last state has been saved.
     pub(crate) fn run(
         mut self,
         kept: &Receiver<Bytes>,
@@ -100,7 +99,7 @@ impl Keeper {
     fn follow_tags(&mut self, to_replica: &WakingSender<ToReplica>) -> Result<(), NodeError> {
         let tags = files::read_tags(&self.dir)?;
         let notice = || ToReplica::Notice(Notice::Tags(tags.clone()));
-        // Where the replica has no room, the next reading tells it.
+        // If the replica's queue is full, the next poll tries again.
         if tags != self.tags && to_replica.try_send(notice()).is_ok() {
             self.tags = tags;
         }
@@ -108,7 +107,7 @@ impl Keeper {
     }
 }
 
-/// One line of `name=number`, in groups.
+/// Formats the statistics as one line with groups of `name=number`.
 fn statistics(look: &Look, datagrams: Option<DatagramStats>) -> String {
     let fates = datagrams.into_iter().flat_map(|stats| stats.fates);
     let fates = fates.filter(|(_, count)| *count > 0);

@@ -1,8 +1,6 @@
-//! The overlay in the process: its settings and files, and what others may see of it.
+//! The overlay's settings, files and thread, and the copy of its state that other threads read.
 //!
-//! In: a member's folder, the replica's overlay. Out: what the network and the threads start with.
-//! Holds: an overlay that only broadcasts reads no file, has no thread and no socket of its own.
-//! Elsewhere: its host (`consortium`), datagrams (`net`), HTTP and metrics (`http::overlay`).
+//! An overlay that only broadcasts needs no file, thread or UDP socket.
 
 pub(crate) mod board;
 pub(crate) mod files;
@@ -20,20 +18,18 @@ use crate::committee::MemberId;
 use crate::membership::{Notice, Overlay};
 use crate::net::OverlayOptions;
 
-/// What a member's folder says of its overlay.
+/// The overlay's configuration, as read from a member's directory.
 #[derive(Default)]
 pub(crate) struct Prepared {
-    /// For the network.
+    /// The options for the network.
     pub(crate) network: OverlayOptions,
-    /// For the overlay, before it starts.
+    /// The notices that the overlay receives before it starts.
     pub(crate) notices: Vec<Notice>,
-    /// The work of its thread, where it has one.
+    /// The state of the `overlay` thread, if one is needed.
     pub(crate) keeper: Option<Keeper>,
 }
 
-/// Reads what `overlay` needs of the member in `dir`.
-///
-/// Errors: [`NodeError`]; a file is wrong.
+/// Reads the settings and files that `overlay` needs from `dir`. Fails if one of them is invalid.
 pub(crate) fn prepare(
     dir: &Path,
     config: &Config,

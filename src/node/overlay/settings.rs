@@ -1,9 +1,7 @@
-//! Settings of the overlay's host: keys of `member.toml` beside those of
+//! The overlay's settings in `member.toml`, in addition to those of
 //! [`Config`](crate::node::Config).
 //!
-//! In: the same file and environment. Out: [`OverlaySettings`].
-//! Holds: a key that is known here is known there, so a file is read by both or by none.
-//! Elsewhere: how files are read (`config`), the overlay's own parameters (`membership`).
+//! Both are parsed from the same merged table, so they accept and reject the same files.
 
 use std::path::Path;
 
@@ -11,15 +9,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::node::config::{ConfigError, merged, settled, text_in};
 
-/// How a member carries and watches its overlay.
+/// The settings for the overlay's transport and statistics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct OverlaySettings {
-    /// Whether small messages may travel over UDP.
+    /// Whether small messages may be sent over UDP.
     pub(crate) datagrams: bool,
-    /// Of a hundred datagrams that it sends so many are lost on purpose.
+    /// The percentage of outgoing datagrams to drop deliberately, for testing.
     pub(crate) datagram_loss_percent: u8,
-    /// Between two lines of statistics; 0 for none.
+    /// The interval between log lines with statistics, or 0 for none.
     pub(crate) statistics_seconds: u32,
 }
 
@@ -34,16 +32,15 @@ impl Default for OverlaySettings {
 }
 
 impl OverlaySettings {
-    /// Those of the member in `dir`, as [`Config::load`](crate::node::Config::load) reads them.
-    ///
-    /// Errors: [`ConfigError`].
+    /// Loads the settings of the member in `dir`, in the same way as
+    /// [`Config::load`](crate::node::Config::load).
     pub(crate) fn load(dir: &Path) -> Result<Self, ConfigError> {
         let (place, text) = text_in(dir)?;
         let table = merged(&place, &text, |name| std::env::var(name).ok())?;
         Self::of(&place, &table)
     }
 
-    /// Those among all settings of a file that came from `place`.
+    /// Extracts and checks these settings from `table`. `place` names its source in errors.
     pub(crate) fn of(place: &str, table: &toml::Table) -> Result<Self, ConfigError> {
         let settings: Self = settled(place, table)?;
         match settings.datagram_loss_percent {
@@ -55,7 +52,7 @@ impl OverlaySettings {
         }
     }
 
-    /// The whole file: these keys, and `others` as they stand.
+    /// Returns these settings as TOML, followed by the text in `others`.
     pub(crate) fn and(&self, others: &str) -> String {
         toml::to_string(self).expect("settings of numbers have a TOML form") + others
     }

@@ -1,14 +1,13 @@
-//! The clock of the driver: never goes back, starts at the wall clock; and the wall clock itself.
+//! The driver's monotonic clock, which starts at the wall clock's time.
 //!
-//! Source: `src/machine.rs`. In: the system's clocks. Out: [`Time`] since the Unix epoch.
-//! Holds: it grows as the monotonic clock does, whatever happens to the wall clock, which only
-//! timestamps follow. Elsewhere: virtual time (`sim`).
+//! Timers use the monotonic clock, so setting the system time does not affect them. Only timestamps
+//! follow the wall clock.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crate::machine::Time;
 
-/// A clock that never goes back.
+/// A clock that never goes backwards, and counts from the Unix epoch.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     start: Instant,
@@ -16,7 +15,7 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// Starts at the wall clock.
+    /// Starts a clock at the current wall clock time.
     pub(crate) fn start() -> Self {
         Self {
             start: Instant::now(),
@@ -24,18 +23,18 @@ impl Clock {
         }
     }
 
-    /// What the wall clock shows now; it may have been set since the start.
+    /// Returns the wall clock time, which may have been adjusted since the start.
     pub(crate) fn wall() -> Time {
         let since = SystemTime::now().duration_since(UNIX_EPOCH);
         Time(micros(since.unwrap_or_default()))
     }
 
-    /// Now.
+    /// Returns the monotonic time.
     pub(crate) fn now(&self) -> Time {
         Time(self.base.0 + micros(self.start.elapsed()))
     }
 
-    /// How long until `deadline`.
+    /// Returns the time remaining until `deadline`.
     pub(crate) fn until(&self, deadline: Time) -> Duration {
         Duration::from_micros((deadline - self.now()).0)
     }

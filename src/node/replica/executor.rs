@@ -1,8 +1,7 @@
-//! The thread that owns the application.
+//! The `executor` thread, which owns the application.
 //!
-//! In: blocks in order. Out: outcomes for the replica, changes of sealed heights for the tables, a
-//! reader for everybody. Holds: the application sees every height once and in order.
-//! Elsewhere: what an operation does (`application`), what follows from it (`consortium::ledger`).
+//! It executes every block exactly once and in order. The results go to the replica, the changes at
+//! sealed heights go to the `write-behind` thread, and the newest state is published for readers.
 
 use std::sync::mpsc::{Receiver, SyncSender};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -14,23 +13,24 @@ use crate::consortium::{Command, Execute, Execution, Outcome};
 use crate::node::forgettable::Watch;
 use crate::node::messages::{ApplicationWork, CheckpointWork, TableNote, ToReplica};
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::executor";
 
-/// Heights between two certificates, beyond which nobody is shown the state of the first any more:
-/// this member catches up, and the versions between would fill the memory.
+/// If two consecutive certificates are further apart than this, the state of the older one is
+/// released immediately. The member is then catching up, and the versions in between would fill its
+/// memory.
 const VERSIONS_MAX: u64 = 16;
 
-/// The state as it was after the last executed block.
+/// The application's state after the last executed block, which any thread can read.
 pub(crate) struct Latest(RwLock<Arc<dyn Reader>>);
 
 impl Latest {
-    /// Starts with the state of `application`.
+    /// Starts with the current state of `application`.
     pub(crate) fn new(application: &dyn Application) -> Self {
         Self(RwLock::new(application.reader()))
     }
 
-    /// The state.
+    /// Returns the newest state.
     pub(crate) fn get(&self) -> Arc<dyn Reader> {
         Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
     }
@@ -40,7 +40,7 @@ impl Latest {
     }
 }
 
-/// Runs `block` on `application`.
+/// Executes `block` on `application`.
 pub(crate) fn execute(application: &mut dyn Application, block: &Execute) -> Execution {
     let operations: Vec<&[u8]> = block.operations.iter().map(|bytes| &bytes[..]).collect();
     let asked = application::Block {
@@ -66,23 +66,24 @@ pub(crate) fn execute(application: &mut dyn Application, block: &Execute) -> Exe
     }
 }
 
-/// The thread that owns the application, and whom it tells.
+/// The state of the `executor` thread.
 pub(crate) struct Executor {
     pub(crate) application: Box<dyn Application>,
     pub(crate) to_replica: WakingSender<ToReplica>,
     pub(crate) write_behind: SyncSender<Vec<TableNote>>,
     pub(crate) checkpointer: SyncSender<CheckpointWork>,
-    /// Bytes that a segment of a snapshot holds.
+    /// The target size of a snapshot segment.
     pub(crate) segment_bytes: usize,
     pub(crate) latest: Arc<Latest>,
-    /// Where the application has forgettable values.
+    /// Reports changed forgettable keys, if the application has any.
     pub(crate) forgettable: Option<Watch>,
 }
 
 impl Executor {
-    /// Executes until nobody asks any more.
+    /// Processes work until all senders have stopped.
     pub(crate) fn run(mut self, work: &Receiver<ApplicationWork>) {
-        // The newest certified height: who reads may not have heard of a newer one yet.
+        // The previous certified state is retained, because a reader may not have seen the newer
+        // certificate yet.
         let mut certified = Height(0);
         while let Ok(work) = work.recv() {
             match work {
@@ -96,8 +97,8 @@ impl Executor {
                     let released = if is_near { certified.0 } else { height.0 };
                     self.application.release(released);
                     certified = height;
-                    // A reader has every version that the application had: on a ledger that rests
-                    // it would keep those of all blocks that were caught up with.
+                    // Publish a new reader, because the old one keeps the released versions alive.
+                    // On an idle ledger, no block would replace it.
                     self.latest.set(self.application.reader());
                 }
                 ApplicationWork::Snapshot(base) => {
@@ -114,7 +115,7 @@ impl Executor {
         }
     }
 
-    /// Executes a block, and says whether anybody waits for more.
+    /// Executes a block. Returns false if the other threads have stopped.
     fn execute(&mut self, block: &Execute) -> bool {
         let execution = execute(&mut *self.application, block);
         self.latest.set(self.application.reader());

@@ -1,6 +1,6 @@
-//! The thread that owns the replica, and those that it hands work to.
+//! The thread that owns the replica, and the threads that execute its outputs.
 //!
-//! Elsewhere: what these threads tell each other (`messages`), how they are started (`threads`).
+//! `node::messages` describes the queues between them.
 
 pub(super) mod caught_up;
 pub(super) mod clock;

@@ -1,10 +1,8 @@
-//! The thread that tells other threads what the replica did.
+//! The `notifier` thread, which distributes the replica's events to the rest of the member.
 //!
-//! In: records that became durable, events of the replica.
-//! Out: answers to clients, notes for the tables, what everybody may look at.
-//! Holds: the replica waits for it where its queue is full, and it waits for the tables alone.
-//! Elsewhere: who waits for an answer (`pending_replies`), the replica's own outputs
-//! (`replica::outputs`).
+//! It updates the index and the shared status, responds to waiting clients, and passes notes to the
+//! `write-behind` thread. This keeps that work off the replica's thread. The replica blocks if the
+//! notifier's queue is full, and the notifier blocks only on the `write-behind` queue.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -25,10 +23,10 @@ use crate::node::status::SharedStatus;
 use crate::node::store::index::{Index, kept};
 use crate::node::sync::state_sync;
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::outlets";
 
-/// Tells clients, operators and the write-behind thread.
+/// The state of the `notifier` thread.
 pub(crate) struct Notifier {
     pub(crate) index: Arc<Index>,
     pub(crate) pending_replies: Arc<PendingReplies>,
@@ -37,22 +35,23 @@ pub(crate) struct Notifier {
     pub(crate) keys: SyncSender<KeyWork>,
     pub(crate) checkpointer: SyncSender<CheckpointWork>,
     pub(crate) is_woken: Arc<AtomicBool>,
-    /// Heights whose certificate the checkpointer waits for: those of checkpoint blocks, and the
-    /// next ones, whose headers name them.
+    /// The heights whose certificates the checkpointer needs to hear about: each checkpoint block,
+    /// and the following block, whose header refers to it.
     pub(crate) due: BTreeSet<Height>,
     /// The data directory.
     pub(crate) data: PathBuf,
-    /// The fresh block that the chain must come to, after a bootstrap.
+    /// After a bootstrap, the anchor block that our chain must reach.
     pub(crate) anchor: Option<Link>,
-    /// Whether the settings ask for blocks below the checkpoints.
+    /// Whether the settings retain blocks below the checkpoints.
     pub(crate) keeps_blocks: bool,
 }
 
 impl Notifier {
-    /// Tells until the replica is gone.
+    /// Processes news until the replica has stopped.
     pub(crate) fn run(mut self, news: &Receiver<Vec<News>>) {
         let mut told = self.shared_status.tip().header.height;
-        // What is remembered from before this start is durable under it, should nothing follow.
+        // This certificate covers the transactions from before the restart. On an idle ledger, no
+        // other would arrive for a client that resubmits one.
         if let Some(newest) = self.shared_status.newest_certified() {
             self.pending_replies.certified(&newest.certificate);
         }
@@ -78,7 +77,7 @@ impl Notifier {
         self.pending_replies.end();
     }
 
-    /// This life of the process ends, and the next one fetches a checkpoint.
+    /// Restarts the member, and arranges for the next start to fetch a checkpoint.
     fn go_back(&self) {
         let local = self.shared_status.newest_certified();
         let local = local.map_or(Height(0), |held| held.header.height);
@@ -88,7 +87,7 @@ impl Notifier {
         }
     }
 
-    /// A block was applied: the chain must come to the fresh block that a quorum named.
+    /// Stops the member if the block at the anchor's height is not the anchor.
     fn compare(&mut self, applied: &Applied) {
         let height = applied.block.header.height;
         let Some(anchor) = self.anchor.take_if(|anchor| anchor.height <= height) else {
@@ -102,7 +101,8 @@ impl Notifier {
         state_sync::forget_anchor(&self.data);
     }
 
-    /// What this member owes to the chain behind a new block.
+    /// If the tip has advanced beyond `told`, checks whether the register needs a threshold key
+    /// from us.
     fn look(&mut self, told: &mut Height) {
         let (height, register) = self.shared_status.register();
         if height > *told {
@@ -110,7 +110,7 @@ impl Notifier {
             if !threshold::IS_BUILT && register.needs_threshold() {
                 self.shared_status.fail(error::UNFIT);
             }
-            // One word at a time: the queue has room for what must not wait.
+            // Queue at most one such message, to leave room for urgent key work.
             let is_wanted = register.is_generating(height.next());
             if is_wanted
                 && !self.is_woken.swap(true, Ordering::AcqRel)
@@ -153,11 +153,11 @@ impl Notifier {
                         .try_send(CheckpointWork::Certified)
                         .is_err()
                 {
-                    self.due.insert(height); // It is busy: the next certificate tells it.
+                    self.due.insert(height); // Its queue is full, so retry at the next certificate.
                 }
             }
             Event::Changed(change) => self.shared_status.changed(&change),
-            // The driver hands these to other threads.
+            // The driver sends these to other threads.
             Event::Execute(_) | Event::Serve(..) | Event::Snapshot(_) => {}
             Event::Anchored(..) => {}
             Event::TooFar => {
@@ -167,7 +167,8 @@ impl Notifier {
                 );
                 self.go_back();
             }
-            // Who keeps its history lacks nothing, and who comes from a checkpoint goes on from it.
+            // A member that retains blocks wants all of them, and one that has just fetched a
+            // checkpoint should continue from it.
             Event::Shorter if self.keeps_blocks || self.anchor.is_some() => {}
             Event::Shorter => {
                 tracing::info!(
@@ -186,10 +187,10 @@ impl Notifier {
     }
 }
 
-/// The fresh block that the chain still has to come to. One that it came to in an earlier life is
-/// compared here, before anything is voted.
+/// Returns the anchor that the chain still has to reach, if any.
 ///
-/// Errors: [`NodeError::Snapshot`] where the chain has another block there.
+/// If an earlier run reached its height, the block is compared now, before any vote is sent. Fails
+/// with [`NodeError::Snapshot`] if it differs.
 pub(crate) fn awaited(data: &Path, index: &Index) -> Result<Option<Link>, NodeError> {
     let Some(anchor) = state_sync::anchor(data)? else {
         return Ok(None);

@@ -1,8 +1,6 @@
-//! Where the driver's outputs go: network, log, application, disk, notifier.
+//! Connects the driver's outputs to the network, the log and the other threads.
 //!
-//! In: what left the barrier. Out: acts of other threads.
-//! Holds: the replica's thread waits only for the log and the notifier, which never wait for it.
-//! Elsewhere: when something may leave (`save_barrier`).
+//! Outputs arrive here after the save barrier has released them.
 
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -25,10 +23,10 @@ use crate::node::sync::request_queue::RequestSender;
 use crate::node::sync::sync_server::SyncQueue;
 use crate::storage::GroupCommit;
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::outlets";
 
-/// The real ports.
+/// The implementation of [`Ports`] for a real member.
 pub(crate) struct OutputPorts {
     pub(crate) net: Arc<Net>,
     pub(crate) checks: Arc<Checks>,
@@ -41,7 +39,7 @@ pub(crate) struct OutputPorts {
     pub(crate) news: SyncSender<Vec<News>>,
     pub(crate) keys: SyncSender<KeyWork>,
     pub(crate) membership: Membership,
-    /// Blocks that came before the replica, after a bootstrap.
+    /// After a bootstrap, the queue of the thread that holds the prefetched blocks.
     pub(crate) prefetched: Option<SyncSender<BlockRequest>>,
 }
 
@@ -66,7 +64,8 @@ impl Ports for OutputPorts {
     fn save(&mut self, number: u64, records: Vec<(u8, Bytes)>) {
         let to_replica = self.to_replica.clone();
         self.log.submit(records, move |positions| {
-            // At the end of the process nobody listens; nothing behind the save has left.
+            // The replica may already have stopped. The outputs behind this save are then never
+            // sent.
             to_replica.send(ToReplica::Durable(number, positions)).ok();
         });
     }
@@ -76,7 +75,7 @@ impl Ports for OutputPorts {
         self.log.prune(before, move |pruned| match pruned {
             Ok(0) => {}
             Ok(files) => tracing::info!(target: LOG_TARGET, files, "log files are given up"),
-            // The log has stopped: whoever saves next is told the same, and the process ends.
+            // The log has stopped, so the next save fails too and stops the member.
             Err(error) => {
                 tracing::error!(target: LOG_TARGET, %error, "log files cannot be given up");
                 drop(to_replica);
@@ -85,12 +84,12 @@ impl Ports for OutputPorts {
     }
 
     fn execute(&mut self, work: ApplicationWork) {
-        // A thread that is gone has said why; the process ends.
+        // If the thread has stopped, it has reported why, and the member is shutting down.
         self.work.send(work).ok();
     }
 
     fn compute(&mut self, job: Job) {
-        self.jobs.send(job).ok(); // as above
+        self.jobs.send(job).ok(); // see `execute`
     }
 
     fn serve(&mut self, member: MemberId, sync_request: SyncRequest) {
@@ -102,7 +101,7 @@ impl Ports for OutputPorts {
     }
 
     fn keys(&mut self, work: KeyWork) {
-        self.keys.send(work).ok(); // as above
+        self.keys.send(work).ok(); // see `execute`
     }
 
     fn meet(&mut self, before: &Register, register: &Register) {
@@ -118,17 +117,17 @@ impl Ports for OutputPorts {
     }
 
     fn tell(&mut self, news: Vec<News>) {
-        self.news.send(news).ok(); // as above
+        self.news.send(news).ok(); // see `execute`
     }
 }
 
 pub(crate) fn send(net: &Net, to: &[MemberId], message: &Message, frame: Bytes) {
     let peers: Vec<net::PeerId> = to.iter().map(|member| member.0).collect();
-    // What a full queue drops is counted there, and protocols send again.
+    // The network counts the messages that a full queue drops, and the protocols resend them.
     let _took = net.broadcast(&peers, lane(message), frame);
 }
 
-/// Sends a frame of the overlay, as a datagram where it `may_be_lost` and that works.
+/// Sends an overlay message, by UDP if it `may_be_lost` and UDP works.
 pub(crate) fn send_overlay(net: &Net, to: MemberId, message: &Message, may_be_lost: bool) {
     net.send_overlay(to.0, lane(message), message.to_bytes(), may_be_lost);
 }

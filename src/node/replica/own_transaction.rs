@@ -1,8 +1,8 @@
-//! Submits a transaction of this member's own, and tries again until it is done.
+//! Submits ledger operations that this member signs itself, such as its part of a threshold key.
 //!
-//! In: an operation of the ledger that is owed. Out: a signed group at our own submission queue.
-//! Holds: one try at a time; its answer comes by our own application, so while we lag far behind
-//! the chain there is only that one. Elsewhere: what is owed (`caught_up`, `replica::outputs`).
+//! The caller retries when [`OwnTransaction::waits`] returns false. Attempts are timed in blocks
+//! that we have applied ourselves, so a member that is far behind does not flood the ledger with
+//! them.
 
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -17,22 +17,22 @@ use crate::node::intake::verifier::SubmissionQueue;
 use crate::node::keys;
 use crate::node::messages::Submission;
 
-/// Says one thing at a time.
+/// Tracks one attempt at a time.
 pub(crate) struct OwnTransaction {
     chain: Digest,
     identity: SecretKey,
     submission_queue: SubmissionQueue,
-    /// Blocks that a try may wait.
+    /// The number of blocks after which an attempt expires.
     wait: u64,
-    /// Blocks between two tries.
+    /// The minimum number of blocks between two attempts.
     rest: u64,
-    /// When the last try went out, and where its answer comes.
+    /// The height of the last attempt, and the channel for its result.
     tried: Option<(Height, oneshot::Receiver<Result<Settlement, Refused>>)>,
 }
 
 impl OwnTransaction {
-    /// Nothing said yet; a try waits `wait` blocks, if the ledger allows as many, and the next one
-    /// follows after `rest`.
+    /// Creates a submitter whose attempts expire after `wait` blocks (or sooner, if the ledger
+    /// requires it) and are at least `rest` blocks apart.
     pub(crate) fn new(who: &Who, submission_queue: SubmissionQueue, wait: u64, rest: u64) -> Self {
         let most = who.genesis.parameters.expiry_blocks_max;
         Self {
@@ -45,18 +45,19 @@ impl OwnTransaction {
         }
     }
 
-    /// Whether a try made before the block at `height` may still be answered, or was just made.
+    /// Returns whether the last attempt is still pending at `height`, or is too recent to repeat.
     pub(crate) fn waits(&mut self, height: Height) -> bool {
         let (wait, rest) = (self.wait, self.rest);
         self.tried.as_mut().is_some_and(|(at, answer)| {
             let is_under_way = matches!(answer.try_recv(), Err(TryRecvError::Empty));
-            // What expired is told to nobody.
+            // An expired transaction may never get a response.
             let is_open = is_under_way && height <= at.plus(wait);
             is_open || height < at.plus(rest)
         })
     }
 
-    /// Says `operation` behind the block at `height`; whether it could be said.
+    /// Signs and submits `operation`, given that our tip is at `height`. Returns false if no random
+    /// sequence number could be generated.
     pub(crate) fn say(&mut self, height: Height, operation: &Operation) -> bool {
         let Ok([a, b, c, d, e, f, g, h, ..]) = keys::entropy() else {
             return false;

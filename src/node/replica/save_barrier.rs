@@ -1,10 +1,13 @@
-//! The law of `machine`, as a queue: nothing after a save leaves before it is durable.
+//! Holds back the replica's outputs until the saves that precede them are durable.
 //!
-//! Source: `src/machine.rs`. In: outputs in order, news of what is durable.
-//! Out: what may leave, and groups of records for the log.
-//! Holds: sends and emits leave in the order in which they were made, after every save before them;
-//! only bulk messages overtake; groups become durable in the order in which they were taken.
-//! Elsewhere: the thread that calls this (`driver`), the log (`storage`).
+//! This implements the rule in `machine` that puts every vote on disk before it reaches the
+//! network. Saves are gathered into numbered groups for the log. When a group is reported durable,
+//! the outputs that were waiting for it are released.
+//!
+//! Invariants:
+//! - Messages and events are released in their original order, after all earlier saves.
+//! - Only bulk messages may overtake.
+//! - Groups become durable in the order in which they were taken.
 
 use std::collections::VecDeque;
 
@@ -17,48 +20,48 @@ use crate::crypto::Digest;
 use crate::machine::To;
 use crate::storage::Position;
 
-/// Groups of records that may be under way to the log at once; more are gathered meanwhile.
+/// The maximum number of groups that the log is writing at once. Further records keep gathering.
 pub(crate) const GROUPS_MAX: usize = 8;
 
-/// Records that are gathered though nothing waits for them, at most.
+/// The number of gathered records at which a group is taken even if no output waits for it.
 const GATHERED_MAX: usize = 256;
 
-/// Outputs that wait for the log, beyond which the driver takes in nothing from outside: members
-/// and clients wait in their own bounded queues until the log moves again.
+/// The number of held outputs at which the driver stops accepting external inputs. Peers and
+/// clients then wait in their own bounded queues until the log catches up.
 pub(crate) const HELD_MAX: usize = 65_536;
 
-/// Something that left, or became durable, in order.
+/// An output that the barrier has released.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Leaving {
-    /// Send it.
+    /// A message to send.
     Send(To<MemberId>, Message),
-    /// Tell the host.
+    /// An event for the other threads.
     Emit(Event),
-    /// Tell who asks for this group what became of it.
+    /// The remembered results of the group with this digest.
     Recalled(Digest, Vec<Answer>),
-    /// It is durable and stands there.
+    /// The named record is durable at this position.
     Saved(Name, Position),
 }
 
-/// A group of records for the log; its number comes back in [`SaveBarrier::durable`].
+/// A group of records for the log. Its number must later be passed to [`SaveBarrier::durable`].
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Group {
-    /// Counts up from 1.
+    /// The group's number, starting at 1.
     pub(crate) number: u64,
-    /// What to append.
+    /// The kind and payload of each record.
     pub(crate) records: Vec<(u8, Bytes)>,
 }
 
-/// What waits behind saves that are not durable yet.
+/// The queue of outputs that wait for saves.
 #[derive(Debug, Default)]
 pub(crate) struct SaveBarrier {
     held: VecDeque<Held>,
     gathered: Vec<(u8, Bytes)>,
-    /// Whether something waits for what is gathered.
+    /// Whether an output is waiting for the gathered records.
     is_awaited: bool,
-    /// The group that the next record joins.
+    /// The number of the group that is being gathered.
     group: u64,
-    /// The newest durable group.
+    /// The number of the newest durable group.
     durable: u64,
     positions: VecDeque<Position>,
 }
@@ -70,7 +73,7 @@ enum Held {
 }
 
 impl SaveBarrier {
-    /// Nothing waits.
+    /// Creates an empty barrier.
     pub(crate) fn new() -> Self {
         Self {
             group: 1,
@@ -78,25 +81,26 @@ impl SaveBarrier {
         }
     }
 
-    /// A save: whatever comes next waits for it.
+    /// Adds a save, for which all later outputs wait.
     pub(crate) fn save(&mut self, record: Record) {
         let name = log_records::name(&record);
         self.gathered.push(log_records::encode(record));
         self.held.push_back(Held::Save(self.group, name));
     }
 
-    /// A send: leaves at once when it is bulk or nothing waits.
+    /// Adds a message. It is released immediately if it is bulk data or nothing is held.
     pub(crate) fn send(&mut self, to: To<MemberId>, message: Message, out: &mut Vec<Leaving>) {
         let overtakes = message.lane() == Lane::Bulk;
         self.pass(Leaving::Send(to, message), overtakes, out);
     }
 
-    /// An emit: leaves at once when nothing waits.
+    /// Adds an event. It is released immediately if nothing is held.
     pub(crate) fn emit(&mut self, event: Event, out: &mut Vec<Leaving>) {
         self.pass(Leaving::Emit(event), false, out);
     }
 
-    /// An answer from memory: it leaves behind the blocks that it is about.
+    /// Adds remembered results. They are held like an event, so that they cannot overtake the
+    /// blocks that they refer to.
     pub(crate) fn recall(&mut self, group: Digest, answers: Vec<Answer>, out: &mut Vec<Leaving>) {
         self.pass(Leaving::Recalled(group, answers), false, out);
     }
@@ -110,10 +114,11 @@ impl SaveBarrier {
         }
     }
 
-    /// Everything gathered since the last call, as one group; nothing when there is none, or when
-    /// [`GROUPS_MAX`] are under way and more may be gathered.
+    /// Returns the gathered records as one group, unless there are none or the log already has
+    /// [`GROUPS_MAX`] groups.
     ///
-    /// Records that nothing waits for stay, unless it `is_late`: one sync serves them and the next.
+    /// If no output is waiting for the records, they are kept until `is_late` or until there are
+    /// many, so that they can share a sync with later ones.
     pub(crate) fn take_group(&mut self, is_late: bool) -> Option<Group> {
         let is_due = self.is_awaited || is_late || self.gathered.len() >= GATHERED_MAX;
         match is_due && self.has_room() {
@@ -122,12 +127,12 @@ impl SaveBarrier {
         }
     }
 
-    /// Whether the log takes another group now.
+    /// Returns whether the log can accept another group.
     pub(crate) fn has_room(&self) -> bool {
         self.group - 1 - self.durable < GROUPS_MAX as u64
     }
 
-    /// Everything gathered, however many groups are under way: nothing follows it.
+    /// Returns the gathered records regardless of the limit on groups, as is needed at shutdown.
     pub(crate) fn take_last(&mut self) -> Option<Group> {
         if self.gathered.is_empty() {
             return None;
@@ -139,7 +144,8 @@ impl SaveBarrier {
         Some(Group { number, records })
     }
 
-    /// The group `number` is durable, its records at `positions`: lets out what waited for it.
+    /// Records that group `number` is durable at `positions`, and releases the outputs that waited
+    /// for it.
     pub(crate) fn durable(
         &mut self,
         number: u64,
@@ -173,17 +179,17 @@ impl SaveBarrier {
         );
     }
 
-    /// Whether records are gathered that no group has taken.
+    /// Returns whether there are gathered records that no group has taken.
     pub(crate) fn gathers(&self) -> bool {
         !self.gathered.is_empty()
     }
 
-    /// How much waits.
+    /// Returns the number of held saves and outputs.
     pub(crate) fn held(&self) -> usize {
         self.held.len()
     }
 
-    /// Whether so much waits that nothing more is taken in.
+    /// Returns whether the driver should stop accepting external inputs.
     pub(crate) fn is_full(&self) -> bool {
         self.held.len() >= HELD_MAX
     }

@@ -1,14 +1,11 @@
-//! Orders without a running member: a founder that is alone in its ledger, as fast as its
-//! processor allows.
+//! Quickly builds a long chain for a ledger with a single member, without threads or a network.
 //!
-//! In: the folder of a member whose ledger has no other, operations.
-//! Out: its log and tables, as a running member leaves them.
-//! Holds: the replica orders, signs and executes every block, in views that follow each other;
-//! records are in the log as a member writes them, only syncs are rarer: nobody is told anything
-//! before the end. Elsewhere: a start from what was made (`recovery`), the campaign that measures
-//! it (`examples/campaign`).
+//! `examples/campaign` uses this to measure restarts with a long history. The real replica orders,
+//! signs and executes every block in virtual time, and the log and the local database are the same
+//! as a running member would write. Only the syncs are less frequent, which is safe because no
+//! result is reported before the end.
 //!
-//! It is in the library since nothing outside of it makes a checked submission.
+//! This is part of the library because code outside it cannot create a verified submission.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -30,23 +27,25 @@ use crate::node::store::index::{Index, kept};
 use crate::node::store::table_writer::TableWriter;
 use crate::storage::Log;
 
-/// Heights that an expiry lies ahead.
+/// How many blocks ahead each transaction expires.
 const EXPIRY_BLOCKS: u64 = 5_000;
-/// Virtual time between two submissions.
+/// The virtual time between two submissions.
 const PAUSE: Span = Span::from_ms(1);
-/// Blocks that are made durable together.
+/// The number of blocks between two syncs.
 const BLOCKS_AT_ONCE: u64 = 4_096;
-/// Timers that may run out before a submission is in a block.
+/// The number of timers that may fire before a submission must be in a block.
 const TIMERS_MAX: usize = 1_000;
 
-/// Has the member in `options.dir` order blocks of one transaction each until its ledger has the
-/// height `top`; `operation` gives that of each height.
+/// Extends the ledger of the member in `options.dir` to height `top`, with one transaction per
+/// block. `operation` returns the operation for each height.
 ///
-/// Errors: [`NodeError`].
+/// # Errors
+///
+/// Fails if the member's files cannot be opened or written.
 ///
 /// # Panics
 ///
-/// Where the ledger has other members, or the transactions are not admitted.
+/// Panics if the committee has other members, or if a transaction is not admitted.
 pub fn order_alone(
     options: &Options,
     top: Height,
@@ -71,7 +70,7 @@ struct SingleMember {
     client: SecretKey,
     now: Time,
     timers: BTreeMap<Timer, Time>,
-    /// The log file for which what still counts was saved again last.
+    /// The newest log file for which the live records have been saved again.
     asked: u64,
 }
 
@@ -103,7 +102,7 @@ impl SingleMember {
         self.replica.ledger().height()
     }
 
-    /// Submits one transaction and waits for its block.
+    /// Submits one transaction, and runs the replica until its block has been applied.
     fn submit(&mut self, operation: Bytes) -> Result<(), NodeError> {
         let before = self.height();
         let transactions = vec![Transaction {
@@ -118,7 +117,7 @@ impl SingleMember {
             transactions,
         };
         self.now = self.now + PAUSE;
-        let submission = Verified::vouch((signed, group)); // It was signed here.
+        let submission = Verified::vouch((signed, group)); // We have just signed it.
         self.handle(Input::Command(Command::Submit(submission)))?;
         for _ in 0..TIMERS_MAX {
             if self.height() > before {
@@ -149,7 +148,7 @@ impl SingleMember {
                     Output::Emit(event) => {
                         inputs.extend(self.answer(event)?.map(Input::Command));
                     }
-                    Output::Send { .. } => {} // Nobody hears it.
+                    Output::Send { .. } => {} // There are no peers.
                 }
             }
             let file = self.log.end().file;
@@ -200,7 +199,8 @@ impl SingleMember {
             Event::Ordered(..) | Event::Serve(..) | Event::Changed(_) | Event::Snapshot(_) => None,
             Event::Settled(file) => {
                 self.table_writer.settle(file);
-                // What was saved again may fill files by itself, and asks for nothing.
+                // The records that were saved again may fill new files themselves. That must not
+                // trigger another request.
                 self.asked = self.asked.max(self.log.end().file);
                 None
             }
@@ -218,7 +218,7 @@ impl SingleMember {
         Ok(())
     }
 
-    /// Makes everything durable, the tables behind the log.
+    /// Syncs the log, and then commits and flushes the local database.
     fn settle(&mut self) -> Result<(), NodeError> {
         self.log.sync()?;
         self.table_writer.commit()?;

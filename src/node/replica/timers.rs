@@ -1,14 +1,12 @@
-//! The timers of one machine, earliest first.
+//! The timers of one state machine, ordered by deadline.
 //!
-//! Source: `src/machine.rs`. In: arms and cancels. Out: timers that have run out.
-//! Holds: one deadline per timer; arming again replaces it.
-//! Elsewhere: the clock (`driver`).
+//! Each timer has at most one deadline, so arming it again replaces the previous one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::machine::{Span, Time};
 
-/// Armed timers.
+/// The set of armed timers.
 #[derive(Debug)]
 pub(crate) struct Timers<T> {
     deadlines: BTreeMap<T, Time>,
@@ -16,7 +14,7 @@ pub(crate) struct Timers<T> {
 }
 
 impl<T: Ord + Clone> Timers<T> {
-    /// None is armed.
+    /// Creates an empty set.
     pub(crate) fn new() -> Self {
         Self {
             deadlines: BTreeMap::new(),
@@ -24,7 +22,7 @@ impl<T: Ord + Clone> Timers<T> {
         }
     }
 
-    /// Runs `timer` out at `after` from `now`.
+    /// Arms `timer` to fire at `now + after`.
     pub(crate) fn arm(&mut self, now: Time, timer: T, after: Span) {
         self.cancel(&timer);
         let deadline = now + after;
@@ -32,19 +30,19 @@ impl<T: Ord + Clone> Timers<T> {
         self.deadlines.insert(timer, deadline);
     }
 
-    /// Forgets `timer`.
+    /// Cancels `timer` if it is armed.
     pub(crate) fn cancel(&mut self, timer: &T) {
         if let Some(deadline) = self.deadlines.remove(timer) {
             self.order.remove(&(deadline, timer.clone()));
         }
     }
 
-    /// The earliest deadline.
+    /// Returns the earliest deadline.
     pub(crate) fn next(&self) -> Option<Time> {
         self.order.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Takes one timer that has run out at `now`.
+    /// Removes and returns one timer that has expired at `now`.
     pub(crate) fn due(&mut self, now: Time) -> Option<T> {
         self.next().filter(|deadline| *deadline <= now)?;
         let (_, timer) = self.order.pop_first()?;

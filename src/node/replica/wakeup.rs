@@ -1,40 +1,38 @@
-//! Queues that wake the one thread which reads several of them.
+//! Lets one thread wait on several bounded queues.
 //!
-//! In: values from any thread. Out: a thread that is awake when something waits.
-//! Holds: a value is in its queue before the thread is woken, and the owner looks before it sleeps,
-//! so none is overlooked; waking a thread that is awake costs nothing.
-//! Elsewhere: what waits and in which order it is taken (`driver`).
+//! A sender first enqueues its value and then unparks the reader, and the reader checks all queues
+//! before it parks. No value can therefore be missed, and waking a running thread is cheap.
 
 use std::sync::mpsc::{Receiver, SendError, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-/// Wakes its owner.
+/// Wakes the thread that owns it.
 #[derive(Debug, Default)]
 pub(crate) struct Wakeup(OnceLock<Thread>);
 
 impl Wakeup {
-    /// The calling thread is the one that is woken.
+    /// Makes the calling thread the owner.
     pub(crate) fn own(&self) {
         self.0.get_or_init(thread::current);
     }
 
-    /// Sleeps until it is woken or `most` has passed; for the owner, who has looked before.
+    /// Parks the owner until it is woken or `most` has passed. It must check its queues first.
     pub(crate) fn sleep(&self, most: Duration) {
         thread::park_timeout(most);
     }
 
-    /// Wakes the owner, or keeps its next sleep from beginning.
+    /// Wakes the owner, or makes its next sleep return immediately.
     pub(crate) fn wake(&self) {
-        // Before it has an owner, nobody sleeps.
+        // Without an owner, no thread can be sleeping.
         if let Some(owner) = self.0.get() {
             owner.unpark();
         }
     }
 }
 
-/// The sending end of a bounded queue, which wakes its reader.
+/// The sending end of a bounded queue, which wakes the reader after each value.
 #[derive(Debug)]
 pub(crate) struct WakingSender<T> {
     queue: SyncSender<T>,
@@ -51,18 +49,14 @@ impl<T> Clone for WakingSender<T> {
 }
 
 impl<T> WakingSender<T> {
-    /// Puts `value` in; waits while the queue is full.
-    ///
-    /// Errors: nobody will take it; it is given back.
+    /// Sends `value`, blocking while the queue is full. Fails if the reader has stopped.
     pub(crate) fn send(&self, value: T) -> Result<(), SendError<T>> {
         self.queue.send(value)?;
         self.wakeup.wake();
         Ok(())
     }
 
-    /// Puts `value` in if there is room.
-    ///
-    /// Errors: it is given back.
+    /// Sends `value` without blocking. Fails if the queue is full or the reader has stopped.
     pub(crate) fn try_send(&self, value: T) -> Result<(), TrySendError<T>> {
         self.queue.try_send(value)?;
         self.wakeup.wake();
@@ -70,7 +64,7 @@ impl<T> WakingSender<T> {
     }
 }
 
-/// A queue of at most `most` values, whose reader `wakeup` wakes.
+/// Creates a queue with capacity `most`, whose reader is woken through `wakeup`.
 pub(crate) fn waking_queue<T>(wakeup: &Arc<Wakeup>, most: usize) -> (WakingSender<T>, Receiver<T>) {
     let (queue, values) = sync_channel(most);
     let wakeup = Arc::clone(wakeup);

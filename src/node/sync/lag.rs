@@ -1,15 +1,13 @@
-//! Whether this member is level with the others, so that a read here gives what they have.
+//! Decides whether this member is up to date enough to serve reads.
 //!
-//! Source: `docs/operate/monitor.md`. In: what the replica hears, in order.
-//! Out: why this member is behind, or that it is not.
-//! Holds: after a start, and after the process stood still, a quorum has to say first how far it
-//! is; from then on every block is here that the others had more than [`GRACE`] ago, as far as they
-//! can be heard; one liar changes nothing; a ledger that cannot order still gives reads.
-//! Elsewhere: fetching what is missing (`consortium`), refusing reads (`api`).
+//! We learn the ledger's height from the replica's inputs. A certificate proves a height, and is
+//! the first message that a member sends on a new connection. An unproved height counts if f + 1
+//! peers claim it, so f liars cannot block reads.
 //!
-//! A certificate proves how far the ledger is, and is the first thing that a member says on a new
-//! link. What f + 1 say of themselves counts as well, and one that says nothing for [`SILENCE`] has
-//! no certificate yet.
+//! After a start, or after the process was suspended, we first have to hear from a quorum. A peer
+//! that stays silent for [`SILENCE`] after connecting counts as having no certificate yet. From
+//! then on, we are behind if we lack a block that we heard of more than [`GRACE`] ago. If the
+//! ledger cannot order blocks, reads are still served.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -20,65 +18,68 @@ use crate::consortium::{Command, Consortium, Heard};
 use crate::fsm;
 use crate::machine::Input;
 
-/// How old a block may be that is not here yet.
+/// How long we may lack a block that we have heard of.
 const GRACE: Duration = Duration::from_secs(1);
-/// How long after its link stood a member may have said nothing.
+/// How long a newly connected peer must be silent before we assume that it has no certificate.
 const SILENCE: Duration = Duration::from_secs(1);
-/// Certificates of a ledger at work lie closer together. One further ahead is news of a ledger that
-/// went on without us, and nobody knows for how long.
+/// The certificates of a running ledger are closer together than this. A larger jump means that we
+/// missed an unknown amount of time, so there is no grace period.
 const NEAR: u64 = 90;
-/// The replica's thread is never still for so long, unless the process is.
+/// If the replica's thread does not run for this long, we assume that the process was suspended.
 const STILL: Duration = Duration::from_secs(2);
-/// How long it hears what the others said meanwhile, before anything is read.
+/// How long we listen to the peers after a suspension before serving reads again.
 const LISTEN: Duration = Duration::from_millis(500);
-/// Without a quorum and without a block for so long, what is missing does not come.
+/// If the view is not live and no block has been applied for this long, we stop waiting for the
+/// missing blocks.
 const STUCK: Duration = Duration::from_secs(10);
-/// Heights that are kept with their times; of more the oldest count at once.
+/// The maximum number of heights in their grace period. Beyond it, the oldest become due
+/// immediately.
 const FRESH_MAX: usize = 1024;
 
-/// Where this member stands.
+/// This member's position in the ledger.
 pub(crate) struct Place<'a> {
-    /// Who it is.
+    /// This member's id.
     pub(crate) me: MemberId,
-    /// Its view.
+    /// The current view.
     pub(crate) view: &'a View,
-    /// The last block that is applied here.
+    /// The height of the last applied block.
     pub(crate) applied: Height,
-    /// Whether its view can order, as far as it knows.
+    /// Whether the view can order blocks, as far as we know.
     pub(crate) is_live: bool,
 }
 
-/// What is known of how far the others are.
+/// What we know about the progress of the other members.
 #[derive(Debug)]
 pub(crate) struct Lag(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
-    /// Links that stand, and since when. Bounded by the members that the network lets in, as are
-    /// the next two.
+    /// The connected peers, and when each connected. This and the next two maps are bounded by the
+    /// peer list.
     linked: BTreeMap<MemberId, Instant>,
-    /// How far others say that they are.
+    /// The height that each peer last claimed.
     said: BTreeMap<MemberId, Height>,
-    /// Who stands in a later view, and since when.
+    /// The peers that are in a later view, and since when.
     later: BTreeMap<MemberId, (ViewId, Instant)>,
-    /// The highest block that is known.
+    /// The highest height that we know to exist.
     top: Height,
-    /// Up to here every block must be here.
+    /// We must have all blocks up to this height.
     due: Height,
-    /// Higher ones, and when each was heard of.
+    /// Higher heights that are still in their grace period, each with the time at which we heard of
+    /// it.
     fresh: VecDeque<(Instant, Height)>,
-    /// Whether a quorum was heard, and all that it has is here.
+    /// Whether we have heard from a quorum and caught up with it.
     is_settled: bool,
-    /// When the replica's thread was seen last.
+    /// When the replica's thread last ran.
     beat: Instant,
-    /// When the process went on after it stood still.
+    /// When the process last resumed after a suspension.
     woken: Option<Instant>,
-    /// The last block that was applied, and since when.
+    /// The last applied height, and when it was applied.
     applied: (Height, Instant),
 }
 
 impl Lag {
-    /// Nobody was heard.
+    /// Creates the tracker for a member that has not heard from any peer yet.
     pub(crate) fn new(now: Instant) -> Self {
         Self(Mutex::new(State {
             linked: BTreeMap::new(),
@@ -94,7 +95,7 @@ impl Lag {
         }))
     }
 
-    /// The replica's thread goes on, and has applied so much.
+    /// Records that the replica's thread is running and has applied the blocks up to `applied`.
     pub(crate) fn beat(&self, now: Instant, applied: Height) {
         let mut state = self.state();
         if now.duration_since(state.beat) >= STILL {
@@ -107,7 +108,7 @@ impl Lag {
         }
     }
 
-    /// The replica is about to hear this.
+    /// Observes an input that the replica is about to handle.
     pub(crate) fn hear(&self, now: Instant, input: &Input<Consortium>) {
         match input {
             Input::Message { from, message } => {
@@ -134,7 +135,7 @@ impl Lag {
         }
     }
 
-    /// Why who reads at `place` would not read what the others have; none where it would.
+    /// Returns why a read at `place` could be stale, or `None` if it is up to date.
     pub(crate) fn behind(&self, now: Instant, place: &Place<'_>) -> Option<String> {
         let mut state = self.state();
         let is_still = now.duration_since(state.beat) >= STILL;
@@ -171,7 +172,7 @@ impl Lag {
 }
 
 impl State {
-    /// The ledger has a block at `height`.
+    /// Records that the ledger has reached `height`.
     fn rise(&mut self, now: Instant, height: Height) {
         if height <= self.top {
             return;
@@ -193,7 +194,8 @@ impl State {
         }
     }
 
-    /// Takes what more than `faulty` say of themselves, and what has become old.
+    /// Accepts the highest height that more than `faulty` peers claim, and ends the expired grace
+    /// periods.
     fn count(&mut self, now: Instant, faulty: usize) {
         let mut said: Vec<Height> = self.said.values().copied().collect();
         said.sort_unstable_by(|a, b| b.cmp(a));
@@ -208,7 +210,7 @@ impl State {
         }
     }
 
-    /// Why the blocks of this view are not the newest ones.
+    /// Returns a reason if more than f peers are in a later view.
     fn elsewhere(&mut self, now: Instant, place: &Place<'_>) -> Option<String> {
         let view = place.view.id();
         self.later.retain(|_, (theirs, _)| *theirs > view);
@@ -218,8 +220,8 @@ impl State {
             Duration::ZERO
         };
         let is_old = |since: &Instant| now.duration_since(*since) >= grace;
-        // At most f seats lie, and any number of others may. Those are believed only where too few
-        // seats are left to say it.
+        // At most f seats are faulty, but any number of other peers may be. We count those only if
+        // too few seats are reachable.
         let counts = |member: &MemberId| !place.is_live || place.view.seat_of(member).is_some();
         let later = self.later.iter();
         let later = later.filter(|(member, (_, since))| counts(member) && is_old(since));
@@ -227,8 +229,9 @@ impl State {
         is_behind.then(|| format!("the others are past view {view}"))
     }
 
-    /// Seats of which it is known where they stand, and how many are needed: with ourselves a
-    /// quorum, which has a correct member in common with everyone that certified a block.
+    /// Returns the number of seats whose height we know, and the number that we need. Together with
+    /// us they form a quorum, which shares a correct member with every quorum that has certified a
+    /// block.
     fn heard(&self, now: Instant, place: &Place<'_>) -> (usize, usize) {
         let (seats, me) = (place.view.seats(), place.me);
         let is_silent = |since: &Instant| now.duration_since(*since) >= SILENCE;
@@ -245,7 +248,7 @@ impl State {
     }
 }
 
-/// The height that a message proves the ledger to have.
+/// Returns the height that a message proves with a certificate.
 fn proved(message: &Heard) -> Option<Height> {
     if let Heard::Certificate(certificate) = message {
         return Some(certificate.ballot.height);
@@ -256,7 +259,7 @@ fn proved(message: &Heard) -> Option<Height> {
     Some(extent.certificate.ballot.height)
 }
 
-/// The height at which its sender says to be.
+/// Returns the height that a message's sender claims to have reached.
 fn said(message: &Heard) -> Option<Height> {
     if let Heard::Persist(vote) = message {
         return Some(vote.ballot.height);

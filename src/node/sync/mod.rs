@@ -1,7 +1,7 @@
-//! State sync: fetching a checkpoint and the blocks above it, and giving others what they lack.
+//! State sync: fetching a checkpoint and the blocks above it, and serving them to others.
 //!
-//! Elsewhere: the protocol without its disk and sockets (`bootstrap`), blocks that a running member
-//! lacks (`consortium::catchup`).
+//! The protocols are in `bootstrap` and `consortium::catchup`. This module connects them to the
+//! disk and the network.
 
 pub(super) mod lag;
 pub(super) mod partial_snapshot;

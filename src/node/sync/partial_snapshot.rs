@@ -1,9 +1,6 @@
-//! The part of a snapshot that a newcomer can serve to others while it still fetches the rest.
+//! Lets a new member serve the part of a snapshot that it has already fetched to other new members.
 //!
-//! In: the snapshot store, the snapshot under way. Out: what is there of it.
-//! Holds: nothing is offered that was not checked on arrival.
-//! Elsewhere: how it becomes answers (`bootstrap::snapshot_source`), what a running member has
-//! (`sync_server`).
+//! Everything that it offers was verified when it arrived.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +15,7 @@ use crate::committee::{Height, ViewId};
 use crate::crypto::Digest;
 use crate::node::store::snapshot_store::{Held as Snapshot, SnapshotStore};
 
-/// What a newcomer has for others.
+/// The data that a member can serve while it is bootstrapping.
 pub(crate) struct PartialSnapshot<'a> {
     pub(crate) snapshot_store: &'a SnapshotStore,
     pub(crate) gathering: Option<&'a Assembler>,

@@ -1,10 +1,9 @@
-//! Gives the replica the blocks that came while its snapshot was fetched.
+//! The `prefetched` thread, which gives the replica the blocks that arrived during a bootstrap.
 //!
-//! In: what the replica asks the others for. Out: the frames that are here already, through the
-//! same checks as all others; the other requests go on to the members that they are for.
-//! Holds: once the replica is past them the thread ends, and its memory is free.
-//! Elsewhere: what is kept and what it may cost (`consortium::PrefetchedBlocks`), who fetches
-//! it (`bootstrap`).
+//! It intercepts the replica's requests for blocks and batches. Frames that we already have go
+//! through the same verification as frames from the network, and the remaining requests are
+//! forwarded to the peers. The thread stops and frees its memory when the replica has passed these
+//! blocks.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError};
@@ -19,15 +18,16 @@ use crate::node::replica::outputs::send;
 use crate::node::replica::wakeup::WakingSender;
 use crate::node::status::SharedStatus;
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::deferred";
 
-/// How often it looks whether the replica is past what is here.
+/// The interval for checking whether the replica has passed the prefetched blocks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Frames that are checked before the replica has them: it begins with the first.
+/// The number of frames that are verified together. It is small so that the replica can start
+/// early.
 const FRAMES_AT_ONCE: usize = 16;
 
-/// Answers the replica with blocks that are here already.
+/// The state of the `prefetched` thread.
 pub(crate) struct PrefetchedServer {
     pub(crate) deferred: PrefetchedBlocks,
     pub(crate) checks: Arc<Checks>,
@@ -37,8 +37,8 @@ pub(crate) struct PrefetchedServer {
 }
 
 impl PrefetchedServer {
-    /// Answers until nothing is left, or the replica is gone. A request that is lost with the end
-    /// is made again.
+    /// Serves requests until no blocks are left or the replica has stopped. The replica repeats any
+    /// request that is still queued then.
     pub(crate) fn run(mut self, requests: &Receiver<BlockRequest>) {
         let mut bytes = 0;
         while !self.deferred.is_empty() {
@@ -59,7 +59,8 @@ impl PrefetchedServer {
         );
     }
 
-    /// Gives how many bytes were here; nothing where nobody listens.
+    /// Serves one request, and returns the number of bytes found locally, or `None` if the replica
+    /// has stopped.
     fn grant(&mut self, (to, asked): BlockRequest) -> Option<usize> {
         let (found, rest) = self.deferred.answer(asked);
         if let Some(rest) = rest {
@@ -76,7 +77,8 @@ impl PrefetchedServer {
     }
 }
 
-/// Whether `asked` goes to the prefetched blocks; it is forgotten once it has nothing more.
+/// Diverts `asked` to the `prefetched` thread if possible, and returns whether it did. Clears
+/// `prefetched` once that thread has stopped.
 pub(crate) fn takes(
     prefetched: &mut Option<SyncSender<BlockRequest>>,
     to: &[MemberId],

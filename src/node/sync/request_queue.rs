@@ -1,11 +1,13 @@
-//! The queue before a thread that answers from the disk: bounded for each member, and in all.
+//! A fair queue for the requests that a sync server answers from disk.
 //!
-//! Source: B1 of `ARCHITECTURE.md`. In: what members want.
-//! Out: the same, those of one member in order, members in turn.
-//! Holds: one member fills no queue that others wait in; what finds no room is dropped and counted,
-//! and asked for again; a member that has to wait holds no other back; one that starts again
-//! is not given what its earlier process asked for.
-//! Elsewhere: the answers, and how many bytes each gets (`sync_server`).
+//! Each member's requests are served in order, and members take turns. The queue is bounded both
+//! per member and in total. A request that does not fit is dropped and counted, and its sender asks
+//! again.
+//!
+//! Invariants:
+//! - One member cannot fill the queue.
+//! - A member that has exceeded its bandwidth does not delay the others.
+//! - If a new member restarts its bootstrap, its earlier requests are discarded.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -17,7 +19,7 @@ use std::time::Duration;
 use crate::committee::MemberId;
 use crate::node::messages::{SYNC_REQUESTS_MAX, SYNC_REQUESTS_OF_ONE_MAX, SyncRequest};
 
-/// How many requests wait, of each member and in all.
+/// The numbers of queued requests, per member and in total.
 #[derive(Clone, Debug, Default)]
 struct Waiting(Arc<Mutex<Counts>>);
 
@@ -28,7 +30,7 @@ struct Counts {
 }
 
 impl Counts {
-    /// So many requests of a member wait no more.
+    /// Records that `count` requests of `member` have left the queue.
     fn left(&mut self, member: MemberId, count: usize) {
         self.all -= count;
         let of = self.of.remove(&member).unwrap_or_default() - count;
@@ -44,33 +46,33 @@ impl Waiting {
     }
 }
 
-/// Requests that found no room, by the thread that would have answered.
+/// The numbers of dropped requests, for each of the two queues.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Missed {
-    /// Of members that lack blocks or batches.
+    /// Requests from members that lack blocks or batches.
     pub(crate) members: Arc<AtomicU64>,
-    /// Of newcomers.
+    /// Requests from new members.
     pub(crate) newcomers: Arc<AtomicU64>,
 }
 
-/// Where requests come in.
+/// The sending end of the queue.
 pub(crate) struct RequestSender {
     requests: SyncSender<(MemberId, SyncRequest)>,
     waiting: Waiting,
     missed: Arc<AtomicU64>,
 }
 
-/// Where they are taken up.
+/// The receiving end of the queue.
 pub(crate) struct RequestQueue {
     requests: Receiver<(MemberId, SyncRequest)>,
     waiting: Waiting,
-    /// What came out of the channel and is not taken up yet, of each member in order.
+    /// The requests that have been received but not served, in order for each member.
     by_member: BTreeMap<MemberId, VecDeque<SyncRequest>>,
-    /// Whose turn was last.
+    /// The member that was served last.
     last: Option<MemberId>,
 }
 
-/// An empty queue; requests that find no room are counted in `missed`.
+/// Creates an empty queue that counts dropped requests in `missed`.
 pub(crate) fn sync_queue(missed: Arc<AtomicU64>) -> (RequestSender, RequestQueue) {
     let (sender, receiver) = sync_channel(SYNC_REQUESTS_MAX);
     let waiting = Waiting::default();
@@ -89,7 +91,7 @@ pub(crate) fn sync_queue(missed: Arc<AtomicU64>) -> (RequestSender, RequestQueue
 }
 
 impl RequestSender {
-    /// Takes what `member` wants, where there is room for it.
+    /// Queues a request from `member`, or drops it if there is no room.
     pub(crate) fn offer(&self, member: MemberId, sync_request: SyncRequest) {
         self.waiting.with(|waiting| {
             let count = waiting.of.entry(member).or_default();
@@ -108,8 +110,8 @@ impl RequestSender {
 }
 
 impl RequestQueue {
-    /// The next request of somebody that `may` be answered now, once there is one; it says how long
-    /// others wait. Nothing where nobody can have any more.
+    /// Waits for the next request from a member that `may` be served now. For any other member,
+    /// `may` returns how long it has to wait. Returns `None` when the sender has been dropped.
     pub(crate) fn next(
         &mut self,
         mut may: impl FnMut(MemberId) -> Result<(), Duration>,
@@ -151,7 +153,7 @@ impl RequestQueue {
             .push_back(sync_request);
     }
 
-    /// Everybody who wants something, the one behind the last first.
+    /// Returns the members with queued requests, starting after the one that was served last.
     fn turns(&self) -> Vec<MemberId> {
         let Some(last) = self.last else {
             return self.by_member.keys().copied().collect();

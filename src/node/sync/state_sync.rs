@@ -1,15 +1,17 @@
-//! Runs the machine of a newcomer over the network, into the snapshot store.
+//! Drives the bootstrap state machine with a real network and disk, to fetch a checkpoint.
 //!
-//! In: links, answers of members. Out: steps, segments and what proves a snapshot, on the disk;
-//! or word that blocks are enough. Holds: whatever a kill cuts off goes on from what the disk
-//! has; a snapshot is listed once all of it is durable and proved; other newcomers are served
-//! what is here already. Elsewhere: what to ask whom (`bootstrap`), what is read at a later
-//! try (`state_sync::files`), tables out of the snapshot (`restore_snapshot`), the blocks above
-//! it (`consortium`), the overlay meanwhile (`state_sync::overlay`).
+//! This runs during startup, before the replica exists. It stores the view chain, the segments and
+//! the checkpoint's proof in the snapshot store, unless it turns out that replaying blocks is
+//! enough. Meanwhile it prefetches the blocks above the snapshot, runs the overlay, and serves
+//! other new members.
 //!
-//! `bootstrap/` in the data directory holds `wanted` while there is something to do (the height of
-//! the own ledger), what is being fetched, and `anchor`, the fresh block that the chain must come
-//! to.
+//! The directory `bootstrap/` contains `wanted` (our own height) until the bootstrap is complete,
+//! the description of the snapshot being fetched, and `anchor`, which is the recent block that our
+//! chain must reach.
+//!
+//! Invariants:
+//! - An interrupted bootstrap resumes from the data on disk.
+//! - A snapshot is listed only after it has been verified and is completely durable.
 
 mod files;
 mod overlay;
@@ -51,17 +53,17 @@ use crate::node::store::pack_flusher::PackFlusher;
 use crate::node::store::snapshot_store::{Proof, SnapshotStore};
 use crate::storage::write_sealed;
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::bootstrap";
 
-/// Inputs that may wait; the network holds back what is beyond.
+/// The capacity of the input queue. If it is full, the network waits.
 const INPUTS_MAX: usize = 1024;
-/// How often it looks whether it is to end.
+/// The interval for checking whether the start has been cancelled.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// How often it says how far it is.
+/// The interval between progress lines in the log output.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
-/// What a newcomer is made of.
+/// The inputs of a bootstrap.
 pub(crate) struct Setup<'a> {
     pub(crate) data: &'a Path,
     pub(crate) genesis: &'a Genesis,
@@ -73,16 +75,16 @@ pub(crate) struct Setup<'a> {
     /// See [`Options::pin`].
     pub(crate) pin: Option<Pin>,
     pub(crate) listen: net::Listen,
-    /// The overlay, unless it only broadcasts, and what the folder says of it.
+    /// The overlay, unless it is a plain broadcast, and the data from its files.
     pub(crate) overlay: (Option<NewcomerOverlay>, Prepared),
     pub(crate) progress: &'a Progress,
     pub(crate) seed: [u8; 32],
 }
 
-/// Fetches a checkpoint, as [`wanted`] says; returns once the snapshot is in the snapshot store, or
-/// blocks are enough. Gives blocks that came meanwhile.
+/// Fetches a checkpoint, and returns the blocks that were prefetched above it.
 ///
-/// Errors: [`NodeError`], [`NodeError::Ended`] among them; what was fetched stays.
+/// It returns when the snapshot is stored, or when replaying blocks turns out to be enough. After
+/// an error or a cancellation, the data fetched so far stays on disk.
 pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeError> {
     let local = wanted(setup.data)?.unwrap_or_default();
     setup.progress.note(|told| told.height = Some(local));
@@ -102,7 +104,7 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
     let net = Net::start_for(
         prepared.network,
         options,
-        move |frame| drop(inputs.send(Arrival::Frame(frame))), // nobody listens at the end
+        move |frame| drop(inputs.send(Arrival::Frame(frame))), // fails only during shutdown
         move |event| drop(links.send(Arrival::Link(event))),
     )?;
     let me = MemberId::of(&setup.identity.public());
@@ -145,13 +147,13 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
         let ended = state_sync.run(prepared.notices, &received);
         state_sync.settle().and(ended).map(|()| state_sync.deferred)
     });
-    drop(received); // Nobody waits for room in it any more.
+    drop(received); // Unblock any network thread that is waiting for room.
     net.shutdown();
     ended
 }
 
-/// The machine with what the disk has; where that leads past another block than the pinned one, it
-/// is forgotten but for segments, which are checked by their digests.
+/// Creates the state machine from the data on disk. If the stored view chain conflicts with the
+/// pin, it is discarded. Segments are kept, because they are verified by their digests.
 fn machine(
     options: Options,
     (snapshot_store, folder): (&SnapshotStore, &Path),
@@ -178,9 +180,9 @@ enum Arrival {
     Link(net::Event),
 }
 
-/// A bootstrap under way.
+/// A bootstrap in progress.
 struct StateSync<'a> {
-    /// Until all segments are here.
+    /// The background sync thread, until all segments have arrived.
     flusher: Option<PackFlusher<'a>>,
     machine: Bootstrap,
     outbox: Outbox<Bootstrap>,
@@ -191,22 +193,22 @@ struct StateSync<'a> {
     net: &'a Net,
     snapshot_store: &'a SnapshotStore,
     folder: PathBuf,
-    /// The height of the own ledger.
+    /// The height of our own ledger.
     local: Height,
     me: MemberId,
     neighbours: &'a Neighbours,
     genesis: &'a Genesis,
     progress: &'a Progress,
-    /// What other newcomers may pull from here.
+    /// The bandwidth limit for serving other new members.
     quota: Quota,
     told: Instant,
-    /// Bytes that were received when it was told last.
+    /// The number of bytes that had been received at the last progress line.
     before: u64,
-    /// Members to whom links stand.
+    /// The connected peers from which we may prefetch blocks.
     linked: BTreeSet<MemberId>,
     /// Members that have said that this one was removed.
     refusing: BTreeSet<MemberId>,
-    /// Blocks above the snapshot, once it is known which one it is.
+    /// The blocks above the snapshot, once the snapshot has been chosen.
     deferred: Option<PrefetchedBlocks>,
     is_over: bool,
 }
@@ -284,7 +286,8 @@ impl StateSync<'_> {
                     Ok(Frame::Certificate(certificate)) => {
                         Input::Command(Command::Seen(from, certificate.ballot.height))
                     }
-                    // Members speak with us as with one that runs.
+                    // Peers also send us the messages of a running member, including the blocks
+                    // that we requested.
                     Ok(message) => {
                         self.keep(from, &message);
                         return Ok(());
@@ -302,7 +305,7 @@ impl StateSync<'_> {
         self.obey(now)
     }
 
-    /// Carries the outbox out.
+    /// Executes the state machine's outputs.
     fn obey(&mut self, now: Time) -> Result<(), NodeError> {
         let outputs: Vec<_> = self.outbox.drain().collect();
         for output in outputs {
@@ -322,7 +325,7 @@ impl StateSync<'_> {
     fn save(&mut self, record: Record) -> Result<(), NodeError> {
         match record {
             Record::Step(bytes) => {
-                // It was checked, so it decodes.
+                // The state machine has verified the step, so it decodes.
                 if let Ok(step) = Step::from_bytes(&bytes) {
                     self.add_step(&step)?;
                 }
@@ -339,7 +342,8 @@ impl StateSync<'_> {
         Ok(())
     }
 
-    /// Keeps a step. Where the disk has another one for its view, that one leads to no pin.
+    /// Stores a step. A different stored step for the same view belongs to a chain that the pin
+    /// rules out, so it is discarded, unless our own log follows it.
     fn add_step(&self, step: &Step) -> Result<(), NodeError> {
         let view = step.body.next;
         let held = self.snapshot_store.steps().into_iter();
@@ -357,7 +361,7 @@ impl StateSync<'_> {
         Ok(self.snapshot_store.add_step(step)?)
     }
 
-    /// While segments come, the blocks above the snapshot are fetched too.
+    /// Prefetches the blocks above the snapshot while its segments are being fetched.
     fn defer(&mut self) {
         let Some(gathering) = self.machine.gathering() else {
             return;
@@ -375,7 +379,8 @@ impl StateSync<'_> {
         }
     }
 
-    /// Keeps what a member sent of those blocks; who sends others is asked for none any more.
+    /// Stores the prefetched blocks in a message. A peer that sends invalid ones is not asked
+    /// again.
     fn keep(&mut self, from: MemberId, message: &Frame) {
         let now = self.clock.now();
         let heard = { self.deferred.as_mut() }.map_or(Ok(()), |one| one.hear(now, from, message));
@@ -388,10 +393,10 @@ impl StateSync<'_> {
         }
     }
 
-    /// Gives another newcomer what is here already, within its share.
+    /// Serves another new member from the data that we already have, within its quota.
     fn serve(&mut self, who: MemberId, ask: &Ask) {
         if self.quota.admit(self.clock.now(), who).is_err() {
-            return; // It asks again.
+            return; // It will ask again.
         }
         let partial = PartialSnapshot {
             snapshot_store: self.snapshot_store,
@@ -404,7 +409,7 @@ impl StateSync<'_> {
         self.quota.spend(&who, ask.things(), bytes);
     }
 
-    /// Gives how many bytes that are.
+    /// Sends a message, and returns its size.
     fn send(&self, to: To<MemberId>, message: Message) -> usize {
         let message = Frame::Bootstrap(Box::new(message));
         let frame = message.to_bytes();
@@ -471,7 +476,7 @@ impl StateSync<'_> {
         Ok(())
     }
 
-    /// Lists the snapshot with its proof.
+    /// Lists the complete snapshot with its proof, and finishes the bootstrap.
     fn assembled(&mut self, assembled: Assembled) -> Result<(), NodeError> {
         let Assembled { target, manifest } = assembled;
         let taken = target.taken();
@@ -502,13 +507,13 @@ impl StateSync<'_> {
         self.finish(&anchor)
     }
 
-    /// Packs are made durable here from now on.
+    /// Stops the background sync thread, and returns its error if it failed.
     fn settle(&mut self) -> Result<(), NodeError> {
         let flusher = self.flusher.take();
         flusher.map_or(Ok(()), |flusher| Ok(flusher.settle()?))
     }
 
-    /// What certifies the block that opened the newest view.
+    /// Returns the certificate of `header`, which is the block that started the newest view.
     fn opening_certificate(&self, header: &Header) -> Result<Certificate, NodeError> {
         let step = self.snapshot_store.step(header.height)?;
         let step = step.filter(|step| step.header == *header);
@@ -518,7 +523,7 @@ impl StateSync<'_> {
             })
     }
 
-    /// There is nothing more to fetch; the chain must come to the fresh block.
+    /// Finishes the bootstrap, and stores `fresh` as the anchor that our chain must reach.
     fn finish(&mut self, fresh: &Fresh) -> Result<(), NodeError> {
         let link = Link {
             height: fresh.header.height,
@@ -556,7 +561,7 @@ impl StateSync<'_> {
         peers.into_values().collect()
     }
 
-    /// Notes how far it is, and says so now and then.
+    /// Updates the progress, and logs it periodically.
     fn tell(&mut self) {
         let view = self.machine.views().newest().view.id();
         self.progress.note(|told| told.view = Some(view));
@@ -581,7 +586,8 @@ impl StateSync<'_> {
     }
 }
 
-/// Bytes that came since `before` of them were here; another snapshot is counted from nothing.
+/// Returns the bytes received since the count was `before`. The count restarts if the snapshot
+/// changes.
 fn gained(before: u64, received: u64) -> u64 {
     received.checked_sub(before).unwrap_or(received)
 }

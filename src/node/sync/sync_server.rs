@@ -1,10 +1,9 @@
-//! Answers newcomers and members that lag from what the disk has.
+//! The threads that serve stored data to new members and to members that lag.
 //!
-//! In: asks of members. Out: messages, leases. Holds: no member pulls more than its share,
-//! nor newcomers together more than the settings allow: one that did waits a while, and loses
-//! nothing that it asked for; a member that lags waits for no newcomer; what a newcomer is
-//! fetching stays for a while. Elsewhere: what is answered (`consortium::catchup::serve`,
-//! `bootstrap::snapshot_source`), pruning (`store::checkpointer`).
+//! The two groups have separate threads and queues, so that a member that consensus needs never
+//! waits behind a snapshot download. Bandwidth is limited per peer and in total, and a peer that
+//! exceeds its share is delayed without losing its requests. A snapshot that a new member is
+//! fetching is protected from pruning by a lease.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -32,17 +31,17 @@ use crate::node::store::index::Index;
 use crate::node::store::snapshot_store::Held;
 use crate::node::store::view_chain::{self, Opened};
 
-/// Leases that sync servers give; the checkpointer keeps what they are for.
+/// The leases on snapshots, which the sync servers grant and the checkpointer respects.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SharedLeases(Arc<Mutex<Leases>>);
 
 impl SharedLeases {
-    /// The lowest snapshot that somebody fetches.
+    /// Returns the height of the oldest leased snapshot.
     pub(crate) fn floor(&self, now: Time) -> Option<Height> {
         self.with(|leases| leases.floor(now))
     }
 
-    /// `who` fetches this snapshot.
+    /// Grants or renews the lease of `who` on a snapshot.
     pub(crate) fn hold(&self, now: Time, who: MemberId, taken: &Taken) {
         self.with(|leases| leases.hold(now, who, (taken.height, taken.bytes)));
     }
@@ -53,7 +52,7 @@ impl SharedLeases {
 }
 
 impl SyncRequest {
-    /// Who answers it.
+    /// Returns the queue that serves this request.
     pub(crate) fn sync_queue(&self) -> SyncQueue {
         match self {
             Self::Wanted(
@@ -64,12 +63,13 @@ impl SyncRequest {
         }
     }
 
-    /// Whether a newcomer begins anew with it: whatever it asked before went with its process.
+    /// Returns whether this request starts a new bootstrap, which makes the sender's earlier
+    /// requests obsolete.
     pub(crate) fn begins_anew(&self) -> bool {
         matches!(self, Self::Wanted(Wanted::Bootstrap(Ask::Steps(..))))
     }
 
-    /// How many things have to be looked up.
+    /// Returns the number of items to look up, for the quota.
     fn things(&self) -> usize {
         match self {
             Self::Wanted(Wanted::Batches(digests)) => digests.len(),
@@ -81,7 +81,7 @@ impl SyncRequest {
     }
 }
 
-/// What `resources` allow newcomers to pull together.
+/// Returns the quota for serving new members.
 pub(crate) fn quota(resources: &Resources) -> QuotaOptions {
     QuotaOptions {
         total_bytes_per_second: u64::from(resources.serve_mib_per_second) << 20,
@@ -89,17 +89,16 @@ pub(crate) fn quota(resources: &Resources) -> QuotaOptions {
     }
 }
 
-/// A thread that answers, with a queue of its own: what consensus lacks does not stand behind what
-/// newcomers fetch.
+/// Identifies one of the two sync servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SyncQueue {
-    /// For members that lack blocks or batches.
+    /// Serves members that lack blocks or batches.
     Members,
-    /// For newcomers; it gets what the processor has left.
+    /// Serves new members, at low priority.
     Newcomers,
 }
 
-/// Answers members from the disk.
+/// The state of a sync server thread.
 pub(crate) struct SyncServer {
     pub(crate) index: Arc<Index>,
     pub(crate) net: Arc<Net>,
@@ -108,12 +107,12 @@ pub(crate) struct SyncServer {
     pub(crate) genesis: Genesis,
     pub(crate) shared_leases: SharedLeases,
     pub(crate) clock: Clock,
-    /// What everybody may pull together through this queue.
+    /// The bandwidth limits of this server.
     pub(crate) quota: QuotaOptions,
 }
 
 impl SyncServer {
-    /// Answers until nobody asks any more.
+    /// Serves requests until the queue's sender has been dropped.
     pub(crate) fn run(self, mut request_queue: RequestQueue) {
         let mut quota = Quota::new(self.quota);
         while let Some((member, sync_request)) = request_queue.next(|member| {
@@ -159,7 +158,7 @@ impl SyncServer {
         bytes
     }
 
-    /// Answers a newcomer, and keeps what it fetches for it.
+    /// Responds to a new member, and grants a lease if it asks whether we have a snapshot.
     fn answer_newcomer(&self, now: Time, member: MemberId, ask: &Ask) -> Vec<Frame> {
         if let Ask::Holding(manifest) = ask
             && let Some(held) = self.held(manifest)
@@ -191,7 +190,7 @@ impl SyncServer {
         held.find(|held| held.taken.manifest == *manifest)
     }
 
-    /// The newest view that a certificate leads to.
+    /// Returns the newest view that our certificates prove.
     fn last(&self) -> Opened {
         let first = Opened {
             view: ViewId(0),
@@ -207,7 +206,7 @@ fn framed(message: Message) -> Frame {
     Frame::Bootstrap(Box::new(message))
 }
 
-/// A page of a manifest.
+/// Returns a page of a manifest.
 pub(crate) fn page_of(manifest: &Manifest, page: u32) -> Option<Page> {
     manifest.page(page)
 }

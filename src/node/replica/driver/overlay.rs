@@ -1,8 +1,7 @@
-//! What the driver does for the overlay: it says who shares it, shows it to others, has its bytes
-//! kept, and lets it take its leave.
+//! The driver's duties for the overlay.
 //!
-//! In: the replica. Out: the board, bytes for the disk, a last word. Holds: the overlay hears
-//! nothing of a member that runs another one. Elsewhere: its files (`node::overlay`).
+//! It drops overlay messages from peers that run a different overlay, publishes the overlay's state
+//! for other threads, has its persistent state saved, and sends its leave message at shutdown.
 
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, TrySendError};
@@ -15,27 +14,27 @@ use crate::machine::{Input, Output, Span, Time};
 use crate::membership::Notice;
 use crate::node::overlay::board::{Board, Look};
 
-/// How often the board is written, at most.
+/// The minimum interval between updates of the board.
 const SHOW_EVERY: Span = Span::from_ms(250);
-/// How often the overlay is asked what it keeps.
+/// The interval at which the overlay's persistent state is saved.
 const KEEP_EVERY: Span = Span::from_ms(10_000);
 
-/// Whom the driver tells of the overlay.
+/// The destinations of the overlay's outputs.
 pub(crate) struct OverlayPorts {
     board: Arc<Board>,
-    /// What the overlay is told before it starts.
+    /// The notices that the overlay receives before it starts.
     notices: Vec<Notice>,
     to_keeper: SyncSender<Bytes>,
-    /// What the keeper had no room for.
+    /// State that could not be queued for saving yet.
     unkept: Option<Bytes>,
-    /// Dropped once the last word is with the network.
+    /// Dropped when the leave message has been queued, which lets the network shut down.
     farewell: Option<SyncSender<()>>,
     shown: Time,
     kept: Time,
 }
 
 impl OverlayPorts {
-    /// Those of an overlay that starts at `now`.
+    /// Creates the ports of an overlay that starts at `now`.
     pub(crate) fn new(
         board: Arc<Board>,
         notices: Vec<Notice>,
@@ -55,7 +54,7 @@ impl OverlayPorts {
 }
 
 impl<P: Ports> Driver<P> {
-    /// Hands the overlay what it is told before it starts.
+    /// Delivers the initial notices to the overlay.
     pub(super) fn prepare_overlay(&mut self) {
         for notice in std::mem::take(&mut self.overlay.notices) {
             self.notice(notice);
@@ -68,8 +67,8 @@ impl<P: Ports> Driver<P> {
         self.obey(now);
     }
 
-    /// Tells the replica which overlay the member behind `input` runs, where that matters; gives
-    /// whether the input is a message of another one.
+    /// For a new connection or an overlay message, tells the replica whether the peer runs our
+    /// overlay. Returns true if `input` is a message of a different overlay.
     pub(super) fn is_foreign(&mut self, now: Time, input: &Input<Consortium>) -> bool {
         let (member, is_message) = match input {
             Input::Command(Command::Connected(member)) => (*member, false),
@@ -85,7 +84,7 @@ impl<P: Ports> Driver<P> {
         is_message && !shares
     }
 
-    /// Hands on user events, and now and then what the overlay knows and keeps.
+    /// Publishes user events, and periodically publishes and saves the overlay's state.
     pub(super) fn tend_overlay(&mut self) {
         let (now, ports) = (self.clock.now(), &mut self.overlay);
         while let Some((origin, event)) = self.replica.take_user_event() {
@@ -110,13 +109,15 @@ impl<P: Ports> Driver<P> {
         }
     }
 
-    /// A member that is stopped says so; one that failed or starts again does not.
+    /// Sends the overlay's leave message, unless the member failed or is restarting, and saves its
+    /// state.
     pub(super) fn end_overlay(&mut self) {
         if self.shared_status.failure().is_none() && !self.shared_status.restarts() {
             let now = self.clock.now();
             self.replica
                 .tell_overlay(now, Notice::Leave, &mut self.outbox);
-            // It follows from no save, and nothing that waits for one leaves any more.
+            // Bypass the barrier, which releases nothing from now on. This message depends on no
+            // save.
             for output in self.outbox.drain().collect::<Vec<_>>() {
                 if let Output::Send {
                     to,
@@ -130,7 +131,7 @@ impl<P: Ports> Driver<P> {
         self.overlay.farewell.take();
         let unkept = self.overlay.unkept.take();
         if let Some(bytes) = self.replica.take_overlay_kept().or(unkept) {
-            self.overlay.to_keeper.send(bytes).ok(); // an overlay without a keeper keeps nothing
+            self.overlay.to_keeper.send(bytes).ok(); // fails if the overlay has no thread
         }
     }
 }

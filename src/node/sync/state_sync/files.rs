@@ -1,8 +1,7 @@
-//! What a bootstrap keeps on the disk beside segments and steps.
+//! The files in which a bootstrap records its progress, apart from segments and steps.
 //!
-//! In: what is wanted, the target, its pages, the fresh block. Out: the same in a later life.
-//! Holds: what cannot be read is fetched anew; what leads past another block than the pinned one is
-//! forgotten. Elsewhere: segments and steps (`snapshot_store`), what is done with it (`bootstrap`).
+//! They contain the request to bootstrap, the chosen snapshot (the *target*), the pages of its
+//! manifest, and the anchor. Downloaded data that is unreadable is fetched again.
 
 use std::fs;
 use std::path::Path;
@@ -16,28 +15,24 @@ use crate::node::recovery::start_progress::Progress;
 use crate::node::store::snapshot_store::{SnapshotStore, SnapshotStoreError};
 use crate::storage::{SealedError, read_sealed, write_sealed};
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::bootstrap::folder";
 
-/// The folder in a data directory.
+/// The directory of these files within the data directory.
 pub(crate) const FOLDER: &str = "bootstrap";
 pub(crate) const WANTED: &str = "wanted";
 pub(crate) const TARGET: &str = "target";
 pub(crate) const ANCHOR: &str = "anchor";
 
-/// Notes that this member has to fetch a checkpoint before it can go on from `local`.
-///
-/// Errors: [`SealedError::Io`].
+/// Records that the next start must fetch a checkpoint. `local` is the height of our own ledger.
 pub(crate) fn want(data: &Path, local: Height) -> Result<(), SealedError> {
     write_sealed(&data.join(FOLDER), WANTED, &local.0.to_le_bytes())
 }
 
-/// The height of the own ledger, where a checkpoint is to be fetched.
-///
-/// Errors: [`SealedError`].
+/// Returns the height of our own ledger if a checkpoint has to be fetched.
 pub(crate) fn wanted(data: &Path) -> Result<Option<Height>, SealedError> {
     let bytes = match read_sealed(&data.join(FOLDER), WANTED) {
-        // That the file is here says that a checkpoint is wanted: one above genesis, at least.
+        // The file's existence is enough to show that a checkpoint is needed.
         Err(SealedError::Damaged { .. }) => return Ok(Some(Height(0))),
         read => read?,
     };
@@ -45,23 +40,21 @@ pub(crate) fn wanted(data: &Path) -> Result<Option<Height>, SealedError> {
     Ok(local.map(|bytes| Height(u64::from_le_bytes(bytes))))
 }
 
-/// The fresh block that the chain must come to; nothing once it was there, or without a bootstrap.
-///
-/// Errors: [`SealedError`].
+/// Returns the anchor that our chain must reach, or `None` if there is none or it has been reached.
 pub(crate) fn anchor(data: &Path) -> Result<Option<Link>, SealedError> {
     let bytes = read_sealed(&data.join(FOLDER), ANCHOR)?;
     Ok(bytes.and_then(|bytes| codec::decode(&bytes, ENCODED_BYTES_MAX).ok()))
 }
 
-/// The chain came to the fresh block.
+/// Removes the anchor after our chain has reached it.
 pub(crate) fn forget_anchor(data: &Path) {
     let folder = data.join(FOLDER);
-    // What stays behind is looked at again at the next start, and holds again.
+    // If this fails, the next start just checks the anchor again.
     fs::remove_file(folder.join(ANCHOR)).ok();
-    fs::remove_dir(folder).ok(); // it may hold what another try needs
+    fs::remove_dir(folder).ok(); // fails if another bootstrap has files there
 }
 
-/// Gives up steps of an earlier try from the one on that made `first`, and its target.
+/// Discards an earlier attempt's target, and its steps from view `first` on.
 pub(crate) fn forget_from(
     first: ViewId,
     pinned: ViewId,
@@ -77,9 +70,7 @@ pub(crate) fn forget_from(
     Ok(snapshot_store.forget_steps(first)?)
 }
 
-/// What the disk has of an earlier try.
-///
-/// Errors: [`NodeError`], [`NodeError::Ended`] among them.
+/// Loads what an earlier attempt has left on disk, discarding any damaged parts.
 pub(crate) fn held(
     snapshot_store: &SnapshotStore,
     folder: &Path,
@@ -130,7 +121,7 @@ pub(crate) fn held(
     })
 }
 
-/// Removes what is known of an earlier target; its segments stay.
+/// Removes the target and its manifest pages, but keeps the segments.
 pub(crate) fn forget_target(folder: &Path) -> Result<(), NodeError> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     for entry in entries {
@@ -154,7 +145,7 @@ fn read<T: serde::Serialize + serde::de::DeserializeOwned>(
     folder: &Path,
     name: &str,
 ) -> Result<Option<T>, SealedError> {
-    // What an older program wrote is fetched anew, and so is what the disk has damaged.
+    // Files that are damaged or in an older format are fetched again.
     let bytes = match read_sealed(folder, name) {
         Err(SealedError::Damaged { path }) => {
             tracing::warn!(

@@ -1,8 +1,6 @@
-//! Drives the overlay of a member while it fetches a checkpoint.
+//! Drives the overlay during a bootstrap, so that it can suggest which peers to ask.
 //!
-//! In: links, frames of the overlay, its timers. Out: its messages; hints for the bootstrap.
-//! Holds: the overlay hears nothing of a member that runs another one; its files are read once and
-//! not written. Elsewhere: its host (`consortium::newcomer_overlay`).
+//! Messages from peers that run a different overlay are dropped. The overlay's files are only read.
 
 use bytes::Bytes;
 
@@ -14,7 +12,7 @@ use crate::node::error::NodeError;
 use crate::node::replica::outputs::send_overlay;
 
 impl StateSync<'_> {
-    /// A link stands, or fell.
+    /// Tells the overlay that a peer has gone up or down.
     pub(super) fn link_overlay(&mut self, member: MemberId, is_up: bool) -> Result<(), NodeError> {
         if is_up {
             self.shares_overlay(member)?;
@@ -22,7 +20,7 @@ impl StateSync<'_> {
         self.tell_overlay(Input::Command(Command::Link(member, is_up)))
     }
 
-    /// A frame of the overlay has come.
+    /// Passes a message to the overlay if its sender runs the same one.
     pub(super) fn hear_overlay(&mut self, from: MemberId, message: Bytes) -> Result<(), NodeError> {
         match self.shares_overlay(from)? {
             true => self.tell_overlay(Input::Message { from, message }),
@@ -30,14 +28,14 @@ impl StateSync<'_> {
         }
     }
 
-    /// Tells whether `member` runs it too, and gives that.
+    /// Tells the overlay whether `member` runs it too, and returns the answer.
     fn shares_overlay(&mut self, member: MemberId) -> Result<bool, NodeError> {
         let shares = self.net.shares_overlay(&member.0);
         self.tell_overlay(Input::Command(Command::Shares(member, shares)))?;
         Ok(shares)
     }
 
-    /// Hands one input to the overlay, where there is one, and carries out what it wants.
+    /// Passes an input to the overlay, if there is one, and executes its outputs.
     pub(super) fn tell_overlay(&mut self, input: Input<NewcomerOverlay>) -> Result<(), NodeError> {
         let Some(overlay) = &mut self.overlay else {
             return Ok(());
@@ -53,7 +51,7 @@ impl StateSync<'_> {
                     let may_be_lost = message.may_be_datagram(overlay.overlay());
                     send_overlay(self.net, to, &message, may_be_lost);
                 }
-                Output::Send { .. } => {} // An overlay names whom it sends to.
+                Output::Send { .. } => {} // An overlay only sends to individual peers.
                 Output::Arm { timer, after } => self.overlay_timers.arm(now, timer, after),
                 Output::Cancel(timer) => self.overlay_timers.cancel(&timer),
                 Output::Emit(hint) => self.machine.hint(now, hint, &mut self.outbox),
