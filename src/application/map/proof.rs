@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | `00` | The map is empty. | the key's path |
 //! | `01` | The key is present. | the value's length (u32), the value, the steps |
-//! | `02` | The key leads to another leaf. | the key's path, the leaf's path and value digest, the steps |
+//! | `02` | The key is absent. | its path, the other leaf's path and value digest, the steps |
 //!
 //! The steps are a count (u16), followed by each branch from the root down as its bit index (u8)
 //! and the sibling's hash. Paths and hashes have 32 bytes, and integers are little-endian. Bit
