@@ -1,10 +1,9 @@
-//! Measures the ledger against its goals: beside etcd, beside the plain cost of signatures, with
-//! more load than it bears, and idle.
+//! Benchmarks the ledger against etcd and against the raw cost of signatures, and also under
+//! overload and when idle.
 //!
-//! In: seconds of one measurement, rounds. Out: a table in markdown, as `docs/internals/figures.md`
-//! has it. Holds: all of it is one sitting; each round measures everything once, and medians over
-//! the rounds are told; a ratio is that of figures of one round.
-//! Elsewhere: how one load is measured (`consortium bench`).
+//! Each round runs `consortium bench` once for every workload. Ratios compare measurements from the
+//! same round, so that changes in the machine's speed affect both sides. The output is a Markdown
+//! table of the medians over all rounds.
 
 use std::fmt::Write;
 use std::process::Command;
@@ -17,20 +16,20 @@ use super::{Lacking, Plan, pieces, tool};
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// Seconds of one measurement.
+    /// Duration of each measurement in seconds
     #[arg(long, default_value_t = 8.0)]
     seconds: f64,
-    /// How often everything is measured.
+    /// Number of times to repeat all measurements
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
 }
 
-/// Bytes of an operation.
+/// The size of an operation in bytes.
 const SIZE: usize = 512;
-/// How much more than its best the ledger is offered.
+/// The offered load in the overload test, as a multiple of the best measured throughput.
 const TOO_MUCH: f64 = 2.5;
 
-/// One figure of one round.
+/// One measurement from one round.
 struct Row {
     load: &'static str,
     figure: &'static str,
@@ -38,18 +37,18 @@ struct Row {
     goal: Goal,
 }
 
-/// A figure of ours, and what it is held against; without that, the figure itself is judged.
+/// Our value, and the name and value of its baseline if it has one.
 type Held = (f64, Option<(&'static str, f64)>);
 
 #[derive(Clone, Copy)]
 enum Goal {
     AtLeast(f64),
     AtMost(f64),
-    /// Told for its own sake.
+    /// The value is only informational.
     None,
 }
 
-/// Places in what `bench` tells.
+/// JSON pointers into the output of `consortium bench`.
 const SPEED: &str = "/committed_per_second";
 const P50: &str = "/latency_ms/p50";
 const CPU: &str = "/cpu_us_per_tx/members";
@@ -113,7 +112,7 @@ fn one_round(plan: &Plan, seconds: f64) -> Vec<Row> {
     ]
 }
 
-/// What `consortium bench` tells of a new ledger under `load`.
+/// Runs `consortium bench` on a new ledger with the options `load`, and returns its report.
 fn bench(plan: &Plan, seconds: f64, load: &str) -> Value {
     let (members, tables) = (plan.members, plan.tables.as_deref().unwrap_or("redb"));
     let words = format!(
@@ -129,7 +128,7 @@ fn bench(plan: &Plan, seconds: f64, load: &str) -> Value {
     told
 }
 
-/// The figure at `place`, and that of etcd.
+/// Returns the value at the JSON pointer `place`, with etcd's value as its baseline.
 fn beside(told: &Value, place: &str) -> Held {
     let theirs = number(told, &format!("/beside{place}"));
     (number(told, place), Some(("etcd", theirs)))
@@ -140,7 +139,7 @@ fn number(of: &Value, place: &str) -> f64 {
     found.unwrap_or(f64::NAN)
 }
 
-/// Per cent of a core that a member of an idle ledger takes.
+/// Returns the processor use of a member of an idle ledger, in percent of a core.
 fn idle(plan: &Plan, length: Duration) -> f64 {
     let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
     let folder = folder.expect("a folder");
@@ -186,7 +185,8 @@ fn markdown(members: usize, words: &Words, rounds: &[Vec<Row>]) -> String {
 }
 
 impl Row {
-    /// What the goal is about.
+    /// Returns the value that is compared with the goal: the ratio to the baseline, or the value
+    /// itself.
     fn judged(&self) -> f64 {
         let (ours, beside) = self.held;
         beside.map_or(ours, |(_, theirs)| ours / theirs)
@@ -194,7 +194,7 @@ impl Row {
 }
 
 impl Goal {
-    /// The goal, and whether `judged` misses it.
+    /// Describes the goal, and says so if `judged` misses it.
     fn told(self, judged: f64) -> String {
         let (words, is_met) = match self {
             Goal::None => return String::new(),
@@ -212,7 +212,7 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
     values[values.len() / 2]
 }
 
-/// Three digits that count.
+/// Formats `value` with about three significant digits.
 fn short(value: f64) -> String {
     let decimals = match value.abs() {
         size if size >= 100.0 => 0,

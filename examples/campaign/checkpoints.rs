@@ -1,10 +1,9 @@
-//! A ledger with a large state takes a checkpoint under load, and a member whose data was wiped
-//! comes back from it.
+//! Measures checkpoints of a large state under load, and how long a wiped member takes to bootstrap
+//! from one.
 //!
-//! In: the size of the state, kills. Out: times, bytes, rates. Holds: the member is wiped and comes
-//! back by the commands that an operator types; bytes are those that the other members report as
-//! sent; every acknowledged transaction is at every member once, as far as event streams reach.
-//! Elsewhere: lying members (`bootstrap::tests`), the cost of a cut (`examples/snapshot`).
+//! The member is recovered with the commands that an operator would use, and can be killed
+//! repeatedly during its download. The amount of data transferred comes from the other members'
+//! metrics.
 
 use std::fs;
 use std::path::Path;
@@ -28,40 +27,40 @@ use super::{Lacking, Plan};
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// Size of the state in MiB.
+    /// Size of the state in MiB
     #[arg(long, default_value_t = 256)]
     mib: u64,
-    /// Bytes of a value of it.
+    /// Size of each value in bytes
     #[arg(long, default_value_t = 65_536)]
     value_bytes: usize,
-    /// How often the member is killed while it fetches the checkpoint.
+    /// Number of times to kill the member while it fetches the checkpoint
     #[arg(long, default_value_t = 0)]
     kills: u32,
-    /// Seconds for each measurement of the load.
+    /// Duration of a baseline measurement in seconds
     #[arg(long, default_value_t = 10)]
     seconds: u64,
-    /// Snapshots that are taken under load, a calm while before each.
+    /// Number of snapshots to take under load, each after a baseline period
     #[arg(long, default_value_t = 8)]
     cuts: u32,
-    /// How much of the state is written anew before each of them but the first.
+    /// Percentage of the state to rewrite before each of those snapshots
     #[arg(long, default_value_t = 1.0)]
     changed_percent: f64,
-    /// How nice the member is that fetches: it has no processor of its own here.
+    /// Nice value for the bootstrapping member, which shares processors with the others
     #[arg(long, default_value_t = 0)]
     nice: u8,
-    /// Decides when it is killed.
+    /// Seed that selects the rewritten keys and the times of the kills
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
 
-/// How long the whole may take.
+/// The timeout for each step.
 const LIMIT: Duration = Duration::from_secs(900);
-/// Behind the first checkpoint, until it is calm.
+/// How long to wait for background disk activity to finish before a measurement.
 const REST: Duration = Duration::from_secs(15);
-/// Between two looks.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// The member that is wiped: the last one. All before it serve.
+/// Returns the index of the member that is wiped, which is the last one.
 fn lost(members: &Members) -> usize {
     members.count() - 1
 }
@@ -82,7 +81,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     let (genesis, doors) = (members.genesis(), members.doors());
     let load = Load::start("checkpoints", &genesis, &doors, plan.size);
     load.wait_for(plan.enough());
-    std::thread::park_timeout(REST); // What filling left on the disk goes first.
+    std::thread::park_timeout(REST); // Let the disk activity from filling the state finish.
     let first = cut(&members, &load, words, 1, |_| {});
     let all = |holds: &dyn Fn(&Path) -> bool| {
         (0..members.count()).all(|number| holds(&members.at(number).dir))
@@ -120,7 +119,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     }))
 }
 
-/// A member is wiped under load and comes back; gives what that took.
+/// Wipes a member under load, bootstraps it again, and returns the measurements.
 fn come_back(members: &mut Members, load: &Load, words: &Words) -> Value {
     let lost = lost(members);
     let id = members.status(lost).expect("it runs").member.id.to_string();
@@ -174,11 +173,11 @@ fn come_back(members: &mut Members, load: &Load, words: &Words) -> Value {
     })
 }
 
-/// What the load and the members that serve did in a while.
+/// The throughput and processor use over a period.
 struct Stretch {
     pace: Pace,
     seconds: f64,
-    /// Processor time of a member that is not wiped, in the mean.
+    /// The mean processor time of the members that are not wiped.
     processor: f64,
 }
 
@@ -195,7 +194,7 @@ impl Stretch {
         }
     }
 
-    /// A while of the length that was asked for.
+    /// Measures a period of `--seconds`.
     fn of(members: &Members, load: &Load, words: &Words) -> Self {
         let begun = Self::begin(members);
         std::thread::park_timeout(Duration::from_secs(words.seconds));
@@ -234,9 +233,11 @@ fn processor(members: &Members) -> f64 {
     seconds.sum::<f64>() / count as f64
 }
 
-/// Snapshots are asked for and become checkpoints, under load, behind a change, with a calm while
-/// before each that is as long as the cut before it. What acknowledgements took is pooled: one cut
-/// is too short for a p99.
+/// Takes `cuts` checkpoints under load, and compares the latency during them with a baseline.
+///
+/// Each round calls `change`, measures a baseline for as long as the previous checkpoint took, and
+/// requests a checkpoint. The latencies of all rounds are pooled, because one checkpoint is too
+/// short for a p99.
 fn cut(
     members: &Members,
     load: &Load,
@@ -256,7 +257,7 @@ fn cut(
         members.told(&["checkpoint", "now", "--dir", &own, "--timeout", "600"]);
         cut.push((asked, Instant::now()));
         length = asked.elapsed();
-        std::thread::park_timeout(REST); // What it gives up goes before the next calm while.
+        std::thread::park_timeout(REST); // Let pruning finish before the next baseline.
     }
     let seconds = cut.iter().map(|(from, to)| (*to - *from).as_secs_f64());
     let seconds: Vec<f64> = seconds.collect();
@@ -272,7 +273,8 @@ fn start(members: &mut Members, words: &Words) {
     members.start_under(lost, &["nice", "-n", &nice]);
 }
 
-/// Waits for the checkpoint of the member that was wiped, and kills it meanwhile; gives how often.
+/// Waits until the wiped member has a checkpoint, killing it up to `--kills` times meanwhile.
+/// Returns the number of kills.
 fn fetch(members: &mut Members, words: &Words, begun: Instant) -> u32 {
     let mut dice = ChaCha8Rng::seed_from_u64(words.seed);
     let lost = lost(members);
@@ -297,7 +299,7 @@ fn fetch(members: &mut Members, words: &Words, begun: Instant) -> u32 {
     kills
 }
 
-/// A checkpoint is taken where one is asked for.
+/// Configures the ledger to take checkpoints only on request.
 fn settle(members: &Members) {
     amend(members, |parameters| {
         parameters["checkpoints"] = json!({
@@ -306,7 +308,7 @@ fn settle(members: &Members) {
     });
 }
 
-/// Changes the parameters of a ledger that was not started yet, in every copy of its document.
+/// Changes the parameters in every copy of the genesis file. The ledger must not have started yet.
 pub(crate) fn amend(members: &Members, change: impl FnOnce(&mut Value)) {
     let path = members.genesis();
     let text = fs::read_to_string(&path).expect("a genesis document");
@@ -319,7 +321,7 @@ pub(crate) fn amend(members: &Members, change: impl FnOnce(&mut Value)) {
     }
 }
 
-/// Writes the values of these numbers, others in each round.
+/// Writes the keys with these `numbers`, using different values in each round.
 fn write(members: &Members, words: &Words, round: u64, numbers: &[u64]) {
     let text = fs::read_to_string(members.genesis()).expect("a genesis document");
     let genesis = Genesis::from_json(&text).expect("a genesis document");
@@ -378,14 +380,14 @@ fn until(what: &str, mut look: impl FnMut() -> bool) {
     }
 }
 
-/// The name of the newest certified snapshot in a member's folder.
+/// Returns the file name of the newest checkpoint in a member's directory.
 pub(crate) fn checkpoint(dir: &Path) -> Option<String> {
     let entries = fs::read_dir(dir.join("data/snapshots")).ok()?.flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
     names.filter(|name| name.ends_with(".checkpoint")).max()
 }
 
-/// Whether segments are being fetched.
+/// Returns whether the member is downloading a snapshot.
 fn is_fetching(data: &Path) -> bool {
     data.join("bootstrap/target").exists()
 }
@@ -413,7 +415,7 @@ pub(crate) fn first_log_file(dir: &Path) -> u64 {
     numbers.min().unwrap_or_default()
 }
 
-/// Bytes that a folder takes on the disk.
+/// Returns the disk usage of a directory in bytes.
 pub(crate) fn du(dir: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
@@ -425,7 +427,7 @@ pub(crate) fn du(dir: &Path) -> u64 {
     sizes.sum()
 }
 
-/// Shows what the member that came back said of it.
+/// Prints the member's log lines about its bootstrap.
 fn talk(dir: &Path) {
     let text = fs::read_to_string(dir.join("talk")).unwrap_or_default();
     let words = [

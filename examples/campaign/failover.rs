@@ -1,9 +1,8 @@
-//! The leader is killed under load: how long until the ledger commits again?
+//! Repeatedly kills the leader under load, and measures how long it takes until the ledger commits
+//! again.
 //!
-//! In: how many kills. Out: times in milliseconds. Holds: the time is taken at a member that
-//! was not killed; a fresh commit is one of a transaction that was submitted after the kill, so
-//! nothing that was under way before can count as one.
-//! Elsewhere: the members and the load (`tests/support`).
+//! The time is measured at a surviving member. It ends when a transaction that was submitted after
+//! the kill commits, so transactions that were already in flight cannot shorten it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,21 +19,21 @@ use serde_json::{Value, json};
 use super::history::Put;
 use super::{Lacking, Plan, Run, report};
 
-/// Until a commit is given up; it then counts as one that took so long.
+/// The timeout for a commit. A timeout is recorded as an outage of this length.
 const LIMIT: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// How often the leader is killed.
+    /// Number of times to kill the leader
     #[arg(long, default_value_t = 100)]
     kills: usize,
 }
 
-/// What was seen after one kill.
+/// The measurements for one kill.
 struct Outage {
-    /// Until a transaction that was submitted after the kill was committed.
+    /// The time until a transaction that was submitted after the kill committed.
     fresh: Duration,
-    /// The longest time without a commit from the kill to there.
+    /// The longest gap between commits during that time.
     silent: Duration,
 }
 
@@ -47,7 +46,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     for kill in 0..words.kills {
         let leader = run.members.leader();
         let observer = (leader + 1 + kill % (plan.members - 1)) % plan.members;
-        // The probe's clock is not the load's: it counts as sent before everything.
+        // The probe does not share the load's clock, so its put counts as sent before all others.
         let put = Put {
             key: "probe".into(),
             value: format!("probe-{kill}"),
@@ -88,7 +87,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     Ok(report("failover", &verdict, facts))
 }
 
-/// Nearest-rank percentiles, and every value in order.
+/// Returns the nearest-rank percentiles and the sorted values, in milliseconds.
 fn spread(mut times: Vec<Duration>) -> Value {
     times.sort_unstable();
     let ms: Vec<u128> = times.iter().map(Duration::as_millis).collect();
@@ -96,7 +95,7 @@ fn spread(mut times: Vec<Duration>) -> Value {
     json!({ "p50": rank(50), "p90": rank(90), "p99": rank(99), "max": ms.last(), "all": ms })
 }
 
-/// A client of its own, and doors to look through.
+/// A client that is separate from the load, with connections to all members.
 struct Probe {
     runtime: tokio::runtime::Runtime,
     client: Client,
@@ -105,7 +104,7 @@ struct Probe {
 
 impl Probe {
     fn new(run: &Run) -> Self {
-        // Two threads: what is seen must not wait for what is done.
+        // Use two threads, so that submitting does not delay the timestamps of events.
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()
@@ -131,7 +130,8 @@ impl Probe {
         }
     }
 
-    /// Kills `leader`, submits `put` at once, and watches both arrive at `observer`.
+    /// Kills `leader`, submits `put` at once, and times the events at `observer` until the put
+    /// appears.
     fn measure(&self, run: &mut Run, (leader, observer): (usize, usize), put: &Put) -> Outage {
         let door = self.doors[observer].clone();
         let events = self.runtime.block_on(async {
@@ -171,7 +171,7 @@ impl Probe {
     }
 }
 
-/// When events came, up to the one that put `value`.
+/// Returns the arrival time of each event, up to the one that puts `value`.
 async fn watch(mut events: EventStream, value: String) -> Vec<Instant> {
     let mut times = Vec::new();
     while let Ok(event) = events.next().await {

@@ -1,9 +1,7 @@
-//! Fills the disk of a member: the member ends and says why, the others go on, and it catches up
-//! once there is room again.
+//! Repeatedly fills one member's disk.
 //!
-//! In: how many cycles. Out: how the member ended each time. Holds: a write that finds no room is
-//! never taken for one that was made; nothing acknowledged is lost.
-//! Elsewhere: syncs that fail (`syncs`), full disks in the simulator (`sim`).
+//! The member must exit with an error that names the cause, and the others must continue. Once
+//! there is space again, it must catch up without having lost an acknowledged transaction.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -14,14 +12,15 @@ use serde_json::{Value, json};
 use super::members::talk;
 use super::{Lacking, Plan, report, tool};
 
-/// Bytes of the file system: log files, tables, and little else.
+/// The size of the file system, which has little more room than the log and the local database
+/// need.
 const DISK_BYTES: u64 = 1 << 30;
-/// Bytes that fill it are written in pieces of so many.
+/// The size of the writes that fill the disk.
 const PIECE_BYTES: usize = 1 << 20;
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// How often the disk is filled.
+    /// Number of times to fill the disk
     #[arg(long, default_value_t = 5)]
     cycles: usize,
 }
@@ -48,7 +47,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
         if !said.contains("No space left") {
             wrong.push(format!("cycle {cycle}: it does not say why: {said}"));
         }
-        run.load.wait_for(plan.enough()); // The others go on without it.
+        run.load.wait_for(plan.enough()); // The other members must continue without it.
         disk.make_room();
         run.members.start(victim);
         run.load.wait_for(plan.enough());
@@ -60,7 +59,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     Ok(report("full", &verdict, facts))
 }
 
-/// A small file system, mounted until it is dropped.
+/// A small tmpfs, which is unmounted when this is dropped.
 struct Disk {
     mounted: PathBuf,
 }
@@ -79,7 +78,7 @@ impl Disk {
         self.mounted.join("filler")
     }
 
-    /// Takes every byte that is left.
+    /// Uses up all remaining space.
     fn fill(&self) {
         let mut file = std::fs::File::create(self.filler()).expect("a file can be made");
         for length in [PIECE_BYTES, 4096, 1] {

@@ -1,8 +1,8 @@
-//! Lets a ledger grow at full rate, and looks at it when it is young and when it is old.
+//! Measures whether a ledger slows down as its history grows.
 //!
-//! In: entries, transactions. Out: memory, starts and a lone write, at both ages.
-//! Holds: the young ledger has written each entry once, and the old one has the same entries, so
-//! history is all that tells them apart. Elsewhere: a long history of small blocks (`restart`).
+//! It reports memory use, startup time and the latency of a single put, first after each entry has
+//! been written once, and again after many more transactions. The entries are the same both times,
+//! so only the history differs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,20 +23,20 @@ use super::{Lacking, Plan};
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// Entries of the state, of 100 bytes each.
+    /// Number of entries in the state, of 100 bytes each
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     entries: u64,
-    /// Transactions of the old ledger.
+    /// Total number of transactions before the second measurement
     #[arg(long, default_value_t = 10_000_000)]
     transactions: u64,
 }
 
-/// Puts that wait for their answer at once, and the keys that sign them.
+/// The number of concurrent puts, and the number of clients that sign them.
 const UNDER_WAY: usize = 1024;
 const CLIENTS: u8 = 8;
-/// Puts of which the median is the time of a lone one.
+/// The number of sequential puts whose median is reported as the latency.
 const LONE_PUTS: usize = 201;
-/// Transactions between two lines of progress.
+/// The number of transactions between progress messages.
 const PROGRESS: u64 = 500_000;
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
@@ -77,7 +77,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     Ok(json!({ "campaign": "growth", "facts": facts, "violations": violations }))
 }
 
-/// Clients that write the entries in turn.
+/// Clients that overwrite the entries in rotation.
 struct Writers {
     runtime: Runtime,
     clients: Vec<Client>,
@@ -112,7 +112,7 @@ impl Writers {
         }
     }
 
-    /// Puts the numbers from `from` up to `to`; gives what went wrong first.
+    /// Submits the transactions numbered `from..to`, and returns the first error, if any.
     fn fill(&self, from: u64, to: u64) -> Option<String> {
         let (next, entries) = (Arc::new(AtomicU64::new(from)), self.entries);
         let mut tasks = JoinSet::new();

@@ -1,8 +1,7 @@
-//! Members are killed, paused and started again at random, one, two or all at once.
+//! Randomly kills, pauses and restarts one, two or all members under load.
 //!
-//! In: minutes, a seed. Out: counts by fault. Holds: the seed decides which faults come in which
-//! order, not when; after each the ledger goes on with all members.
-//! Elsewhere: power loss (`power`), exact places of a crash (`syncs`).
+//! After each fault, all members must become ready again. The seed selects the faults, but their
+//! timing depends on the machine.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -15,15 +14,15 @@ use serde_json::{Value, json};
 
 use super::{Lacking, Plan, Run, report};
 
-/// A member that starts says about as many lines at `debug`.
+/// The approximate number of lines that a starting member logs at the `debug` level.
 const START_LINES: usize = 20;
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// How long.
+    /// Duration of the run in minutes
     #[arg(long, default_value_t = 10.0)]
     minutes: f64,
-    /// Decides the faults.
+    /// Seed that selects the faults
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
@@ -53,7 +52,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
         fault(&mut run, &mut dice, more);
         *counts.entry(name).or_default() += 1;
         run.load.wait_for(plan.enough());
-        // A fault beyond f would follow where a member still lags.
+        // Wait for all members, because one that still lags would count as an additional fault.
         let ready = |members: &super::Members| {
             let mut numbers = 0..members.count();
             numbers.all(|number| members.is_ready(number)).then_some(())

@@ -1,9 +1,8 @@
-//! A ledger of as many processes as the machine bears, all with a seat: it orders, rotates, and
-//! takes back a member whose disk was wiped.
+//! Runs as many members as the machine can handle, all of them on the committee.
 //!
-//! In: an overlay, how long a view lasts. Out: times, and what idle members cost once a view has
-//! ended. Holds: the wiped member comes back by a checkpoint and sits again; all end with one
-//! digest, and the wiped one proves every put. Elsewhere: the same in one process (`simulate`).
+//! The ledger changes its view, idles, and recovers a member whose data was wiped. That member must
+//! bootstrap from a checkpoint, regain its seat, reach the same last block as the others, and prove
+//! every value that was written.
 
 use std::fs;
 use std::thread::park_timeout;
@@ -17,29 +16,29 @@ use serde_json::{Value, json};
 use super::Plan;
 use super::members::Members;
 
-/// How long one step may take: all members share the processors of one machine.
+/// The timeout for each step. It is long because all members share one machine's processors.
 const LIMIT: Duration = Duration::from_secs(600);
-/// Between two looks.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(500);
-/// How long what a view change began has to come to rest.
+/// How long to wait after a view change before the idle measurement.
 const REST: Duration = Duration::from_secs(15);
-/// Members that the client knows.
+/// The number of members that the client connects to.
 const DOORS: usize = 4;
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// The overlay, with its parameters if any.
+    /// Overlay to use, with optional parameters
     #[arg(long, default_value = "swim")]
     overlay: String,
-    /// Blocks that a view lasts, and between two checkpoints.
+    /// Number of blocks per view and between checkpoints
     #[arg(long, default_value_t = 12)]
     blocks: u32,
-    /// How long idle members are measured.
+    /// Duration of the idle measurement in seconds
     #[arg(long, default_value_t = 30)]
     idle_seconds: u64,
 }
 
-/// The ledger, and how long each put took.
+/// The running members, and the latency of each put so far.
 struct Ledger {
     members: Members,
     put_seconds: Vec<f64>,
@@ -93,7 +92,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
     json!({ "campaign": "large", "facts": facts, "violations": violations })
 }
 
-/// Seconds that `step` takes.
+/// Runs `step`, and prints and returns its duration in seconds.
 fn timed(what: &str, step: impl FnOnce()) -> f64 {
     let start = Instant::now();
     step();
@@ -102,7 +101,7 @@ fn timed(what: &str, step: impl FnOnce()) -> f64 {
     seconds
 }
 
-/// Looks again until `look` sees it.
+/// Polls `look` until it returns a value.
 fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
@@ -115,7 +114,7 @@ fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
 }
 
 impl Ledger {
-    /// The member that is wiped.
+    /// Returns the index of the member that is wiped.
     fn last(&self) -> usize {
         self.members.count() - 1
     }
@@ -124,7 +123,8 @@ impl Ledger {
         until("an answer", || self.members.status(number))
     }
 
-    /// What the program says to `words`, asking the first members.
+    /// Runs the program with the arguments `words` against the first few members, and returns its
+    /// output.
     fn told(&self, words: &[&str]) -> Value {
         let doors = self.members.doors()[..DOORS.min(self.last())].join(",");
         let limit = LIMIT.as_secs().to_string();
@@ -139,7 +139,7 @@ impl Ledger {
         }
     }
 
-    /// Puts one key after the other until `is_done`.
+    /// Puts one key after another until `is_done` returns true.
     fn put_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) {
         until(what, || {
             let (number, start) = (self.put_seconds.len().to_string(), Instant::now());
@@ -149,7 +149,7 @@ impl Ledger {
         });
     }
 
-    /// Goes on until a view has ended and the first blocks are pruned.
+    /// Writes until a view has ended and the first blocks are pruned.
     fn rotate(&mut self) {
         self.put_until("a new view and a checkpoint", |ledger| {
             let first = ledger.members.metric(0, "consortium_first_block");
@@ -176,7 +176,7 @@ impl Ledger {
         })
     }
 
-    /// The last member loses its disk, gets a fresh key and catches up.
+    /// Wipes the last member's data, rejoins it with a new key, and waits until it has caught up.
     fn wipe(&mut self) {
         let last = self.last();
         self.members.kill(last);
@@ -190,12 +190,12 @@ impl Ledger {
         });
     }
 
-    /// Goes on until the last member sits in a later view than the one that it `lost_in`.
+    /// Writes until the last member has a seat in a view after `lost_in`.
     fn seat(&mut self, lost_in: ViewId) {
         let id = self.status(self.last()).member.id.to_string();
         self.put_until("its seat", |ledger| {
             if ledger.status(0).order.view <= lost_in {
-                return false; // There the seat is that of the key which it lost.
+                return false; // In that view, its seat belongs to the lost key.
             }
             let list = ledger.told(&["member", "list"]);
             let mut members = list["members"].as_array().expect("a list").iter();
@@ -203,7 +203,7 @@ impl Ledger {
         });
     }
 
-    /// Waits until all have the same last block.
+    /// Waits until all members have the same last block.
     fn level(&self) {
         until("one digest", || {
             let mut tips = (0..self.members.count()).map(|at| self.status(at).tip.digest);
@@ -212,7 +212,7 @@ impl Ledger {
         });
     }
 
-    /// What speaks against the wiped member; ends all.
+    /// Checks the recovered member, stops all members, and returns the violations.
     fn judge(&mut self) -> Vec<String> {
         let (wiped, genesis) = (self.members.at(self.last()), self.members.genesis());
         let genesis = genesis.display().to_string();

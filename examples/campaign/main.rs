@@ -1,8 +1,10 @@
-//! Long runs of the built program under faults, each of which ends with the history check.
+//! Long-running fault-injection tests and benchmarks, called *campaigns*, which run real member
+//! processes.
 //!
-//! In: words. Out: one JSON document; exit 1 where anything contradicts what clients were told.
-//! Holds: the folder of a run that fails is kept and named.
-//! Elsewhere: the short forms (`tests/chaos.rs`), the judge (`tests/support`).
+//! Most campaigns print one JSON report, and exit with status 1 if it lists violations, such as a
+//! lost transaction that a client was told is durable. The fault campaigns keep the directory of a
+//! failed run and print its path. `tests/chaos.rs` has short versions of them, and `tests/support`
+//! has the history check.
 //!
 //! ```text
 //! cargo build --release --bin consortium
@@ -71,31 +73,31 @@ mod postgres;
 #[path = "../../tests/support/tables.rs"]
 mod rig;
 
-/// Length of a member's log file in MiB: the program's own default.
+/// The size of a member's log file in MiB, which is the same as the program's default.
 const LOG_FILE_MIB: u32 = 64;
 
 #[derive(Parser)]
 #[command(about = "Long runs of the built program under faults")]
 struct Words {
-    /// Members of the ledger.
+    /// Number of members
     #[arg(long, default_value_t = 4, global = true)]
     members: usize,
-    /// Clients that put at once.
+    /// Number of concurrent clients
     #[arg(long, default_value_t = 4, global = true)]
     clients: usize,
-    /// Puts of one client that wait for an answer at once.
+    /// Number of outstanding puts per client
     #[arg(long, default_value_t = 8, global = true)]
     under_way: usize,
-    /// Puts of all clients a second; as many as are answered without it.
+    /// Limit the total rate to N puts per second (default: unlimited)
     #[arg(long, value_name = "N", global = true)]
     per_second: Option<NonZeroU32>,
-    /// What keeps the tables of members; without it what a member chooses.
+    /// Storage engine for the members' local database (default: the program's default)
     #[arg(long, value_name = "ENGINE", global = true)]
     tables: Option<String>,
-    /// What the ledgers run.
+    /// Application that the ledger runs
     #[arg(long, default_value = "kv", global = true)]
     application: String,
-    /// The program to run; without it the one that was built beside this.
+    /// Path of the `consortium` binary (default: the one in the same target directory)
     #[arg(long, value_name = "FILE", global = true)]
     program: Option<PathBuf>,
     #[command(subcommand)]
@@ -104,41 +106,41 @@ struct Words {
 
 #[derive(Subcommand)]
 enum Campaign {
-    /// Kills the leader again and again; measures how long nothing is committed.
+    /// Kill the leader repeatedly, and measure the time until commits resume
     Failover(failover::Words),
-    /// Kills, pauses and restarts members at random.
+    /// Kill, pause and restart members at random
     Kills(kills::Words),
-    /// Fills a member's disk.
+    /// Fill a member's disk
     Full(full::Words),
-    /// Cuts the power of a real file system below members' logs.
+    /// Simulate power failures on a real file system
     Power(power::Words),
-    /// Kills a member at its n-th sync, or has that sync fail.
+    /// Kill a member at its n-th sync, or make that sync fail
     Syncs(syncs::Words),
-    /// Grows a ledger to ten members and shrinks it again while its views rotate.
+    /// Grow and shrink the membership while the views rotate
     Views(views::Words),
-    /// Wipes a member of a ledger with a large state, which comes back by a checkpoint.
+    /// Measure checkpoints of a large state, and bootstrap a wiped member from one
     Checkpoints(checkpoints::Words),
-    /// Starts a member with a long history, clean and killed, whole and pruned.
+    /// Measure startup with a long history, after a clean stop or a crash, with and without pruning
     Restart(restart::Words),
-    /// Writes a state of fixed size for long, and looks whether its disk use stays.
+    /// Overwrite a state of fixed size, and check that disk usage stays constant
     Steady(steady::Words),
-    /// Runs an earlier release beside this one in one committee.
+    /// Run an earlier release and this one in the same committee
     Neighbours(neighbours::Words),
-    /// Runs many observers over an overlay: idle while datagrams are lost, then while a third dies.
+    /// Run many observers on an overlay with packet loss, and then kill a third of them
     Overlay(overlay::Words),
-    /// Runs very many members, all with a seat: they order, rotate, and take back a wiped one.
+    /// Run a very large committee through a view change and the recovery of a wiped member
     Large(large::Words),
-    /// Measures the ledger against its goals, beside etcd; prints a table in markdown.
+    /// Benchmark the ledger against etcd, and print a Markdown table
     Bench(bench::Words),
-    /// Times each hot piece of a member by itself; prints a table in markdown.
+    /// Time each step of a member's hot path separately, and print a Markdown table
     Pieces,
-    /// Lets a ledger grow at full rate; memory, a start and a lone write, young and old.
+    /// Compare memory use, startup time and latency with a short and a long history
     Growth(growth::Words),
-    /// Measures `records` beside `kv`, and reads and memory of a million entries.
+    /// Compare `records` with `kv`, and measure reads and memory use with a million entries
     Records(records::Words),
-    /// Measures `share` and `apply` beside PostgreSQL's own replication and `pg_dump`.
+    /// Compare `share` and `apply` with PostgreSQL's own replication and with `pg_dump`
     Tables(tables::Words),
-    /// Kills `share`, `apply`, members and both databases at random under load.
+    /// Kill `share`, `apply`, members and both databases at random under load
     TableKills(tables::KillWords),
 }
 
@@ -192,10 +194,10 @@ fn main() -> ExitCode {
     }
 }
 
-/// Something that a campaign needs and this machine does not have.
+/// A tool or privilege that a campaign needs is not available, so the campaign is skipped.
 struct Lacking(String);
 
-/// The program is built beside this one.
+/// Returns the path of the `consortium` binary in the same target directory as this example.
 fn built() -> PathBuf {
     let here = std::env::current_exe().expect("this program has a place");
     let folder = here.parent().and_then(Path::parent);
@@ -204,19 +206,19 @@ fn built() -> PathBuf {
     program
 }
 
-/// What every campaign starts from.
+/// The settings that all campaigns share.
 #[derive(Clone)]
 struct Plan {
     program: PathBuf,
     members: usize,
     application: String,
-    /// More words for `init`.
+    /// Additional arguments for `consortium init`.
     init: Vec<String>,
     tables: Option<String>,
     size: Size,
 }
 
-/// A ledger under load, in a folder that goes only when everything held.
+/// A ledger under load. Its directory is removed only if there are no violations.
 struct Run {
     folder: tempfile::TempDir,
     members: Members,
@@ -224,7 +226,7 @@ struct Run {
 }
 
 impl Plan {
-    /// Members in `dir`.
+    /// Creates the members' directories in `dir`.
     fn members(&self, dir: &Path) -> Members {
         let (program, count) = (&self.program, self.members);
         let init = [
@@ -237,7 +239,7 @@ impl Plan {
         members
     }
 
-    /// Makes members, has `furnish` settle them, starts them and the load.
+    /// Creates the members, lets `furnish` configure them, and starts them and the load.
     fn start(&self, name: &str, furnish: impl FnOnce(&mut Members, &Path)) -> Run {
         let folder = tempfile::Builder::new()
             .prefix("campaign-")
@@ -259,7 +261,8 @@ impl Plan {
         }
     }
 
-    /// Acknowledgements that show that the ledger goes on: more than could be under way before.
+    /// Returns how many acknowledgements show that the ledger is making progress. It is more than
+    /// can have been in flight already.
     fn enough(&self) -> usize {
         let most = 4 * self.size.clients * self.size.under_way;
         let paced = self.size.per_second.map(|rate| 5 * rate.get() as usize);
@@ -268,12 +271,12 @@ impl Plan {
 }
 
 impl Run {
-    /// Ends the load and the members, and judges.
+    /// Stops the load and the members, and checks the history.
     fn finish(self) -> Verdict {
         self.finish_with(Vec::new())
     }
 
-    /// As [`Run::finish`], where `puts` were sent beside the load.
+    /// Like [`Run::finish`], with additional `puts` that were not part of the load.
     fn finish_with(mut self, puts: Vec<history::Put>) -> Verdict {
         let mut history = self.load.finish();
         history.puts.extend(puts);
@@ -286,7 +289,7 @@ impl Run {
     }
 }
 
-/// `facts` with what the judge found; violations stand at the top.
+/// Builds a campaign's report from its measurements and the result of the history check.
 fn report(name: &str, verdict: &Verdict, facts: Value) -> Value {
     json!({
         "campaign": name,
@@ -301,7 +304,7 @@ fn report(name: &str, verdict: &Verdict, facts: Value) -> Value {
     })
 }
 
-/// Runs a tool of the system; gives what it said.
+/// Runs an external command and returns its standard output.
 fn tool(words: &[&str]) -> Result<String, Lacking> {
     let [program, words @ ..] = words else {
         return Ok(String::new());

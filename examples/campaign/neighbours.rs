@@ -1,10 +1,7 @@
-//! Runs an earlier release and this one in one committee, as while members are upgraded, or taken
-//! back, one by one.
+//! Runs an earlier release and this one in the same committee, as in a rolling upgrade or rollback.
 //!
-//! In: the program of an earlier release. Out: which leaders were killed, and what they ran.
-//! Holds: the earlier release makes the folders; in each round two members run it, in the next
-//! another two, under load, while leaders are killed. Elsewhere: stores of the first release alone
-//! (`tests/compatibility.rs`), the final checks (`tests/support/judge.rs`).
+//! The earlier release creates the members' directories. In each round, a different pair of members
+//! runs it, and leaders are killed under load.
 //!
 //! ```text
 //! git worktree add ../earlier c4c1c58
@@ -19,15 +16,15 @@ use serde_json::{Value, json};
 
 use super::{Lacking, Plan, Run, report};
 
-/// Leaders that are killed in each round.
+/// How many times the leader is killed in each round.
 const KILLS: usize = 2;
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// The program of the earlier release.
+    /// Path of the earlier release's binary
     #[arg(long, value_name = "FILE")]
     old: PathBuf,
-    /// Rounds, in each of which other members run it.
+    /// Number of rounds, each with a different pair of members on the earlier release
     #[arg(long, default_value_t = 4)]
     rounds: usize,
 }
@@ -55,7 +52,8 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
             let ended = run.members.end_one(number);
             assert_eq!(ended, Some(0), "member {number} ends in order");
             if is_old {
-                // It refuses the tables of a later release: docs/operate/upgrade.md.
+                // The earlier release cannot open a newer local database (see
+                // `docs/operate/upgrade.md`).
                 let tables = run.members.folder(number).join("data/tables");
                 if tables.exists() {
                     std::fs::remove_dir_all(tables).expect("removed");
@@ -77,7 +75,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     Ok(report("neighbours", &run.finish(), facts))
 }
 
-/// Starts a member and waits until it is ready and the ledger goes on with it.
+/// Starts a member, and waits until it is ready and the ledger has made progress.
 fn back(run: &mut Run, plan: &Plan, number: usize) {
     run.members.start(number);
     run.members.until("a ready member", |members| {

@@ -1,9 +1,8 @@
-//! Runs a `dev` with many observers over one overlay: idle while datagrams are lost, then under
-//! load while a third of the observers is killed.
+//! Runs `consortium dev` with many observers on one overlay, with simulated datagram loss.
 //!
-//! In: an overlay, counts. Out: what idle processes cost, who was called dead, copies of each
-//! broadcast. Holds: nobody who lives is called dead; every survivor ends with the digest of the
-//! last block, which binds all before it. Elsewhere: the same in one process (`simulate`).
+//! The ledger is first idle, and no running process may be declared dead. It then runs under load
+//! while a third of the observers are killed, and all survivors must reach the same last block. The
+//! report includes the idle processor use and the number of redundant broadcast messages.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -23,40 +22,40 @@ use super::Plan;
 use super::load::{Load, Size};
 use super::members::{LIMIT, processor_seconds};
 
-/// Puts a second, where none are asked for: every process of the machine executes each.
+/// The default rate of puts. It is low because every process on the machine executes each one.
 const PER_SECOND: u32 = 50;
-/// How long links and views have to form before anything is measured.
+/// How long the overlay has to form before the measurement starts.
 const SETTLE: Duration = Duration::from_secs(10);
-/// Between two looks at who has the last block.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// The overlay, with its parameters if any.
+    /// Overlay to use, with optional parameters
     #[arg(long, default_value = "hyparview")]
     overlay: String,
-    /// Processes without a seat.
+    /// Number of observers
     #[arg(long, default_value_t = 60)]
     observers: usize,
-    /// Datagrams of a hundred that are lost, from the start to the end.
+    /// Percentage of datagrams to drop throughout the run
     #[arg(long, default_value_t = 10, value_name = "PERCENT")]
     loss: u8,
-    /// How long nothing is submitted and nobody is killed.
+    /// Duration of the idle phase in minutes
     #[arg(long, default_value_t = 10.0)]
     minutes: f64,
 }
 
-/// One process of the ledger.
+/// A member or observer process.
 struct Process {
     name: String,
     api: String,
     pid: u32,
 }
 
-/// A `dev`, whose processes end with it.
+/// A running `consortium dev`, which is stopped with all its processes when this is dropped.
 struct Dev {
     child: Child,
-    /// Members first; who was killed is taken out.
+    /// The processes that have not been killed, with the members first.
     living: Vec<Process>,
     runtime: Runtime,
 }
@@ -87,7 +86,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
     json!({ "campaign": "overlay", "facts": facts, "violations": violations })
 }
 
-/// Nothing happens but what the overlay and the links do by themselves.
+/// Measures the idle ledger, and checks that no process is declared dead.
 fn idle(dev: &Dev, words: &Words, violations: &mut Vec<String>) -> Value {
     park_timeout(SETTLE);
     eprintln!("idle for {} minutes", words.minutes);
@@ -118,7 +117,7 @@ fn idle(dev: &Dev, words: &Words, violations: &mut Vec<String>) -> Value {
     })
 }
 
-/// Clients put while every third observer is killed.
+/// Runs the load, kills every third observer, and checks that the others keep up.
 fn load(dev: &mut Dev, plan: &Plan, dir: &Path, violations: &mut Vec<String>) -> Value {
     let size = Size {
         per_second: plan.size.per_second.or(NonZeroU32::new(PER_SECOND)),
@@ -178,14 +177,14 @@ impl Dev {
         dev
     }
 
-    /// Ends a process as `kill -9` does; gives its name.
+    /// Kills a process with SIGKILL, and returns its name.
     fn kill(&mut self, number: usize) -> String {
         let process = self.living.remove(number);
         signal(process.pid, Signal::KILL);
         process.name
     }
 
-    /// A metric with that label, summed over all who live.
+    /// Returns the sum of a metric with this label over all running processes.
     fn sum(&self, metric: &str, label: &str) -> u64 {
         let of = |process: &Process| -> u64 {
             let text = self.runtime.block_on(process.door().metrics(LIMIT));
@@ -197,13 +196,15 @@ impl Dev {
         self.living.iter().map(of).sum()
     }
 
-    /// Copies of broadcasts that were new where they came, and those that were not.
+    /// Returns how many broadcast messages were received for the first time, and how many were
+    /// duplicates.
     fn copies(&self) -> (u64, u64) {
         let count = |what| self.sum("consortium_overlay_messages_total", what);
         (count(r#"what="delivered""#), count(r#"what="repeated""#))
     }
 
-    /// Waits until all have the same last block; gives its height, and who lacks it in the end.
+    /// Waits until all processes have the same last block. Returns its height, and the processes
+    /// that still lag at the timeout.
     fn level(&self) -> (u64, Vec<&str>) {
         let start = Instant::now();
         loop {

@@ -1,7 +1,7 @@
-//! Times each hot piece of a member by itself, on one thread.
+//! Microbenchmarks for the steps on a member's hot path, each on one thread.
 //!
-//! Out: a table in markdown. Holds: the median of several rounds is told, and what a piece needs is
-//! made before its time runs. Elsewhere: all of them together (`bench`).
+//! The output is a Markdown table with the median of several rounds. Setup is not included in the
+//! times.
 
 use std::hint::black_box;
 use std::time::Instant;
@@ -15,9 +15,9 @@ use consortium::committee::Height;
 use consortium::crypto::{Check, Digest, Domain, SecretKey, UnpackedKeys, Verifier};
 
 const ROUNDS: usize = 9;
-/// Transactions or signatures of one round.
+/// The number of transactions or signatures in one round.
 const COUNT: usize = 1024;
-/// Entries of the state before puts are timed, in blocks of [`COUNT`].
+/// How many blocks of [`COUNT`] puts fill the state before puts are timed.
 const BLOCKS_BEFORE: u64 = 100;
 const CHAIN: Digest = Digest([1; 32]);
 
@@ -61,7 +61,7 @@ pub(crate) fn run() -> String {
     format!("| piece | µs |\n|---|---|\n{}", rows.concat())
 }
 
-/// Microseconds that one member takes to check the signature of one client.
+/// Returns the microseconds that it takes to verify one client signature by itself.
 pub(crate) fn check_us() -> f64 {
     let checks = checks();
     let holds = |c: &Check| Verifier::ed25519().is_valid(&c.key, &c.statement, &c.signature);
@@ -91,7 +91,7 @@ fn put_us() -> f64 {
     us(execute)
 }
 
-/// Microseconds for one of the [`COUNT`] things that `round` does.
+/// Returns the median time of `round` in microseconds, divided by [`COUNT`].
 fn us<T>(mut round: impl FnMut() -> T) -> f64 {
     let mut times = [(); ROUNDS].map(|()| {
         let begun = Instant::now();
@@ -113,7 +113,7 @@ fn groups(size: usize) -> Vec<SignedGroup> {
     transactions.chunks(size).map(sign).collect()
 }
 
-/// Puts of 512 bytes, under keys that no other height has.
+/// Returns puts of 512 bytes, with keys that are unique to this height.
 fn transactions(height: u64) -> Vec<Transaction> {
     let put = |sequence: u64| {
         let key = format!("{height:020}{sequence:020}");

@@ -1,9 +1,8 @@
-//! Power loss on a real file system: ext4 on a loop device, shut down by `EXT4_IOC_SHUTDOWN`
-//! without a flush of its journal.
+//! Simulates power failures on a real file system: ext4 on a loop device.
 //!
-//! In: how many cycles. Out: counts. Holds: after the cut the file system takes nothing any more;
-//! members are killed, their folders are mounted anew and verified before they start.
-//! Elsewhere: the simulated disk (`sim`).
+//! `EXT4_IOC_SHUTDOWN` stops the file system without flushing its journal, which discards
+//! everything that was not synced. The members are then killed, and their directories are remounted
+//! and verified before they restart.
 
 use std::path::{Path, PathBuf};
 
@@ -12,18 +11,19 @@ use serde_json::{Value, json};
 
 use super::{Lacking, Plan, report, tool};
 
-/// Bytes of the image; it is sparse.
+/// The size of the sparse disk image.
 const IMAGE_BYTES: u64 = 8 << 30;
-/// Shuts the file system of its argument down, flag 2: without a flush of the log.
+/// A Python script that shuts down the file system at its argument. Flag 2 means that the journal
+/// is not flushed.
 const SHUTDOWN: &str = "import fcntl,os,struct,sys
 fcntl.ioctl(os.open(sys.argv[1],os.O_RDONLY),0x8004587d,struct.pack('I',2))";
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// How often the power is cut.
+    /// Number of power failures
     #[arg(long, default_value_t = 20)]
     cycles: usize,
-    /// Members whose power is cut, from the first; without it all.
+    /// Number of members that lose power (default: all)
     #[arg(long)]
     hit: Option<usize>,
 }
@@ -49,7 +49,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
             run.members.ended(number);
         }
         disk.mount_again()?;
-        // What the disks hold verifies before anybody may repair it.
+        // Verify the data before a restart can repair it.
         for number in 0..hit {
             let verified = run.members.verify(number);
             let of_member = |said| format!("cycle {cycle}, member {number}: {said}");
@@ -65,7 +65,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     Ok(report("power", &verdict, facts))
 }
 
-/// An image with a file system of its own, mounted until it is dropped.
+/// A disk image with its own file system, which is unmounted when this is dropped.
 struct Disk {
     image: PathBuf,
     mounted: PathBuf,
@@ -92,7 +92,7 @@ impl Disk {
         tool(&["mount", "-o", "loop", &image, &mounted]).map(drop)
     }
 
-    /// From now on nothing reaches the image, and what was only in memory is gone.
+    /// Stops all writes to the image, and discards the data that has not reached it.
     fn cut(&mut self) -> Result<(), Lacking> {
         tool(&["python3", "-c", SHUTDOWN, &text(&self.mounted)]).map(drop)
     }

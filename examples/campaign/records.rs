@@ -1,8 +1,8 @@
-//! Measures `records`: what it costs beside `kv`, and reads and memory of a large state.
+//! Benchmarks the `records` application.
 //!
-//! In: entries, rounds. Out: processor time of a put, times of reads, memory.
-//! Holds: the three ledgers whose costs are compared get the same puts, in turn, in one run.
-//! Elsewhere: a ledger that grows old (`growth`), the ledger beside etcd (`bench`).
+//! The first part compares the processor time per put of `kv`, `records` without spaces and
+//! `records` with spaces, using the same puts. The second part measures read latency, memory use
+//! and startup time with a large state.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,24 +25,24 @@ use super::members::Members;
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// Entries of the large state, of 100 bytes each; one member holds it.
+    /// Number of entries in the large state, of 100 bytes each, on a single member
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     entries: u64,
-    /// Puts of 512 bytes on each ledger whose cost is measured.
+    /// Number of 512-byte puts in each measurement of processor time
     #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u64).range(1..))]
     puts: u64,
-    /// How often each of those is measured.
+    /// Number of times to repeat those measurements
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..))]
     rounds: u64,
 }
 
 const SPACES: u64 = 1000;
-/// Versions of the key whose history is read.
+/// The number of versions of the key whose history is read.
 const VERSIONS: u64 = 10_000;
-/// Puts that wait for their answer at once, and the keys that sign them.
+/// The number of concurrent puts, and the number of clients that sign them.
 const UNDER_WAY: usize = 1024;
 const CLIENTS: u8 = 8;
-/// Reads of each kind.
+/// The number of reads of each kind.
 const READS: u64 = 501;
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
@@ -50,7 +50,8 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
     json!({ "campaign": "records", "facts": facts, "violations": [] })
 }
 
-/// Processor time of all members for a put, and the medians of its ratios within a round.
+/// Measures the processor time of all members per put. Ratios are computed within each round, and
+/// their medians are reported.
 fn cost(plan: &Plan, words: &Words) -> Value {
     let measure = |(application, has_spaces)| {
         let ledger = Ledger::start(plan, application, has_spaces);
@@ -106,7 +107,7 @@ fn large(plan: &Plan, entries: u64) -> Value {
     })
 }
 
-/// A key of 30 bytes; neighbouring numbers are in different spaces.
+/// Returns a key of 30 bytes. Consecutive numbers are in different spaces.
 fn key(number: u64) -> String {
     format!("s{:03}/{number:025}", number % SPACES)
 }
@@ -122,7 +123,7 @@ fn median(mut figures: Vec<f64>) -> f64 {
     figures[figures.len() / 2]
 }
 
-/// Members that run, and their clients.
+/// A running ledger with its clients.
 struct Ledger {
     clients: Vec<Client>,
     runtime: Runtime,
@@ -131,7 +132,7 @@ struct Ledger {
 }
 
 impl Ledger {
-    /// A new one; in its spaces, if it has them, its clients may write.
+    /// Starts a new ledger. If `has_spaces` is true, creates spaces that its clients may write to.
     fn start(plan: &Plan, application: &str, has_spaces: bool) -> Self {
         let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
         let folder = folder.expect("a folder");
@@ -178,7 +179,8 @@ impl Ledger {
         self.runtime.block_on(submit_all(&self.clients, operations));
     }
 
-    /// The median time of lone requests for `path`, below `/v1`, without and with a proof.
+    /// Returns the median latency of sequential requests for `path` under `/v1`, without and with a
+    /// proof.
     fn time(&self, path: impl Fn(u64) -> String) -> Value {
         let (door, http) = (&self.members.doors()[0], reqwest::Client::new());
         let [plain, certified] = [false, true].map(|is_certified| {
@@ -198,7 +200,7 @@ impl Ledger {
     }
 }
 
-/// Has `clients` submit `operations` in turn; each must do what it says.
+/// Submits `operations` through `clients` in rotation, and asserts that each succeeds.
 async fn submit_all(clients: &[Client], operations: impl Iterator<Item = Bytes>) {
     let submit = async |(client, operation): (&Client, Bytes)| {
         let told = client.submit(operation, Wait::Durable).await;

@@ -1,9 +1,7 @@
-//! Starts a member with a long history again and again, and measures how soon it votes.
+//! Measures how long a member with a long history takes to start.
 //!
-//! In: blocks of history. Out: seconds by kind of start.
-//! Holds: the history is the replica's own work, with its keys, in views that follow each other; a
-//! start is timed from the start of the process to a transaction that is durable.
-//! Elsewhere: how the history is made so quickly (`node::order_alone`).
+//! `node::order_alone` generates the history quickly, using the real replica and keys, including
+//! view changes. Each start is timed until the member votes, and until a transaction is durable.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,33 +26,33 @@ use super::{Lacking, Plan};
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// Blocks of history.
+    /// Number of blocks of history
     #[arg(long, default_value_t = 20_000)]
     blocks: u64,
-    /// Blocks above the checkpoint behind which they are pruned.
+    /// Number of blocks to add after the checkpoint in the pruned case
     #[arg(long, default_value_t = 3_000)]
     above: u64,
-    /// Blocks of a view.
+    /// Number of blocks per view
     #[arg(long, default_value_t = 50_000)]
     rotation_blocks: u64,
-    /// Keys that the transactions write, in turn.
+    /// Number of distinct keys that the transactions write
     #[arg(long, default_value_t = 10_000)]
     keys: u64,
-    /// Starts of each kind.
+    /// Number of starts of each kind (the first is not counted)
     #[arg(long, default_value_t = 5)]
     starts: usize,
-    /// Where the ledger is made; what a run left there is used again.
+    /// Directory for the ledger, which is reused if an earlier run created it
     #[arg(long, value_name = "DIR")]
     folder: Option<PathBuf>,
 }
 
-/// Between two looks.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(2);
-/// How long anything may take.
+/// The timeout for each step.
 const LIMIT: Duration = Duration::from_secs(1_800);
-/// Transactions before a member is killed.
+/// The number of transactions to submit before the member is stopped or killed.
 const BEFORE_KILL: u64 = 200;
-/// What a start may take, in seconds.
+/// The longest acceptable start, in seconds.
 const GOAL: f64 = 3.0;
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
@@ -87,7 +85,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     }))
 }
 
-/// Brings the ledger to a height; gives the seconds.
+/// Extends the ledger to the height `top`, and returns how many seconds that took.
 fn make(members: &Members, words: &Words, top: u64) -> f64 {
     let begun = Instant::now();
     let mut options = Options::load(&members.at(0).dir).expect("settings");
@@ -112,7 +110,7 @@ fn put(key: &str, number: u64) -> Bytes {
     operation.to_bytes().expect("within bounds").into()
 }
 
-/// Times every kind of start.
+/// Times starts after a clean stop and after a kill, each with a warm and a cold page cache.
 fn measure(members: &mut Members, words: &Words, name: &str) -> Value {
     let door = Door::of(members);
     time(members, &door);
@@ -136,7 +134,7 @@ fn measure(members: &mut Members, words: &Words, name: &str) -> Value {
                     false => drop(members.end()),
                 }
             }
-            // What comes first in each follows an end of the other kind.
+            // Skip the first start, which may follow the other kind of stop.
             let kind = json!({
                 "after": if is_killed { "kill -9" } else { "a clean stop" },
                 "cache": if is_cold { "cold" } else { "warm" },
@@ -150,7 +148,7 @@ fn measure(members: &mut Members, words: &Words, name: &str) -> Value {
     json!({ "history": name, "log_mib": log, "tables_mib": tables, "kinds": kinds })
 }
 
-/// Starts the member; gives the seconds until it votes, and until a transaction is durable.
+/// Starts the member. Returns the seconds until it votes, and until a transaction is durable.
 fn time(members: &mut Members, door: &Door) -> (f64, f64) {
     let begun = Instant::now();
     members.start(0);
@@ -165,7 +163,7 @@ fn time(members: &mut Members, door: &Door) -> (f64, f64) {
     (voting, begun.elapsed().as_secs_f64())
 }
 
-/// Takes a checkpoint and waits until what lies below it is gone.
+/// Takes a checkpoint, and waits until the older log files are deleted.
 fn prune(members: &mut Members) {
     let door = Door::of(members);
     time(members, &door);
@@ -185,7 +183,7 @@ fn prune(members: &mut Members) {
     members.end();
 }
 
-/// Starts that took longer than they may.
+/// Returns a violation for each kind of start that exceeded [`GOAL`].
 fn slow(history: &Value) -> Vec<String> {
     let kinds = history["kinds"].as_array().into_iter().flatten();
     let slow = kinds.filter(|kind| {
@@ -197,7 +195,7 @@ fn slow(history: &Value) -> Vec<String> {
         .collect()
 }
 
-/// Whether the system forgot what it holds of the disk; only root may ask for that.
+/// Drops the operating system's page cache, and returns whether that worked. It requires root.
 fn forget_disk() -> bool {
     let synced = Command::new("sync")
         .status()
@@ -205,7 +203,7 @@ fn forget_disk() -> bool {
     synced && fs::write("/proc/sys/vm/drop_caches", "3").is_ok()
 }
 
-/// A client of the only member.
+/// A client for the ledger's only member.
 struct Door {
     runtime: tokio::runtime::Runtime,
     genesis: PathBuf,
@@ -224,7 +222,7 @@ impl Door {
         }
     }
 
-    /// Puts so many values, one after the other, durably.
+    /// Submits `count` puts one after another, and waits until each is durable.
     fn put(&self, count: u64) {
         self.runtime.block_on(async {
             let client = client(&self.genesis, &self.address);
@@ -242,7 +240,7 @@ fn client(genesis: &Path, address: &str) -> Client {
     let mut seed = [0; 32];
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let now = now.expect("a clock").as_nanos();
-    seed[..16].copy_from_slice(&now.to_le_bytes()); // A client of its own each time.
+    seed[..16].copy_from_slice(&now.to_le_bytes()); // Use a new client key each time.
     Client::new(
         Arc::new(Doors(vec![Api::new(address).expect("an address")])),
         Rules::of(&genesis).expect("a genesis document that holds"),

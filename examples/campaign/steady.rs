@@ -1,9 +1,8 @@
-//! Keeps a ledger with checkpoints under full load for long, and watches whether its disk use
-//! stays constant.
+//! Overwrites a state of fixed size at full load, and checks that checkpoints and pruning keep the
+//! disk usage constant.
 //!
-//! In: minutes, the size of the state. Out: a series of sizes.
-//! Holds: the state has a fixed size; anything else that grows is a violation.
-//! Elsewhere: what is kept and what is deleted (`docs/operate/checkpoints.md`).
+//! The run is divided into thirds. A directory that is clearly larger in the last third than before
+//! is a violation.
 
 use std::fs;
 use std::path::Path;
@@ -26,36 +25,37 @@ use super::{Lacking, Plan};
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// How long.
+    /// Duration of the run in minutes
     #[arg(long, default_value_t = 60.0)]
     minutes: f64,
-    /// Keys that are written, in turn.
+    /// Number of distinct keys to write
     #[arg(long, default_value_t = 20_000)]
     keys: u64,
-    /// Bytes of a value.
+    /// Size of each value in bytes
     #[arg(long, default_value_t = 512)]
     value_bytes: usize,
-    /// Puts that wait for an answer at once.
+    /// Number of concurrent puts
     #[arg(long, default_value_t = 64)]
     lanes: u64,
-    /// Blocks between two checkpoints.
+    /// Number of blocks between checkpoints
     #[arg(long, default_value_t = 2_000)]
     checkpoint_blocks: u64,
-    /// Blocks for which an executed transaction is remembered, at most.
+    /// Maximum number of blocks for which an executed transaction is remembered
     #[arg(long, default_value_t = 2_000)]
     expiry_blocks: u64,
 }
 
-/// Between two looks at the disk.
+/// The interval between measurements of the disk usage.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// How long a put may take.
+/// The timeout for a put.
 const LIMIT: Duration = Duration::from_secs(120);
-/// How much more the last third may take at its least than the second, as a factor: tables whose
-/// file is renewed rise and fall.
+/// The factor by which the minimum size may grow from the second third to the last. Minimums are
+/// compared because the local database grows and shrinks as it is compacted.
 const LEAST_GROWTH_MAX: f64 = 1.1;
-/// The same of the most, to both before it: how much of a renewal a look meets is chance.
+/// The factor by which the maximum size may exceed that of the first two thirds. It is larger
+/// because a sample catches a compaction's peak only by luck.
 const MOST_GROWTH_MAX: f64 = 1.25;
-/// Folders of a member that are looked at.
+/// The subdirectories of a member's data directory that are measured.
 const FOLDERS: [&str; 4] = ["log", "tables", "snapshots", "views"];
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
@@ -110,7 +110,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     }))
 }
 
-/// What a folder took in a while, in MiB.
+/// The smallest and largest size of a directory during a period, in MiB.
 #[derive(Debug)]
 struct Range {
     least: f64,
@@ -127,13 +127,13 @@ impl Range {
     }
 }
 
-/// Whether the last third takes more than those before it, by more than a MiB.
+/// Returns whether the last third exceeds the allowed growth by more than one MiB.
 fn has_grown([first, second, last]: &[Range; 3]) -> bool {
     last.least > second.least * LEAST_GROWTH_MAX + 1.0
         || last.most > first.most.max(second.most) * MOST_GROWTH_MAX + 1.0
 }
 
-/// What the first member takes now.
+/// Samples the first member's disk usage.
 fn look(members: &Members, begun: Instant) -> Value {
     let data = members.at(0).dir.join("data");
     let mut at = json!({
@@ -148,7 +148,7 @@ fn look(members: &Members, begun: Instant) -> Value {
     at
 }
 
-/// Checkpoints come often, and what executed is forgotten soon.
+/// Configures frequent checkpoints and a short expiry for transactions.
 fn settle(members: &Members, words: &Words) {
     amend(members, |parameters| {
         parameters["checkpoints"] = json!({
@@ -158,7 +158,7 @@ fn settle(members: &Members, words: &Words) {
     });
 }
 
-/// Writes the same keys again and again until it is to end.
+/// Overwrites the same keys until `ends` is set.
 fn load(genesis: &Path, doors: &[String], words: &Words, ends: &AtomicBool) {
     let text = fs::read_to_string(genesis).expect("a genesis document");
     let genesis = Genesis::from_json(&text).expect("a genesis document");

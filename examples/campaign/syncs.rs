@@ -1,9 +1,7 @@
-//! Ends a member at its n-th sync, or makes that sync fail, for every n in a range.
+//! Kills a member at its n-th sync, or makes that sync fail, for every n in a range.
 //!
-//! Source: strace(1), 'Tampering'. In: from which sync to which.
-//! Out: how the member ended each time. Holds: a fresh ledger for every place; a member
-//! whose sync failed ends by itself with a failure.
-//! Elsewhere: all places in the simulator (`sim`), whole disks (`power`).
+//! The faults are injected with strace (see "Tampering" in its manual), and each n uses a new
+//! ledger. A member whose sync fails must exit with an error.
 
 use clap::Args;
 use serde_json::{Value, json};
@@ -14,17 +12,16 @@ use crate::judge::Verdict;
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// The first sync, counted from 1 by each thread of the member.
+    /// First sync to inject a fault at, counted from 1 in each of the member's threads
     #[arg(long, default_value_t = 1)]
     first: usize,
-    /// The last.
+    /// Last sync to inject a fault at
     #[arg(long, default_value_t = 60)]
     last: usize,
-    /// The sync fails with this, `EIO` or `ENOSPC`, and the member goes on; without it, it is
-    /// killed there.
+    /// Make the sync fail with this error, such as `EIO` or `ENOSPC`, instead of killing the member
     #[arg(long)]
     error: Option<String>,
-    /// Which system calls are syncs.
+    /// System calls that count as syncs
     #[arg(long, default_value = "fdatasync,fsync")]
     calls: String,
 }
@@ -59,7 +56,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     Ok(report("syncs", &all, facts))
 }
 
-/// One ledger whose last member meets the fault at its sync number `sync`.
+/// Runs one ledger, with the fault injected at the last member's sync number `sync`.
 fn one(plan: &Plan, words: &Words, sync: usize) -> (Value, Verdict) {
     let act = match &words.error {
         Some(error) => format!("error={error}"),

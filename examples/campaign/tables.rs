@@ -1,8 +1,9 @@
-//! Shared tables: faults for a long time, and what a row costs beside PostgreSQL's own replication.
+//! Campaigns for shared tables: a long run with random kills, and a comparison with PostgreSQL's
+//! logical replication.
 //!
-//! In: sizes. Out: counts and figures. Holds: both ways carry the same rows between the same two
-//! servers in one run, and the owner's writing is counted for neither.
-//! Elsewhere: the programs and the faults (`tests/support/tables.rs`).
+//! The comparison sends the same rows between the same two servers by both methods. The cost of
+//! inserting the rows at the source is not counted for either. `tests/support/tables.rs` runs the
+//! processes and injects the faults.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,31 +19,31 @@ use super::postgres::{Server, run};
 use super::rig::{MEMBERS, Rig};
 use super::{Lacking, Plan};
 
-/// About 100 bytes a row.
+/// The columns of the test table, whose rows have about 100 bytes.
 const COLUMNS: &str = "(id bigint PRIMARY KEY, customer int, amount numeric(12,2), state text, \
     sent timestamptz)";
 const ROW: &str = "id, id % 1000, id / 100.0, md5(id::text), clock_timestamp()";
-/// Lone rows of which the delay is taken.
+/// The number of single-row transactions that are used to measure latency.
 const LONE_ROWS: u64 = 200;
-/// No act takes longer.
+/// The timeout for each step.
 const SECONDS_MAX: u64 = 1800;
 
 #[derive(Args)]
 pub(crate) struct KillWords {
-    /// How long.
+    /// Duration of the run in minutes
     #[arg(long, default_value_t = 30.0)]
     minutes: f64,
-    /// Decides the faults.
+    /// Seed that selects the faults
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// Rows that are streamed in transactions of 10, and again of 1,000.
+    /// Number of rows to stream, once in transactions of 10 rows and once of 1,000
     #[arg(long, default_value_t = 100_000)]
     rows: u64,
-    /// Rows of the first copy; a tenth of them is copied before, to compare memory.
+    /// Number of rows in the initial copy (a tenth of this is also copied, to compare memory use)
     #[arg(long, default_value_t = 1_000_000)]
     copy_rows: u64,
 }
@@ -69,7 +70,7 @@ pub(crate) fn figures(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     Ok(json!({ "campaign": "tables", "facts": facts, "violations": [] }))
 }
 
-/// One of the two ways from alice's table to bob's.
+/// A method of replicating a table from alice to bob.
 #[derive(Clone, Copy)]
 enum Way {
     Ledger,
@@ -77,7 +78,7 @@ enum Way {
 }
 
 impl Way {
-    /// Its table at alice's, and at bob's.
+    /// Returns the names of the source table and of its copy.
     fn tables(self) -> (&'static str, &'static str) {
         match self {
             Self::Ledger => ("ours", "alice.ours"),
@@ -103,7 +104,8 @@ impl Way {
         }
     }
 
-    /// Writes the rows from `first` on in transactions of `size`, with a pause after each.
+    /// Inserts `rows` rows starting at `first`, in transactions of `size` with a pause after each.
+    /// Returns an SQL condition that is true once the last row has arrived.
     fn write(self, rig: &Rig, (first, rows): (u64, u64), size: u64, pause: f64) -> String {
         let ((table, copy), last) = (self.tables(), first + rows - 1);
         rig.alice.sql(
@@ -229,7 +231,7 @@ fn wait(server: &Server, database: &str, condition: &str) {
     );
 }
 
-/// What both servers, all members and each of `programs` have spent so far.
+/// Returns the processor time used so far by the databases, the members and each of `programs`.
 fn processor_seconds(rig: &Rig, programs: &[&'static str]) -> BTreeMap<&'static str, f64> {
     let members = MEMBERS.iter().map(|name| with_children(rig.id(name)));
     let databases = with_children(rig.alice.id()) + with_children(rig.bob.id());
@@ -240,7 +242,8 @@ fn processor_seconds(rig: &Rig, programs: &[&'static str]) -> BTreeMap<&'static 
     programs.chain(rest).collect()
 }
 
-/// Seconds of a process and its children, those that ended too, by proc(5).
+/// Returns the processor seconds of a process and its children, including those that have exited.
+/// See proc(5).
 fn with_children(id: u32) -> f64 {
     let all = fs::read_dir("/proc").expect("Linux has it").flatten();
     let ticks = all.filter_map(|process| {

@@ -1,9 +1,9 @@
-//! A ledger grows from four to ten members and shrinks again, under load, while its views rotate.
+//! Grows a ledger from four members to ten and shrinks it again, under load and while its views
+//! rotate.
 //!
-//! In: how many members, how long a view lasts. Out: times, views. Holds: members join and leave by
-//! the commands that an operator types; one is wiped and comes back; the member that leaves is the
-//! leader; every acknowledged transaction is once on every member that remains.
-//! Elsewhere: the members and the load (`tests/support`), hand-over under every fault (`simulate`).
+//! Members join and leave through the commands that an operator would use. One member is wiped and
+//! rejoins, and each removal takes out the current leader. At the end, every remaining member must
+//! have each acknowledged transaction exactly once.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -21,27 +21,27 @@ use super::{Lacking, Plan, Run};
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// Members at the top.
+    /// Number of members to grow to
     #[arg(long, default_value_t = 10)]
     most: usize,
-    /// Blocks that a view lasts.
+    /// Number of blocks per view
     #[arg(long, default_value_t = 64)]
     rotation_blocks: u32,
-    /// At each step another member is killed and started again while it goes on.
+    /// Kill and restart another member at each step
     #[arg(long)]
     crashes: bool,
-    /// Decides which.
+    /// Seed that selects the members to kill
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
 
-/// A run with what it saw so far.
+/// The running ledger, and the measurements so far.
 struct Town {
     run: Run,
-    /// Members that are listed, by number.
+    /// The indexes of the current members.
     listed: BTreeSet<usize>,
     enough: usize,
-    /// Draws who crashes; nobody does without it.
+    /// Selects the member to crash, or is `None` without `--crashes`.
     dice: Option<ChaCha8Rng>,
     facts: Vec<Value>,
 }
@@ -79,7 +79,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
 }
 
 impl Town {
-    /// Does something to a member, and notes how long it took and in which view it ended.
+    /// Applies `act` to a member, and records how long it took and in which view it ended.
     fn step(&mut self, name: &str, number: usize, act: fn(&mut Self, usize)) {
         let start = Instant::now();
         self.crash(number);
@@ -92,7 +92,7 @@ impl Town {
         self.facts.push(fact);
     }
 
-    /// A listed member other than `except` loses its power and comes back at once.
+    /// Kills and restarts a random member other than `except`, if crashes are enabled.
     fn crash(&mut self, except: usize) {
         let others = self.listed.iter().copied().filter(|at| *at != except);
         let others: Vec<usize> = others.collect();
@@ -103,7 +103,7 @@ impl Town {
         self.run.members.start(number);
     }
 
-    /// Doors of the members that are listed and run.
+    /// Returns the API addresses of the current members that are running.
     fn doors(&self) -> String {
         let running = self.run.members.running().into_iter();
         let doors = running.filter(|number| self.listed.contains(number));
@@ -111,14 +111,15 @@ impl Town {
         doors.collect::<Vec<_>>().join(",")
     }
 
-    /// What the program says to `words` about the folder of a member.
+    /// Runs the program with the arguments `words` in a member's directory, and returns its output.
     fn told(&self, words: &[&str], number: usize) -> Value {
         let (members, doors) = (&self.run.members, self.doors());
         let dir = members.at(number).dir.display().to_string();
         members.told(&[words, &["--dir", &dir, "--api", &doors]].concat())
     }
 
-    /// The list as the listed member has it that stands highest: one that comes back is behind.
+    /// Returns the membership list from the member with the highest block, because a restarted
+    /// member may lag.
     fn list(&self) -> Value {
         let members = &self.run.members;
         let heights = self.listed.iter().filter_map(|number| {
@@ -130,7 +131,7 @@ impl Town {
         members.told(&["member", "list", "--api", &door])
     }
 
-    /// The id of the member in that folder.
+    /// Returns the ID of the member with this index.
     fn id(&self, number: usize) -> String {
         let dir = self.run.members.at(number).dir.display().to_string();
         let founder = self.run.members.told(&["key", "show", "--dir", &dir]);
@@ -150,7 +151,7 @@ impl Town {
         members.any(|member| member["id"] == id && member["seated"] == true)
     }
 
-    /// Listed members say it, one after the other, until it is done.
+    /// Casts a vote with each member in turn, until the ballot has passed.
     fn vote(&self, words: &[&str], except: usize) {
         for number in self.listed.iter().filter(|number| **number != except) {
             if self.told(words, *number)["result"] == "done" {
@@ -178,7 +179,7 @@ impl Town {
         self.listed.insert(number);
     }
 
-    /// Its disk is gone: it comes back with a fresh key.
+    /// Deletes a member's data, and has it rejoin with a new key.
     fn wipe(&mut self, number: usize) {
         let id = self.id(number);
         self.run.members.kill(number);
@@ -198,7 +199,7 @@ impl Town {
         self.run.members.kill(number);
     }
 
-    /// Who leads the newest view.
+    /// Returns the leader of the newest view.
     fn leader(&self) -> usize {
         self.run.members.until("a leader", |members| {
             let told = self.listed.iter().filter_map(|number| {
@@ -218,7 +219,8 @@ impl Town {
         })
     }
 
-    /// What remains agrees, has everything once, and proves its views and its folders.
+    /// Checks the history, the view chain and the directories of the remaining members, and returns
+    /// the report.
     fn judge(self, start: Instant) -> Value {
         let doors = self.doors();
         let Self {
@@ -267,7 +269,7 @@ impl Town {
     }
 }
 
-/// Ends the members and reads their folders: what is wrong with them.
+/// Stops the members, verifies their directories, and returns the problems found.
 fn folders(members: &mut Members, listed: &BTreeSet<usize>) -> Vec<String> {
     let mut wrong = Vec::new();
     for ended in members.end() {

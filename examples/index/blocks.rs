@@ -1,9 +1,7 @@
-//! Counts the transactions in the blocks of a running ledger, and how many of them are copies.
+//! Counts the transactions in a running ledger's blocks, and how many of them are duplicates.
 //!
-//! Source: `src/api/openapi.json`, `GET /v1/blocks/{height}`.
-//! In: addresses of members. Out: [`Count`]. Holds: every block is read before it may be pruned,
-//! from whichever member answers; a transaction that executed at two heights is an error.
-//! Elsewhere: how many copies are too many (`faults`).
+//! It follows the chain during the run, so that each block is read before it can be pruned. A
+//! transaction that executes at two heights is an error.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,32 +16,32 @@ use tokio::time::sleep;
 
 use super::Failed;
 
-/// Until an answer is given up: the member may be frozen.
+/// The timeout for one request. It is short because the member may be frozen.
 const ASK_LIMIT: Duration = Duration::from_secs(1);
-/// Until a block is given up.
+/// How long to keep trying to read a block.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Between two looks.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What stands in the blocks up to a height.
+/// The totals for the blocks up to `height`.
 #[derive(Default)]
 pub(crate) struct Count {
     height: u64,
-    /// Transactions in bodies, copies included.
+    /// The number of transactions in block bodies, including duplicates.
     written: u64,
-    /// Transactions that executed.
+    /// The number of transactions that executed.
     pub(crate) executed: u64,
     names: BTreeSet<(PublicKey, u64)>,
-    /// The member that is asked, by its place among the doors.
+    /// The index of the member that is currently being asked.
     asked: usize,
 }
 
 impl Count {
-    /// Counts on until `is_over` says that nothing comes any more.
+    /// Counts blocks until `is_over` is set and the last block has been read.
     pub(crate) async fn follow(doors: Vec<Api>, is_over: Arc<AtomicBool>) -> Result<Self, Failed> {
         let mut count = Self::default();
         loop {
-            // Asked before the height: nothing comes behind the last one then.
+            // Read the flag before the height, so that we cannot miss the last block.
             let is_last = is_over.load(Ordering::Acquire);
             let told = join_all(doors.iter().map(|door| door.status(ASK_LIMIT))).await;
             let heights = told.iter().flatten().map(|status| status.tip.height.0);
@@ -58,12 +56,12 @@ impl Count {
         }
     }
 
-    /// Transactions that stand on the chain beside those that executed.
+    /// Returns the number of transactions that were ordered but did not execute.
     pub(crate) fn copies(&self) -> u64 {
         self.written.saturating_sub(self.executed)
     }
 
-    /// Reads the next block from the member that answered last, or else from another.
+    /// Reads the next block from the member that responded last, or from another if that fails.
     async fn next(&mut self, doors: &[Api]) -> Result<(), Failed> {
         let (start, height) = (Instant::now(), self.height + 1);
         loop {
@@ -83,7 +81,7 @@ impl Count {
         self.written += u64::from(block.transactions_count);
         self.executed = block.header.receipts.size;
         let executed = transactions.iter().filter(|t| t.result.is_some());
-        // Of a group that stands twice in one block both copies are shown with the result.
+        // If a group appears twice in one block, both copies show the result, so use a set.
         let here: BTreeSet<_> = executed.map(|t| (t.client, t.sequence)).collect();
         if let Some((client, sequence)) = here.iter().find(|name| self.names.contains(name)) {
             let height = self.height;
@@ -94,7 +92,7 @@ impl Count {
     }
 }
 
-/// The block at `height`, and what stands on all pages of it.
+/// Reads the block at `height` with all pages of its transactions.
 async fn read(door: &Api, height: u64) -> Result<(Block, Vec<BlockTransaction>), AskError> {
     let mut transactions = Vec::new();
     loop {

@@ -1,11 +1,9 @@
-//! Loads the index while members freeze, restart and are killed, and compares that with a run in
-//! which all are well.
+//! Loads the index while members are frozen, restarted and killed, and compares that with a run
+//! without faults.
 //!
-//! Source: `docs/internals/figures.md`, 'A real load'.
-//! In: the index, a new folder. Out: what happens when, and a table.
-//! Holds: clients load the index again and again until every member is back; each pass changes each
-//! value, so that a late copy of an earlier pass would be seen; the other run takes as many passes.
-//! Elsewhere: processes (`members`), copies (`blocks`), what is read back (`ledger`).
+//! Clients load the index repeatedly until all members have recovered. Each pass writes different
+//! values, so a delayed duplicate from an earlier pass would be detected. The run without faults
+//! makes the same number of passes.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -20,17 +18,18 @@ use super::blocks::Count;
 use super::ledger::Ledger;
 use super::members::Members;
 
-/// Submissions of one client that wait at once. Members that come back catch up meanwhile, so the
-/// load is steady and not the most that the ledger takes.
+/// The number of outstanding submissions per client. It keeps the load below the ledger's capacity,
+/// so that a recovering member can catch up.
 const UNDER_WAY: usize = 8;
-/// Leaders that are killed.
+/// How many times the leader is killed.
 const KILLS: usize = 2;
-/// Transactions that show that the ledger goes on: more than were under way.
+/// The number of transactions that shows that the ledger is making progress. It is more than can be
+/// in flight.
 const ENOUGH: u64 = 256;
-/// One transaction of so many may stand on the chain twice.
+/// Fewer than one in this many transactions may be ordered twice.
 const COPIES_ONE_IN: u64 = 100;
 
-/// What a run came to.
+/// The measurements of one run.
 struct Outcome {
     passes: usize,
     took: Duration,
@@ -38,7 +37,7 @@ struct Outcome {
     count: Count,
 }
 
-/// Loads `entries` into two new ledgers in `folder`; members of the first fail meanwhile.
+/// Loads `entries` into two new ledgers in `folder`, the first with faults and the second without.
 pub(crate) async fn run(
     folder: &Path,
     entries: &[(String, String)],
@@ -74,7 +73,7 @@ pub(crate) async fn run(
     }
 }
 
-/// A line of the table.
+/// Formats one row of the results table.
 fn row([name, cells @ ..]: [String; 6]) -> String {
     let cells = cells.map(|cell| format!("{cell:>12}"));
     format!("{name:<12}{}", cells.concat())
@@ -127,14 +126,14 @@ async fn measure(
     })
 }
 
-/// What is put in a pass.
+/// Returns the entries with values that are unique to this pass.
 fn of_pass(entries: &[(String, String)], pass: usize) -> Vec<(String, String)> {
     let put = |(name, value): &(String, String)| (name.clone(), format!("{value}\nPass: {pass}"));
     entries.iter().map(put).collect()
 }
 
-/// Freezes one member, restarts another, and kills the leader twice; each is level with the others
-/// before the next one fails.
+/// Freezes one member, restarts another, and kills the leader twice. Each member catches up before
+/// the next fault.
 async fn fail(members: &mut Members, clock: &Clock, frozen: Duration) -> Result<(), Failed> {
     let first = members.follower(None).await?;
     clock.say(&format!("member-{first} is frozen for {frozen:?}"));
@@ -170,7 +169,7 @@ async fn back(members: &Members, clock: &Clock, number: usize) -> Result<(), Fai
     Ok(())
 }
 
-/// Tells what happens when.
+/// Prints messages with the time since the start of the run.
 struct Clock(Instant);
 
 impl Clock {

@@ -1,8 +1,8 @@
-//! A ledger as its clients see it: loaded, read back with proofs, compared member by member.
+//! The client side of the example: loads entries with concurrent clients, reads them back with
+//! proofs, and compares the members' states.
 //!
-//! In: the `cluster.json` of a `dev`, keys and values. Out: nothing, or what differs.
-//! Holds: eight clients submit at once; what is read is checked against the genesis document.
-//! Elsewhere: members as processes (`members`).
+//! The ledger is found through the `cluster.json` that `consortium dev` writes, and all proofs are
+//! verified against its genesis file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -24,14 +24,14 @@ use rand::rngs::SysRng;
 
 use super::Failed;
 
-/// Clients that submit at once.
+/// The number of concurrent clients.
 const CLIENTS: usize = 8;
-/// Keys whose proofs a client holds at once.
+/// The number of keys that a client reads at once.
 const READS: usize = 1024;
-/// Until an answer is given up.
+/// The timeout for a request.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// The program that is built beside this one.
+/// Returns the path of the `consortium` binary in the same target directory as this example.
 pub(crate) fn program() -> Result<PathBuf, Failed> {
     let here = std::env::current_exe()?;
     let folder = here.parent().and_then(Path::parent);
@@ -40,18 +40,18 @@ pub(crate) fn program() -> Result<PathBuf, Failed> {
     program.ok_or_else(|| "build it first: cargo build --release --bin consortium".into())
 }
 
-/// A ledger that runs, and clients of it.
+/// A running ledger with its clients.
 pub(crate) struct Ledger {
     folder: PathBuf,
     pub(crate) doors: Vec<Api>,
     dirs: Vec<PathBuf>,
     clients: Vec<Client>,
-    /// The longest time that one submission took, in microseconds.
+    /// The longest latency of any submission, in microseconds.
     slowest_us: AtomicU64,
 }
 
 impl Ledger {
-    /// The ledger that a `dev` keeps in `dir`.
+    /// Connects to the ledger that `consortium dev` runs in `dir`.
     pub(crate) fn open(dir: &Path) -> Result<Self, Failed> {
         let cluster = fs::read_to_string(dir.join("cluster.json"))?;
         let cluster: serde_json::Value = serde_json::from_str(&cluster)?;
@@ -78,7 +78,7 @@ impl Ledger {
         let mut run = [0; 8];
         SysRng.try_fill_bytes(&mut run)?;
         let clients = (0..CLIENTS).map(|number| {
-            // Keys of a demonstration: nothing is behind them.
+            // These keys are weak, which is acceptable only because they protect nothing.
             let mut seed = [0; 32];
             seed[..8].copy_from_slice(&run);
             seed[8] = u8::try_from(number).unwrap_or(u8::MAX);
@@ -106,12 +106,13 @@ impl Ledger {
         })
     }
 
-    /// The longest time that one submission took.
+    /// Returns the longest latency of any submission.
     pub(crate) fn slowest(&self) -> Duration {
         Duration::from_micros(self.slowest_us.load(Ordering::Relaxed))
     }
 
-    /// Puts every entry, an eighth by each client at the same time, `under_way` of them at once.
+    /// Submits all `puts`, divided evenly between the clients. Each client has up to `under_way`
+    /// outstanding.
     pub(crate) async fn load(
         &self,
         puts: &[(String, String)],
@@ -145,9 +146,9 @@ impl Ledger {
         Ok(())
     }
 
-    /// Compares the members, reads `wanted` back and has the members' folders verified.
+    /// Compares the members' states, reads back `wanted`, and verifies the members' directories.
     pub(crate) async fn check(&self, wanted: &BTreeMap<String, String>) -> Result<(), Failed> {
-        // First: one that lags a block still gives the values of before.
+        // Compare first, because a member that lags would still return the old values.
         self.compare().await?;
         let start = Instant::now();
         let count = self.read_all(wanted).await?;
@@ -156,7 +157,7 @@ impl Ledger {
         self.verify()
     }
 
-    /// Reads every key with its proof, an eighth by each client.
+    /// Reads every key with its proof, divided evenly between the clients.
     async fn read_all(&self, wanted: &BTreeMap<String, String>) -> Result<usize, Failed> {
         let entry = |(key, value): (&String, &String)| (key.clone().into(), value.clone().into());
         let entries: Vec<(Bytes, Bytes)> = wanted.iter().map(entry).collect();
@@ -171,7 +172,7 @@ impl Ledger {
         Ok(wanted.len())
     }
 
-    /// Waits until all members stand at one height, and compares their states there.
+    /// Waits until all members are at the same height, and compares their state digests.
     async fn compare(&self) -> Result<(), Failed> {
         let start = Instant::now();
         loop {
@@ -198,7 +199,7 @@ impl Ledger {
         }
     }
 
-    /// Has the program beside this one check each member's folder.
+    /// Runs `consortium verify` on each member's directory.
     fn verify(&self) -> Result<(), Failed> {
         let program = program()?;
         for member in &self.dirs {
@@ -223,7 +224,7 @@ impl Ledger {
     }
 }
 
-/// Has `client` prove that the ledger holds `entries`.
+/// Checks with proofs that the ledger contains `entries`.
 async fn read_back(client: &Client, entries: &[(Bytes, Bytes)]) -> Result<(), Failed> {
     for entries in entries.chunks(READS) {
         let keys: Vec<Bytes> = entries.iter().map(|(key, _)| key.clone()).collect();

@@ -1,15 +1,14 @@
-//! Loads a package index into a ledger, reads all of it back certified, and compares the members.
+//! Loads a Debian package index into a ledger, reads all of it back with proofs, and compares the
+//! members' states.
 //!
-//! Source: apt-cache(8), deb822(5). In: an index on standard input or as a file, a `dev`
-//! folder. Out: a summary; exit 1 where anything differs.
-//! Holds: eight clients submit at once; what is read is checked against the genesis document.
-//! Elsewhere: the ledger as a client sees it (`ledger`), the same while members fail (`faults`).
+//! The input is in the format of deb822(5), as `apt-cache dumpavail` prints it. The program exits
+//! with status 1 if anything differs.
 //!
 //! ```text
 //! consortium dev --members 4 --dir ledger &
 //! apt-cache dumpavail | cargo run --release --example index -- ledger
 //! cargo run --release --example index -- ledger available.txt 5000      # 5000 packages at most
-//! apt-cache dumpavail | cargo run --release --example index -- --faults new-folder
+//! apt-cache dumpavail | cargo run --release --example index -- --faults new-directory
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,25 +29,25 @@ mod members;
 
 type Failed = Box<dyn Error + Send + Sync>;
 
-/// Submissions of one client that wait at once; they go in groups.
+/// The number of outstanding submissions per client, which the client combines into groups.
 const UNDER_WAY: usize = 512;
 
 #[derive(Parser)]
 #[command(about = "Loads a package index into a ledger and reads it back certified")]
 struct Words {
-    /// The folder of a `dev` that runs; with --faults one that is not there yet.
+    /// Directory of a running `consortium dev`, or a new directory with --faults
     folder: PathBuf,
-    /// The index; `-` is standard input.
+    /// File that contains the package index, or `-` for standard input
     #[arg(default_value = "-")]
     file: String,
-    /// Packages that are taken, at most.
+    /// Maximum number of packages to load
     #[arg(default_value_t = usize::MAX, hide_default_value = true)]
     packages: usize,
-    /// Starts ledgers of its own: one whose members freeze, restart and are killed under the load,
-    /// and one whose members are well, for comparison.
+    /// Start two new ledgers, and compare a run in which members are frozen, restarted and killed
+    /// with a run without faults
     #[arg(long)]
     faults: bool,
-    /// Seconds for which a member is frozen.
+    /// How long to freeze a member, in seconds
     #[arg(long, default_value_t = 60, requires = "faults")]
     frozen: u64,
 }
@@ -74,7 +73,7 @@ async fn main() -> Result<(), Failed> {
     Ok(())
 }
 
-/// Loads everything under two prefixes, as fast as it is taken.
+/// Loads all entries under each of two prefixes at full speed, and checks the result.
 async fn load_twice(ledger: &Ledger, entries: &[(String, String)]) -> Result<(), Failed> {
     let mut wanted = BTreeMap::new();
     for prefix in ["first", "second"] {
@@ -95,7 +94,7 @@ async fn load_twice(ledger: &Ledger, entries: &[(String, String)]) -> Result<(),
     ledger.check(&wanted).await
 }
 
-/// `name/version` of each package, and its whole stanza.
+/// Parses the index into the `name/version` and the full stanza of each package.
 fn packages(text: &str, most: usize) -> Vec<(String, String)> {
     let mut seen = BTreeSet::new();
     let stanzas = text.split("\n\n").filter_map(|stanza| {

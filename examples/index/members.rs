@@ -1,9 +1,7 @@
-//! The members of one `dev` as processes: frozen, ended, killed, started again.
+//! Starts `consortium dev`, and freezes, stops, kills and restarts its member processes.
 //!
-//! Source: `docs/reference/command-line.md`, dev. In: a folder that is not there yet.
-//! Out: members that run, how long each took to come back. Holds: nothing outlives this program but
-//! a `dev` that nobody could end, for at most [`DEV_SECONDS`].
-//! Elsewhere: which member fails when (`faults`).
+//! If this program cannot stop `dev`, for example because it is killed itself, `dev` exits after
+//! [`DEV_SECONDS`].
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -22,20 +20,21 @@ use tokio::time::{sleep, timeout};
 use super::Failed;
 use super::ledger::program;
 
-/// After so many seconds a `dev` ends by itself.
+/// The number of seconds after which `dev` exits by itself.
 const DEV_SECONDS: &str = "14400";
-/// Until a member is given up that should lead, end or move.
+/// The timeout for a leader to appear, a member to exit, or the ledger to make progress.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Until one is given up that should come level with the others, who go on meanwhile.
+/// The timeout for a member to catch up while the load continues.
 const LEVEL_LIMIT: Duration = Duration::from_secs(900);
-/// A member that is fewer blocks behind is level: so many are under way.
+/// A member within this many blocks of the highest has caught up, since that many can be in
+/// progress.
 const LEVEL_BLOCKS: u64 = 32;
-/// Until a status is given up: the member may be frozen.
+/// The timeout for a status request. It is short because the member may be frozen.
 const ASK_LIMIT: Duration = Duration::from_millis(500);
-/// Between two looks.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Members of one ledger.
+/// The member processes of one ledger.
 pub(crate) struct Members {
     dev: Child,
     all: Vec<Member>,
@@ -45,7 +44,7 @@ struct Member {
     dir: PathBuf,
     door: Api,
     pid: Pid,
-    /// Its process, where it was started again here: `dev` does not do that.
+    /// The process, if we restarted it ourselves. `dev` does not restart members.
     own: Option<Child>,
 }
 
@@ -83,7 +82,7 @@ impl Members {
         Ok(Self { dev, all })
     }
 
-    /// The member that leads.
+    /// Returns the index of the leader.
     pub(crate) async fn leader(&self) -> Result<usize, Failed> {
         let start = Instant::now();
         while start.elapsed() < LIMIT {
@@ -104,7 +103,7 @@ impl Members {
         Err("nobody leads".into())
     }
 
-    /// A member that does not lead and is not `other`.
+    /// Returns the index of a member that is neither the leader nor `other`.
     pub(crate) async fn follower(&self, other: Option<usize>) -> Result<usize, Failed> {
         let leader = self.leader().await?;
         let mut numbers = 0..self.all.len();
@@ -112,7 +111,7 @@ impl Members {
         follower.ok_or_else(|| "too few members".into())
     }
 
-    /// Freezes a member, as a machine that swaps or a hypervisor that halts does.
+    /// Suspends a member for `time`, which resembles heavy swapping or a paused virtual machine.
     pub(crate) async fn freeze(&self, number: usize, time: Duration) -> Result<(), Failed> {
         let pid = self.all[number].pid;
         kill_process(pid, Signal::STOP)?;
@@ -120,7 +119,7 @@ impl Members {
         Ok(kill_process(pid, Signal::CONT)?)
     }
 
-    /// Ends a member by `signal`, and waits until it has ended.
+    /// Sends `signal` to a member, and waits until it has exited.
     pub(crate) async fn end_one(&mut self, number: usize, signal: Signal) -> Result<(), Failed> {
         let member = &mut self.all[number];
         kill_process(member.pid, signal)?;
@@ -138,7 +137,7 @@ impl Members {
         Ok(())
     }
 
-    /// Starts a member that ended, as `consortium start --dir` does.
+    /// Restarts a member with `consortium start`.
     pub(crate) fn start_one(&mut self, number: usize) -> Result<(), Failed> {
         let member = &mut self.all[number];
         let log = File::options()
@@ -158,7 +157,7 @@ impl Members {
         Ok(())
     }
 
-    /// Waits until a member is ready and as far as the others; gives how long that took.
+    /// Waits until a member is ready and has caught up, and returns how long that took.
     pub(crate) async fn level(&self, number: usize) -> Result<Duration, Failed> {
         let start = Instant::now();
         while start.elapsed() < LEVEL_LIMIT {
@@ -176,7 +175,7 @@ impl Members {
         Err(format!("member-{number} is not level after {LEVEL_LIMIT:?}").into())
     }
 
-    /// Waits until `more` transactions were executed from now on; gives how long that took.
+    /// Waits until `more` further transactions have executed, and returns how long that took.
     pub(crate) async fn go_on(&self, more: u64) -> Result<Duration, Failed> {
         let start = Instant::now();
         let mut first = None;
@@ -193,17 +192,17 @@ impl Members {
         Err(format!("nothing is committed within {LIMIT:?}").into())
     }
 
-    /// What each member says of itself; nothing of one that gives no answer now.
+    /// Returns each member's status, or `None` for a member that does not respond.
     async fn told(&self) -> Vec<Option<Status>> {
         let asks = self.all.iter().map(|member| member.door.status(ASK_LIMIT));
         join_all(asks).await.into_iter().map(Result::ok).collect()
     }
 
-    /// Ends everybody in order.
+    /// Shuts down all members cleanly.
     pub(crate) async fn end(mut self) -> Result<(), Failed> {
         for member in &mut self.all {
             if let Some(mut own) = member.own.take() {
-                drop(own.stdin.take()); // whose end ends it
+                drop(own.stdin.take()); // The member exits when its input is closed.
                 timeout(LIMIT, own.wait()).await??;
             }
         }
@@ -216,10 +215,10 @@ impl Members {
 }
 
 impl Drop for Members {
-    /// After a failure a frozen member would not notice that `dev` ended.
+    /// Resumes any frozen member, which would otherwise not notice that `dev` has exited.
     fn drop(&mut self) {
         for member in &self.all {
-            kill_process(member.pid, Signal::CONT).ok(); // it may have ended
+            kill_process(member.pid, Signal::CONT).ok(); // It may already have exited.
         }
     }
 }

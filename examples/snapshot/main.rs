@@ -1,7 +1,7 @@
-//! What a snapshot of a large state costs, and how much of it the next one shares.
+//! Measures the cost of a snapshot of a large state, and how many of its segments the next snapshot
+//! reuses.
 //!
-//! In: words. Out: one JSON document. Holds: every figure is measured here; segments are stored as
-//! a member stores them. Elsewhere: members that take snapshots while they order (`campaign`).
+//! Segments are stored in the same way as in a member. The output is one JSON document.
 //!
 //! ```text
 //! cargo run --release --example snapshot -- --mib 1024 --changed-percent 1
@@ -22,16 +22,16 @@ use serde_json::{Value, json};
 #[derive(Parser)]
 #[command(about = "What a snapshot of a large state costs")]
 struct Words {
-    /// Size of the state in MiB.
+    /// Size of the state in MiB
     #[arg(long, default_value_t = 256)]
     mib: u64,
-    /// Bytes of a value.
+    /// Size of each value in bytes
     #[arg(long, default_value_t = 1024)]
     value_bytes: usize,
-    /// Entries that change between two snapshots, in percent.
+    /// Percentage of entries to change between snapshots
     #[arg(long, default_value_t = 1.0)]
     changed_percent: f64,
-    /// Bytes of a segment, about, in KiB.
+    /// Approximate size of a segment in KiB
     #[arg(long, default_value_t = 64)]
     segment_kib: usize,
 }
@@ -109,7 +109,7 @@ fn put(kv: &mut Kv, height: u64, numbers: std::ops::Range<u64>, bytes: usize, tu
     drop(kv.drain_changes());
 }
 
-/// Cuts and stores the state; gives what that took.
+/// Takes and stores a snapshot, and returns the measurements.
 fn take(kv: &Kv, packs: &Packs, piece: usize) -> Result<Value, Box<dyn std::error::Error>> {
     let (started, before) = (Instant::now(), packs.bytes());
     let snapshot = kv.snapshot(piece);

@@ -1,9 +1,7 @@
-//! Measures how fast a view chain is walked from genesis.
+//! Measures how long it takes to verify a view chain from genesis.
 //!
-//! Source: `docs/reference/formats.md`, view chain.
-//! In: how many steps, how many members. Out: one line.
-//! Holds: real keys and real signatures; every seat has a fresh key in every view.
-//! Elsewhere: the walk (`blocks::view_chain`), its tests (`blocks::tests`).
+//! The arguments are the number of views and the number of members. The signatures are real, and
+//! every seat has a fresh key in every view.
 //!
 //! ```text
 //! cargo run --release --example view_chain -- 1000 4
@@ -41,7 +39,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The key of member `n` in a view; in view 0 its identity.
+/// Returns the consensus key of member `n` in `view`, or its identity key if `view` is 0.
 fn key(view: u64, n: u64) -> SecretKey {
     let mut seed = [7; 32];
     seed[..8].copy_from_slice(&view.to_le_bytes());
@@ -66,7 +64,8 @@ fn genesis(identities: &[SecretKey]) -> Genesis {
     }
 }
 
-/// The key of admission, which votes in view 0.
+/// Returns the proof for the key with which member `n` was admitted, and with which it votes in
+/// view 0.
 fn admitted(chain: &Digest, n: u64, identity: &SecretKey) -> KeyProof {
     KeyProof::make(chain, ViewId(0), &Digest::ZERO, identity, &key(u64::MAX, n))
 }

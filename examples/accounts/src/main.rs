@@ -1,9 +1,8 @@
-//! A ledger of accounts with transfers: the smallest useful application.
+//! A small example application with accounts and transfers. `docs/use/write-an-application.md`
+//! walks through it.
 //!
-//! Source: `docs/use/write-an-application.md`, which walks through this file.
-//! In: operations. Out: balances, which anybody can read with a proof.
-//! Holds: a transfer neither makes money nor loses any, and only who opened an account, or the
-//! members by their vote, move money out of it.
+//! Anyone can read a balance with a proof. A transfer never creates or destroys money, and only an
+//! account's owner, or a vote of the members, can move money out of it.
 
 use std::process::ExitCode;
 
@@ -13,10 +12,11 @@ use consortium::application::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Bytes of the name of an account, at most.
+/// The maximum length of an account name in bytes.
 const NAME_BYTES_MAX: usize = 256;
 
-/// What people submit, such as `{"open": {"account": "ada", "balance": 10}}`.
+/// An operation that a client submits as JSON, such as
+/// `{"open": {"account": "ada", "balance": 10}}`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 enum Operation {
@@ -31,7 +31,8 @@ enum Operation {
     },
 }
 
-/// Why an operation changed nothing. Programs of others rely on these codes.
+/// The result codes of rejected operations. They are certified and clients rely on them, so they
+/// must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Refusal {
     Exists = 1,
@@ -48,7 +49,7 @@ fn refuse(code: Refusal, reason: String) -> Outcome {
     }
 }
 
-/// The balance of `account`, which stands in the state as decimal digits.
+/// Returns the balance of `account`, which is stored as decimal digits.
 fn balance(state: &State<'_>, account: &str) -> Result<u64, Outcome> {
     let digits = state.get(account.as_bytes());
     let balance = digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
@@ -58,18 +59,20 @@ fn balance(state: &State<'_>, account: &str) -> Result<u64, Outcome> {
     })
 }
 
-/// Where the owner of `account` stands: no text has the byte 255, so no account is there.
+/// Returns the key under which the owner of `account` is stored. The byte 255 never occurs in
+/// UTF-8, so this cannot collide with an account name.
 fn owner_key(account: &str) -> Vec<u8> {
     [&[255], account.as_bytes()].concat()
 }
 
-/// What a signer owns by: first its name, which outlasts a change of keys, then its key.
+/// Returns the identifiers under which a signer can own an account. Its name comes before its key,
+/// because the name survives a change of keys.
 fn titles(signer: &Signer) -> impl Iterator<Item = String> {
     let key = signer.key().map(ToString::to_string);
     signer.name().into_iter().chain(key)
 }
 
-/// Refuses everybody but the owner of `account` and the members' vote.
+/// Checks that the signer is the owner of `account`, or a vote of the members.
 fn check_owner(state: &State<'_>, account: &str) -> Result<(), Outcome> {
     let owner = state.get(&owner_key(account)).cloned().unwrap_or_default();
     if *state.signer() == Signer::Vote || titles(state.signer()).any(|title| title == owner) {
