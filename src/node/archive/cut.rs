@@ -1,10 +1,11 @@
-//! Cuts a member's log into extents, and finds what proves each.
+//! Divides the blocks in a member's log into extents, and finds a certificate for each.
 //!
-//! Source: `docs/reference/formats.md`, archive. In: batches, blocks and certificates in the order
-//! of the log. Out: extents with their proofs, ready to be written.
-//! Holds: where an extent ends follows from the chain alone; only an extent that a certificate
-//! covers is given; bytes of batches stay in the log until an extent is written.
-//! Elsewhere: the bytes (`extent`), what is there already (`names`), who writes (`writer`).
+//! The cutter receives the log's records in order. It remembers only the positions of batches, and
+//! reads their bytes again when an extent is encoded.
+//!
+//! Invariants:
+//! - Extent boundaries depend only on the chain, so all members produce the same extents.
+//! - An extent is returned only when a certificate covers it.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
@@ -22,30 +23,30 @@ use crate::consortium::{Block, Record};
 use crate::crypto::{Digest, Domain};
 use crate::storage::{LogReader, Position};
 
-/// Where an extent ends, beside the end of its view.
+/// The limits at which an extent ends. It also ends with its view.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cut {
-    /// With so many blocks.
+    /// The number of blocks.
     pub(crate) blocks: usize,
-    /// With so many bytes.
+    /// The number of bytes.
     pub(crate) bytes: u64,
 }
 
 impl Cut {
-    /// The rule of the format.
+    /// The limits that the archive format specifies.
     pub(crate) const FORMAT: Self = Self {
         blocks: EXTENT_BLOCKS_MAX,
         bytes: EXTENT_BYTES,
     };
 
-    /// Whether an extent of so many blocks and bytes ends with `body`.
+    /// Returns whether an extent ends with `body`, given its size including that block.
     pub(crate) fn ends(&self, body: &Body, blocks: usize, bytes: u64) -> bool {
         let is_last_of_view = matches!(body, Body::Reconfiguration(_));
         is_last_of_view || blocks >= self.blocks || bytes >= self.bytes
     }
 }
 
-/// Where the bytes of a batch are.
+/// The location of a batch's bytes.
 #[derive(Clone, Debug)]
 enum Source {
     Logged(Position, u32),
@@ -61,7 +62,7 @@ impl Source {
     }
 }
 
-/// A block of an extent that is not written yet.
+/// A block of an extent that has not been written yet.
 struct Planned {
     header: Header,
     digest: Digest,
@@ -69,7 +70,7 @@ struct Planned {
     batches: Vec<(Digest, Source)>,
 }
 
-/// A stretch of blocks of one view.
+/// The consecutive blocks of one view that will form an extent.
 pub(super) struct Stretch {
     previous: Digest,
     blocks: Vec<Planned>,
@@ -77,20 +78,20 @@ pub(super) struct Stretch {
     bytes: u64,
 }
 
-/// Takes records in.
+/// Turns the records of a log into extents.
 pub(super) struct Cutter {
     chain: Digest,
     cut: Cut,
-    /// The newest archived height up to which none is missing, and its digest.
+    /// The height and digest of the last block up to which the archive has no gap.
     archived: (Height, Digest),
-    /// The last block that was taken in, or passed as archived already; genesis before the first.
+    /// The last block that was processed or skipped as already archived. It is initially genesis.
     last: (Height, Digest),
-    /// The stretch that grows; empty at its start.
+    /// The stretch to which new blocks are added.
     growing: Stretch,
-    /// Full ones without a certificate yet.
+    /// The complete stretches that no certificate covers yet.
     waiting: VecDeque<Stretch>,
     batches: HashMap<Digest, Source>,
-    /// The newest certificate of a block that was taken in.
+    /// The newest certificate of a processed block.
     certificate: Option<Certificate>,
 }
 
@@ -108,13 +109,13 @@ impl Stretch {
         Some((self.blocks.first()?, self.blocks.last()?))
     }
 
-    /// Its first and last height.
+    /// Returns the first and the last height.
     pub(super) fn heights(&self) -> (Height, Height) {
         let (first, last) = self.ends().expect("a stretch that is given has blocks");
         (first.header.height, last.header.height)
     }
 
-    /// The digest of its last header.
+    /// Returns the digest of the last header.
     pub(super) fn digest(&self) -> Digest {
         self.ends()
             .expect("a stretch that is given has blocks")
@@ -122,7 +123,7 @@ impl Stretch {
             .digest
     }
 
-    /// Its last header.
+    /// Returns the last header.
     pub(super) fn last(&self) -> &Header {
         &self
             .ends()
@@ -131,14 +132,13 @@ impl Stretch {
             .header
     }
 
-    /// Bytes of the whole extent.
+    /// Returns the size of the encoded extent.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The extent, of the blocks up to the one at `last`.
-    ///
-    /// Errors: a batch that cannot be read again.
+    /// Encodes the blocks up to height `last` as an extent. Fails if a batch cannot be read from
+    /// the log.
     pub(super) fn encode(
         &self,
         chain: Digest,
@@ -176,8 +176,8 @@ impl Stretch {
 }
 
 impl Cutter {
-    /// Before the first record of a log of the chain that `genesis` is the first header of; the
-    /// archive holds everything up to `archived`, which is genesis for an empty one.
+    /// Creates a cutter for the chain that starts with `genesis`. The archive already contains the
+    /// blocks up to `archived`, which is genesis if it is empty.
     pub(super) fn new(genesis: &Header, cut: Cut, archived: (Height, Digest)) -> Self {
         let digest = genesis.digest();
         Self {
@@ -192,13 +192,13 @@ impl Cutter {
         }
     }
 
-    /// The last block that the log holds.
+    /// Returns the height of the last block seen in the log.
     pub(super) fn height(&self) -> Height {
         self.last.0
     }
 
-    /// Everything up to the end of `stretch` is archived now; where its batches are is forgotten,
-    /// so what is kept does not grow with the log.
+    /// Records that `stretch` has been archived, and forgets its batches so that memory use does
+    /// not grow with the log.
     pub(super) fn archived(&mut self, stretch: &Stretch) {
         let (_, height) = stretch.heights();
         if height > self.archived.0 {
@@ -209,7 +209,8 @@ impl Cutter {
         }
     }
 
-    /// Batches that `block` names and that were forgotten or never there: to be taken in before it.
+    /// Returns the batches that `block` refers to and that the cutter does not know. The caller
+    /// must supply them before the block.
     pub(super) fn lacking(&self, block: &Block) -> Vec<Digest> {
         let (height, growing) = (block.header.height, &self.growing);
         let is_passed = growing.is_asleep() || height != self.last.0.next();
@@ -225,10 +226,8 @@ impl Cutter {
             .collect()
     }
 
-    /// Takes in the next record of the log, at `position`; gives the extents that are full and
-    /// proved now, in order.
-    ///
-    /// Errors: [`ArchiveError`]; then nothing more is taken in.
+    /// Processes the next log record, and returns the extents that are now complete and certified,
+    /// in order. The cutter must not be used after an error.
     pub(super) fn take(
         &mut self,
         record: Record,
@@ -277,7 +276,8 @@ impl Cutter {
             return Err(ArchiveError::Differs { height: end });
         }
         if !is_next || self.growing.is_asleep() {
-            // The log begins here, or goes on behind a gap: what is archived is passed over.
+            // The log starts here, or continues after a gap. Skip the blocks that are already
+            // archived.
             self.growing = Stretch::behind(block.header.previous);
             if height <= end {
                 self.growing.fall_asleep();
@@ -329,7 +329,7 @@ impl Cutter {
         Ok(())
     }
 
-    /// Blocks that were taken in and are not given yet, in order.
+    /// Returns the blocks that have been processed but not returned in an extent yet, in order.
     fn planned(&self) -> impl Iterator<Item = &Planned> {
         let stretches = self.waiting.iter().chain([&self.growing]);
         stretches.flat_map(|stretch| &stretch.blocks)
@@ -364,7 +364,7 @@ impl Cutter {
                 continue;
             }
             if view < ballot.view {
-                // Its view gave one before the next one began; this log has it no more.
+                // Every view ends with a certificate, but this log no longer contains it.
                 return Err(ArchiveError::Uncovered { height: last, view });
             }
             if last > ballot.height {
@@ -386,7 +386,7 @@ impl Cutter {
         Ok(ready)
     }
 
-    /// The extent under way up to its newest certified block, if there is one.
+    /// Returns the incomplete extent and its newest certificate, if any of its blocks is certified.
     pub(super) fn tail(&self) -> Option<(&Stretch, Certificate)> {
         let certificate = self.certificate.clone()?;
         let height = certificate.ballot.height;
@@ -398,7 +398,8 @@ impl Cutter {
 }
 
 impl Stretch {
-    /// Takes no block in: it is of heights that are archived, and their batches may be gone.
+    /// Makes the stretch ignore blocks. They are already archived, and their batches may have been
+    /// pruned.
     fn fall_asleep(&mut self) {
         self.bytes = 0;
     }

@@ -1,9 +1,13 @@
-//! Forgettable values in an archive: objects of their own, which go when they are forgotten.
+//! Mirrors a member's forgettable values to an archive.
 //!
-//! Source: `docs/use/forgetting.md`. In: a member's files. Out: objects with the same names.
-//! Holds: a value goes because a floor says so, never because a member lacks it; floors only rise,
-//! so what a member that lags writes late goes with the next round; a key that fails hinders no
-//! other. Elsewhere: names and bytes (`forgettable::files`).
+//! Each value is a separate object with the same name as its file, so that it can be deleted when
+//! it is forgotten.
+//!
+//! Invariants:
+//! - An object is deleted only because it is below a floor, never because this member lacks it.
+//! - Floors only rise. If a lagging member uploads a forgotten value, the next round deletes it
+//!   again.
+//! - A failure for one key does not block the other keys.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,10 +20,10 @@ use crate::crypto::Digest;
 use crate::node::forgettable::files::{FILE_BYTES_MAX, FOLDER, Files, Name, Place, Salted};
 use crate::storage::{Objects, ObjectsError};
 
-/// A look at all values is followed by a rest so many times as long.
+/// The pause after scanning all values, as a multiple of the time that the scan took.
 const REST_FACTOR: u32 = 10;
 
-/// Keeps the values of an archive as a member has them.
+/// Keeps an archive's forgettable values in step with a member's.
 pub(crate) struct Mirror {
     files: Files,
     rests_until: Instant,
@@ -31,7 +35,8 @@ impl Mirror {
         Self { files, rests_until }
     }
 
-    /// Removes what is forgotten and writes what is new, unless it rests; gives the bytes written.
+    /// Deletes forgotten values and uploads new ones, unless it is pausing. Returns the number of
+    /// bytes written.
     pub(crate) fn round(&mut self, objects: &Objects, chain: &Digest) -> Result<u64, ArchiveError> {
         let start = Instant::now();
         if start < self.rests_until || !self.files.0.exists() {
@@ -60,7 +65,7 @@ impl Mirror {
         failure.map_or(Ok(bytes), Err)
     }
 
-    /// Does it for one key; `theirs` are in order.
+    /// Mirrors the values of one key. `theirs` must be sorted.
     fn mirror(
         &self,
         (objects, chain): (&Objects, &Digest),
@@ -82,7 +87,7 @@ impl Mirror {
                 let bytes = match self.files.read(place, (number, digest)) {
                     Ok(Some(salted)) => salted.to_bytes(),
                     Ok(None) => continue,
-                    // It keeps no other value from being erased; `verify --dir` names it.
+                    // A damaged file must not prevent other erasures. `verify --dir` reports it.
                     Err(error) if error.kind() == io::ErrorKind::InvalidData => continue,
                     Err(source) => return Err(self.unreadable(source)),
                 };
@@ -99,12 +104,12 @@ impl Mirror {
     }
 }
 
-/// The name of an object.
+/// Returns the name of the object for a value or a floor.
 pub(crate) fn object(chain: &Digest, place: &Place, name: Name) -> String {
     format!("{chain}/{FOLDER}/{place}/{name}")
 }
 
-/// Reads what [`object`] wrote.
+/// Parses the output of [`object`].
 pub(crate) fn parse(chain: &Digest, object: &str) -> Option<(Place, Name)> {
     let rest = object.strip_prefix(&format!("{chain}/{FOLDER}/"))?;
     let (place, name) = rest.rsplit_once('/')?;
@@ -112,7 +117,7 @@ pub(crate) fn parse(chain: &Digest, object: &str) -> Option<(Place, Name)> {
     Some((Place::parse(place)?, name))
 }
 
-/// The values and floors that the archive has of `chain`, those of each key in order.
+/// Lists the archive's values and floors for `chain`, sorted within each key.
 pub(crate) fn listed(
     objects: &Objects,
     chain: &Digest,
@@ -127,7 +132,7 @@ pub(crate) fn listed(
     Ok(held)
 }
 
-/// The value of a version, if it is there; the inner error says that the object is damaged.
+/// Fetches the value of a version if it exists. The inner error means that the object is damaged.
 pub(crate) fn fetch(
     objects: &Objects,
     chain: &Digest,

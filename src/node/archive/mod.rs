@@ -1,10 +1,13 @@
-//! Archives: the chain as objects that outlive every member.
+//! Copies the chain to a directory or an object store, where it can outlive every member.
 //!
-//! Source: `docs/reference/formats.md` and `docs/operate/archive.md`.
-//! In: a member's log, running or not; objects. Out: extents, their proofs and a tail.
-//! Holds: an extent has the same bytes whichever member writes it and is there once; nothing is
-//! archived that no certificate covers; the member's folder is only read.
-//! Elsewhere: whether an archive holds what it says (`verify`), where objects lie (`storage`).
+//! An archive consists of *extents* (runs of blocks), a *proof* for each extent, and a *tail* with
+//! the certified blocks after the last full extent. Extents have the same bytes whichever member
+//! writes them, so several members can share one archive. `docs/reference/formats.md` specifies the
+//! format, and `verify` checks an archive.
+//!
+//! Invariants:
+//! - Only certified blocks are archived.
+//! - The member's directory is only read, so the member may be running.
 
 mod cut;
 mod extent;
@@ -25,88 +28,88 @@ pub(super) use self::names::{Kind, Listing, folder, name, tail};
 pub(super) use self::proof::{PROOF_BYTES_MAX, Proof, decode_tail, tail_opening};
 pub use self::writer::{Archiver, Round, Tail};
 
-/// Why a member's chain was not archived. What was written before is whole.
+/// The reason why archiving failed. The objects that were already written remain valid.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// The place of the archive failed, or refused.
+    /// The archive's directory or object store failed or rejected a request.
     #[error(transparent)]
     Objects(#[from] ObjectsError),
-    /// The member's settings are wrong.
+    /// The member's settings are invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The member's genesis document cannot be read.
+    /// The member's genesis file cannot be read.
     #[error(transparent)]
     Genesis(#[from] GenesisFile),
-    /// The member's data folder has no id.
+    /// The id of the member's data directory cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The member's log cannot be read.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// A record of the log is none of ours.
+    /// A record in the log cannot be decoded.
     #[error("a record of the log: {what}")]
     Record {
-        /// What is wrong.
+        /// The record's position and what is wrong with it.
         what: String,
     },
-    /// The log is of another chain than the genesis document.
+    /// The log belongs to a different chain than the genesis file.
     #[error("block {height} in the log is of chain {chain}, not of the genesis document's")]
     OtherChain {
-        /// The height.
+        /// The height of the block.
         height: Height,
-        /// The chain that it names.
+        /// The chain id in the block.
         chain: Digest,
     },
-    /// Neither the archive nor the member's log has these heights.
+    /// Neither the archive nor the member's log contains these heights.
     #[error("heights {first} to {last} are neither in the archive nor in this member's log")]
     Gap {
-        /// The first that is missing.
+        /// The first missing height.
         first: Height,
-        /// The last that is missing.
+        /// The last missing height.
         last: Height,
     },
-    /// The archive holds another chain than this member.
+    /// The archive and the member have different blocks at the same height.
     #[error("the archive has another block at height {height} than this member")]
     Differs {
-        /// The height.
+        /// The height of the differing block.
         height: Height,
     },
-    /// A block of the log does not follow the one before it.
+    /// A block in the log does not link to the previous one.
     #[error("block {height} in the log does not follow the one before it")]
     Unlinked {
-        /// The height.
+        /// The height of the block.
         height: Height,
     },
-    /// The member's block is not the one that its certificate is of.
+    /// A certificate in the log does not match the member's block at that height.
     #[error("the log's certificate of height {height} is of another block than its own")]
     Diverges {
-        /// The height.
+        /// The height of the certificate.
         height: Height,
     },
-    /// The log has no certificate of a view that has ended.
+    /// The log lacks the last certificate of a view that has ended.
     #[error("the log has no certificate of view {view} that covers height {height}")]
     Uncovered {
-        /// The last height of an extent.
+        /// The last height of the extent that is not covered.
         height: Height,
-        /// Its view.
+        /// The extent's view.
         view: ViewId,
     },
-    /// A batch is not in the log, or not as it is named.
+    /// A batch is missing from the log, or does not match its digest.
     #[error("batch {digest}, which block {height} names, is not in the log before it")]
     Batch {
-        /// The block.
+        /// The height of the block that refers to the batch.
         height: Height,
-        /// The batch.
+        /// The digest of the batch.
         digest: Digest,
     },
-    /// An object is there and is not what this member would write.
+    /// An existing object differs from what this member would write.
     #[error("{name} is there, and is not what this member has: {what} (heights {first} to {last})")]
     Object {
-        /// Its name.
+        /// The name of the object.
         name: String,
-        /// The first height that it is of.
+        /// The first height that it covers.
         first: Height,
-        /// The last height that it is of.
+        /// The last height that it covers.
         last: Height,
         /// How it differs.
         what: String,
@@ -114,14 +117,14 @@ pub enum ArchiveError {
 }
 
 impl ArchiveError {
-    /// Whether the place of the archive refuses, until somebody changes something there or in the
-    /// settings.
+    /// Returns whether the object store rejected a request, which will not change until its
+    /// configuration or ours does.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Objects(ObjectsError::Refused { .. }))
     }
 
-    /// Whether another try later may go well: the store did not answer, or the log was pruned while
-    /// it was read.
+    /// Returns whether a retry may succeed, for example because the store did not respond or the
+    /// log was pruned while it was being read.
     pub fn may_pass(&self) -> bool {
         match self {
             Self::Objects(error) => matches!(error, ObjectsError::Failed { .. }),

@@ -1,8 +1,7 @@
-//! Names of the objects of one chain.
+//! Builds and parses the names of a chain's archive objects.
 //!
-//! Source: `docs/reference/formats.md`, archive. In: heights, or a listing.
-//! Out: names, or what they are of. Holds: names sort as heights do, and every object has one name.
-//! Elsewhere: what is in the objects (`extent`, `proof`).
+//! Heights are zero-padded, so names sort in height order, and each object has exactly one valid
+//! name.
 
 use std::collections::BTreeMap;
 
@@ -12,45 +11,45 @@ use crate::crypto::Digest;
 use crate::node::forgettable::files::{Name, Place};
 use crate::storage::Listed;
 
-/// What an object is, by its name.
+/// The kind of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A stretch of the chain.
+    /// A run of blocks.
     Extent,
-    /// The certificate that covers it.
+    /// The certificate that covers an extent.
     Proof,
 }
 
-/// An extent of an archive, by names alone.
+/// What the listing shows about one extent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Known {
-    /// Its last height.
+    /// The extent's last height.
     pub(crate) last: Height,
-    /// Bytes of the extent; none where only its proof is there.
+    /// The extent's size, or `None` if only its proof exists.
     pub(crate) extent: Option<u64>,
-    /// Whether its proof is there.
+    /// Whether its proof exists.
     pub(crate) has_proof: bool,
 }
 
-/// What an archive holds of a chain, by names alone.
+/// The objects of one chain in an archive, judging only by their names and sizes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Listing {
-    /// By first and last height.
+    /// The extents, by first and last height.
     pub(crate) extents: BTreeMap<(Height, Height), Known>,
-    /// Bytes of the tail.
+    /// The size of the tail, if there is one.
     pub(crate) tail: Option<u64>,
-    /// Forgettable values, and their floors.
+    /// The forgettable values and their floors.
     pub(crate) forgettable: Vec<(Place, Name)>,
-    /// Names that are none of ours, but for those of objects without content.
+    /// The unrecognised names of objects that are not empty.
     pub(crate) foreign: Vec<String>,
 }
 
-/// The folder of a chain.
+/// Returns the prefix of a chain's objects.
 pub(crate) fn folder(chain: &Digest) -> String {
     chain.to_string()
 }
 
-/// The name of an object of `chain`.
+/// Returns the name of an extent or a proof.
 pub(crate) fn name(chain: &Digest, kind: Kind, first: Height, last: Height) -> String {
     let end = match kind {
         Kind::Extent => "extent",
@@ -59,13 +58,13 @@ pub(crate) fn name(chain: &Digest, kind: Kind, first: Height, last: Height) -> S
     format!("{chain}/{:020}-{:020}.{end}", first.0, last.0)
 }
 
-/// The name of the tail of `chain`.
+/// Returns the name of the tail.
 pub(crate) fn tail(chain: &Digest) -> String {
     format!("{chain}/tail")
 }
 
 impl Listing {
-    /// Reads names.
+    /// Classifies the listed `objects`.
     pub(crate) fn of(chain: &Digest, objects: &[Listed]) -> Self {
         let mut listing = Self::default();
         for object in objects {
@@ -78,7 +77,7 @@ impl Listing {
                 continue;
             }
             let Some((kind, first, last)) = parse(chain, &object.name) else {
-                // Consoles of clouds show a folder by an object without content.
+                // Cloud consoles create empty objects to represent directories.
                 if object.bytes > 0 {
                     listing.foreign.push(object.name.clone());
                 }
@@ -97,13 +96,13 @@ impl Listing {
         listing
     }
 
-    /// Bytes of everything but proofs.
+    /// Returns the total size of the extents and the tail.
     pub(crate) fn bytes(&self) -> u64 {
         let extents = self.extents.values().filter_map(|known| known.extent);
         extents.sum::<u64>() + self.tail.unwrap_or_default()
     }
 
-    /// The extent behind the newest one up to which none is missing: where the archive goes on.
+    /// Returns the heights of the last extent up to which the archive has no gap.
     pub(crate) fn end(&self) -> Option<(Height, Height)> {
         let (mut next, mut end) = (Height(1), None);
         for ((first, last), known) in &self.extents {

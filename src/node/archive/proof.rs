@@ -1,10 +1,9 @@
-//! What proves an extent: a certificate that covers its last block; and the tail, which carries its
-//! own.
+//! Encodes and decodes the proofs of extents, and the tail.
 //!
-//! Source: `docs/reference/formats.md`, archive. In: certificates and headers. Out: bytes, and
-//! back. Holds: the headers lead from the extent's last block to the certified one, all of one
-//! view; which certificate it is may differ from member to member, so it is an object of its own.
-//! Elsewhere: signatures (`committee`), what is certified (`extent`).
+//! An extent's last block need not have its own certificate. A proof therefore consists of a later
+//! certificate of the same view, and the headers that lead to it. Members may choose different
+//! certificates, which is why the proof is a separate object. The tail is a partial extent together
+//! with its proof.
 
 use bytes::Bytes;
 
@@ -20,25 +19,25 @@ use crate::crypto::Digest;
 const HEAD: &[u8; 19] = b"consortium proof 1\n";
 /// The first bytes of a tail.
 const TAIL_HEAD: &[u8; 18] = b"consortium tail 1\n";
-/// Bytes of an encoded certificate, at most.
+/// The maximum size of an encoded certificate.
 const CERTIFICATE_BYTES_MAX: usize = 32 << 10;
-/// Bytes of an encoded header, at most.
+/// The maximum size of an encoded header.
 const HEADER_BYTES_MAX: usize = 512;
-/// Bytes of a proof, at most.
+/// The maximum size of a proof.
 pub(crate) const PROOF_BYTES_MAX: u64 =
     (CERTIFICATE_BYTES_MAX + EXTENT_BLOCKS_MAX * (HEADER_BYTES_MAX + 4) + 64) as u64;
 
-/// A certificate that covers a block, and how.
+/// A certificate that covers an extent, and the headers that link the two.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Proof {
-    /// PERSIST votes over the last header, or over the extent's last block where there is none.
+    /// PERSIST votes for the last of `headers`, or for the extent's last block if there are none.
     pub(crate) certificate: Certificate,
-    /// From the one behind the extent's last block to the certified one.
+    /// The headers after the extent's last block, up to the certified one.
     pub(crate) headers: Vec<Header>,
 }
 
 impl Proof {
-    /// Its bytes.
+    /// Encodes the proof.
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = HEAD.to_vec();
         let mut part = |bytes: Vec<u8>| {
@@ -53,9 +52,7 @@ impl Proof {
         seal(out)
     }
 
-    /// Reads a proof; whether it proves anything [`Proof::covers`] and the signatures tell.
-    ///
-    /// Errors: what is wrong with the bytes.
+    /// Decodes a proof. The caller must still check [`Proof::covers`] and the signatures.
     pub(crate) fn decode(bytes: &Bytes) -> Result<Self, String> {
         let cut = || "it is cut short".to_owned();
         let wrong = |error: codec::DecodeError| error.to_string();
@@ -84,10 +81,8 @@ impl Proof {
         }
     }
 
-    /// Whether it names a header that `last`, with digest `digest`, is or is an ancestor of, in
-    /// one view. The signatures are still to be checked.
-    ///
-    /// Errors: why it does not.
+    /// Checks that the certificate is for `last`, whose digest is `digest`, or for a descendant in
+    /// the same view. It does not verify the signatures.
     pub(crate) fn covers(&self, last: &Header, digest: Digest) -> Result<(), String> {
         let (mut tip, mut named) = (last, digest);
         for header in &self.headers {
@@ -113,7 +108,7 @@ impl Proof {
     }
 }
 
-/// The bytes of a tail: an extent that is not full, and its proof.
+/// Encodes a tail from a partial extent and its proof.
 pub(crate) fn encode_tail(extent: &Bytes, proof: &Proof) -> Bytes {
     let mut out = TAIL_HEAD.to_vec();
     out.extend_from_slice(&(extent.len() as u64).to_le_bytes());
@@ -122,10 +117,10 @@ pub(crate) fn encode_tail(extent: &Bytes, proof: &Proof) -> Bytes {
     out.into()
 }
 
-/// Bytes at which a tail's first and last height are known.
+/// The length of the prefix of a tail that contains its heights.
 pub(crate) const TAIL_OPENING_BYTES: u64 = TAIL_HEAD.len() as u64 + 8 + OPENING_BYTES;
 
-/// What the extent in a tail says that it is of, by the tail's first bytes; nothing is proved.
+/// Parses the unverified opening from the first bytes of a tail.
 pub(crate) fn tail_opening(bytes: &Bytes) -> Option<Opening> {
     let mut reader = Reader {
         rest: bytes,
@@ -136,9 +131,7 @@ pub(crate) fn tail_opening(bytes: &Bytes) -> Option<Opening> {
     reader.opening().ok()
 }
 
-/// Reads a tail.
-///
-/// Errors: [`ExtentError`].
+/// Decodes a tail.
 pub(crate) fn decode_tail(bytes: &Bytes) -> Result<(Extent, Proof), ExtentError> {
     let wrong = |what: String| ExtentError { height: None, what };
     let cut = || wrong("it is cut short".into());

@@ -1,11 +1,13 @@
-//! Writes what a member's log holds and the archive does not.
+//! Uploads the blocks in a member's log that the archive does not have yet.
 //!
-//! Source: `docs/operate/archive.md`. In: a member's folder, the place of an archive. Out: objects.
-//! Holds: a proof is written before its extent, so an extent that is there can be proved; objects
-//! that are there stay as they are, but for the tail, which only goes forward: what is no tail of
-//! this chain is replaced, and so is one that ends lower, as long as it is the one that was read.
-//! Elsewhere: where extents end (`cut`), bytes (`extent`, `proof`), names (`names`), the only
-//! objects that go again (`forgettable`).
+//! Several members may write to one archive concurrently, so objects are created only if they do
+//! not exist, and an existing one is checked against ours.
+//!
+//! Invariants:
+//! - A proof is written before its extent, so every extent in the archive can be verified.
+//! - Extents and proofs are never overwritten.
+//! - The tail is replaced only if it is invalid or ends lower than ours, and only if it has not
+//!   changed since we read it.
 
 use std::path::{Path, PathBuf};
 
@@ -27,10 +29,10 @@ use crate::node::forgettable::files::{FOLDER, Files};
 use crate::node::member_files::read_genesis;
 use crate::storage::{Follower, LogReader, Objects, ObjectsError, Record, Store, StoreId};
 
-/// Bytes of the log between two words about progress.
+/// The number of log bytes between two progress reports.
 const PROGRESS_BYTES: u64 = 4 << 20;
 
-/// How often an object is made that is refused and not there.
+/// How often we try to create an object that the store reports as existing but then cannot find.
 const TRIES: u32 = 5;
 
 /// Archives one member's chain.
@@ -38,66 +40,69 @@ pub struct Archiver {
     objects: Objects,
     chain: Digest,
     listing: Listing,
-    /// The folder of the log, and whose it is.
+    /// The log's directory and store id.
     place: (PathBuf, StoreId),
     follower: Follower,
     log: LogReader,
     cutter: Cutter,
-    /// The newest height up to which the archive has every extent.
+    /// The height up to which the archive has every extent.
     height: Height,
     reading: TailReading,
     mirror: Mirror,
 }
 
-/// Reads the tail that is there.
+/// Reads the archive's current tail.
 struct TailReading {
-    /// Bytes of one, at most.
+    /// The maximum size of a tail.
     bytes_max: u64,
-    /// The opening of the last one that was read whole and is consistent in itself.
+    /// The opening of the last tail that we read completely and found consistent.
     checked: Bytes,
 }
 
-/// What one look at the log led to.
+/// The result of one round of archiving.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Round {
-    /// Extents that were written.
+    /// The number of extents that were written.
     pub written: u64,
-    /// Extents of this log that were there.
+    /// The number of this log's extents that already existed.
     pub present: u64,
-    /// Bytes that were written, proofs and the tail counted in.
+    /// The number of bytes written, including proofs and the tail.
     pub bytes: u64,
     /// The height up to which the archive has every extent.
     pub extents_height: Height,
-    /// The height up to which it has the chain, the tail counted in.
+    /// The height up to which the archive has the chain, including the tail.
     pub height: Height,
-    /// The newest block in the member's log.
+    /// The height of the newest block in the member's log.
     pub member_height: Height,
-    /// The blocks behind the last extent.
+    /// The blocks after the last full extent.
     pub tail: Option<Tail>,
 }
 
-/// Blocks behind the last full extent.
+/// The certified blocks after the last full extent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Tail {
-    /// Its first height.
+    /// The first height.
     pub first: Height,
-    /// Its last height.
+    /// The last height.
     pub last: Height,
-    /// Whether it was written now.
+    /// Whether this round wrote the tail.
     pub written: bool,
 }
 
 impl Archiver {
-    /// Gets ready to archive the log of the member in `dir` to `objects`.
+    /// Prepares to archive the log of the member in `dir` to `objects`.
     ///
-    /// Errors: [`ArchiveError`].
+    /// # Errors
+    ///
+    /// Fails if the member's files or the archive cannot be read, or if the archive's last extent
+    /// is invalid.
     pub fn open(dir: &Path, objects: Objects) -> Result<Self, ArchiveError> {
         let config = Config::load(dir)?;
         let genesis = read_genesis(dir, &config)?;
         Self::with((dir, &config), &genesis, objects, Cut::FORMAT)
     }
 
-    /// As [`Archiver::open`], with another rule of where extents end.
+    /// Like [`Archiver::open`], but with different limits for extents.
     pub(in crate::node) fn with(
         (dir, config): (&Path, &Config),
         genesis: &Genesis,
@@ -130,19 +135,22 @@ impl Archiver {
         })
     }
 
-    /// The chain.
+    /// Returns the chain id.
     pub fn chain(&self) -> Digest {
         self.chain
     }
 
-    /// Reads what is new in the log and writes what the archive lacks of it; tells `progress` how
-    /// many bytes of the log are done, and how many there are.
+    /// Reads the new part of the log, and uploads what the archive lacks. `progress` receives the
+    /// number of log bytes processed and the total.
     ///
-    /// Errors: [`ArchiveError`]; another archiver has to be opened then.
+    /// # Errors
+    ///
+    /// Fails if the log or the archive cannot be used, or if they conflict. After an error, open a
+    /// new archiver to continue.
     pub fn round(&mut self, progress: &mut dyn FnMut(u64, u64)) -> Result<Round, ArchiveError> {
         let mut round = Round::default();
-        // Neither fails for the other: what is forgotten goes where the chain has a gap, and the
-        // chain goes on where nothing may be deleted.
+        // Report a mirroring error only at the end. Forgotten values must be deleted even if the
+        // chain has a gap, and the chain must be archived even if the store forbids deletions.
         let mirrored = self.mirror.round(&self.objects, &self.chain);
         let mut ready = Vec::new();
         loop {
@@ -229,8 +237,8 @@ impl Archiver {
         Ok(())
     }
 
-    /// Writes an extent; whether this was the first to do so. The inner error says how another one
-    /// that is there differs.
+    /// Writes an extent, and returns whether it was new. The inner error describes how an existing
+    /// one differs.
     fn content(
         &self,
         name: &str,
@@ -245,7 +253,7 @@ impl Archiver {
         }
     }
 
-    /// Writes a proof; one that is there must cover the extent too.
+    /// Writes a proof. If one exists already, checks that it also covers the extent.
     fn cover(
         &self,
         name: &str,
@@ -260,7 +268,8 @@ impl Archiver {
         held.covers(stretch.last(), stretch.digest()).map_err(Err)
     }
 
-    /// Makes an object; gives the one that is there already, of at most `most` bytes.
+    /// Creates an object. If it already exists, returns its contents, which may have at most `most`
+    /// bytes.
     fn create(
         &self,
         name: &str,
@@ -280,14 +289,15 @@ impl Archiver {
             match self.objects.get(name, most) {
                 Ok(held) => return Ok(Some(held)),
                 Err(error @ ObjectsError::TooLong { .. }) => return Err(Err(error.to_string())),
-                // Another writer was refused for ours, or broke off: there is none yet.
+                // We conflicted with another writer whose upload also failed, so try again.
                 Err(ObjectsError::Missing { .. }) if tries < TRIES => {}
                 Err(error) => return Err(outer(error)),
             }
         }
     }
 
-    /// Writes the certified blocks behind the last full extent, where the archive has fewer.
+    /// Writes the certified blocks after the last full extent, unless the archive's tail already
+    /// has them.
     fn tail(&mut self, round: &mut Round) -> Result<(), ArchiveError> {
         let (objects, chain, next) = (&self.objects, &self.chain, self.height.next());
         let ours = self.cutter.tail();
@@ -331,9 +341,10 @@ impl Archiver {
 }
 
 impl TailReading {
-    /// The first and last height of the tail that is there. Nothing where there is none that holds:
-    /// what it says of itself is believed only where it ends below `ours`, and is replaced. Whether
-    /// its signatures do is for `verify`.
+    /// Returns the first and last height of the archive's tail, or `None` if there is no valid one.
+    ///
+    /// A tail that claims to end below `ours` is not checked further, because we will replace it.
+    /// Signatures are left to `verify`.
     fn held(
         &mut self,
         (objects, chain): (&Objects, &Digest),
@@ -365,7 +376,7 @@ impl TailReading {
         if extent.opening.chain != *chain || proof.covers(header, digest).is_err() {
             return Ok(None);
         }
-        // A copy: a slice would keep the whole tail.
+        // Copy, because a slice would keep the whole tail in memory.
         self.checked = Bytes::copy_from_slice(&whole[..TAIL_OPENING_BYTES as usize]);
         Ok(Some((first, last)))
     }
@@ -394,8 +405,8 @@ fn take(
     cutter.take(decoded, record.position)
 }
 
-/// Takes in a batch, wherever it is in the log: a block names it again whose first extent with it
-/// is archived. That is rare, so the whole log may be read for it.
+/// Searches the whole log for a batch, and passes it to the cutter. This is needed only in the rare
+/// case that a block refers to a batch from an extent that is already archived.
 fn take_again(
     cutter: &mut Cutter,
     (folder, store): &(PathBuf, StoreId),
@@ -417,7 +428,7 @@ fn take_again(
     Ok(())
 }
 
-/// The digest of the last header of the newest extent up to which none is missing.
+/// Returns the digest of the last header in the archived extent with these heights.
 fn newest(
     (objects, chain): (&Objects, &Digest),
     (first, last): (Height, Height),

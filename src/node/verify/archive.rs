@@ -1,10 +1,8 @@
-//! Verifies an archive, by replaying it from genesis.
+//! Verifies an archive by replaying it from genesis.
 //!
-//! Source: `docs/reference/formats.md`, archive. In: objects, a genesis document.
-//! Out: a [`Verdict`], and what the ledger leaves to a successor.
-//! Holds: nothing is written; every object below the chain's name is read, and every fault names an
-//! object and a height; one object is in memory at a time.
-//! Elsewhere: the objects' bytes (`node::archive`), what follows from a block (`replay`).
+//! It reads every object of the chain, one at a time, and writes nothing. Each fault names an
+//! object and a height. After a fault, execution stops, but the later objects are still checked as
+//! far as possible.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -30,42 +28,47 @@ use crate::node::archive::{
 };
 use crate::storage::{Objects, ObjectsError, Position};
 
-/// What is verified.
+/// The options for verifying an archive.
 pub struct VerifyArchive<'a> {
-    /// Where the objects are.
+    /// The directory or object store that contains the archive.
     pub objects: &'a Objects,
-    /// The chain.
+    /// The genesis file of the chain.
     pub genesis: Genesis,
-    /// The file of the genesis document: a successor's state stands beside it.
+    /// The path of the genesis file. A successor's state file is next to it.
     pub document: &'a Path,
-    /// Told how many bytes of objects are done, and how many there are.
+    /// Receives the number of bytes processed and the total.
     pub progress: &'a mut dyn FnMut(u64, u64),
 }
 
 /// Verifies the archive of a chain.
 ///
-/// Errors: [`VerifyError`].
+/// # Errors
+///
+/// Fails if the archive cannot be read or contains nothing of this chain. Invalid data is not an
+/// error, and is reported in the [`Verdict`].
 pub fn verify_archive(options: VerifyArchive<'_>) -> Result<Verdict, VerifyError> {
     look(options, Cut::FORMAT).map(|(verdict, _)| verdict)
 }
 
-/// As [`verify_archive`], and what it shows of the whole membership.
+/// Like [`verify_archive`], but also returns the statistics of the group engine.
 pub(crate) fn archive_group(
     options: VerifyArchive<'_>,
 ) -> Result<(Verdict, GroupSeen), VerifyError> {
     look(options, Cut::FORMAT).map(|(verdict, walked)| (verdict, walked.group))
 }
 
-/// As [`verify_archive`], and what the ledger leaves to a successor.
+/// Like [`verify_archive`], but also returns the state that a successor would inherit.
 ///
-/// Errors: [`VerifyError`].
+/// # Errors
+///
+/// Fails for the same reasons as [`verify_archive`].
 pub fn archive_legacy(options: VerifyArchive<'_>) -> Result<(Verdict, Legacy), VerifyError> {
     let genesis = options.genesis.clone();
     let (verdict, walked) = look(options, Cut::FORMAT)?;
     Ok((verdict, legacy(&genesis, &walked)))
 }
 
-/// As [`verify_archive`], with another rule of where extents end.
+/// Like [`verify_archive`], but with different limits for extents.
 pub(super) fn look(options: VerifyArchive<'_>, cut: Cut) -> Result<(Verdict, Walked), VerifyError> {
     let started = Instant::now();
     let VerifyArchive {
@@ -123,7 +126,7 @@ fn walk(
                 if !walk.is_ahead(&tail) {
                     break tail;
                 }
-                // Who archives meanwhile wrote extents and then a tail behind them.
+                // A concurrent archiver may have written more extents since we listed them.
                 let again = Listing::of(&chain, &objects.list(&archive::folder(&chain))?);
                 if again.extents == listing.extents {
                     break tail;
@@ -167,7 +170,7 @@ fn walk(
     Ok(walked)
 }
 
-/// The state of one reading.
+/// The state of one pass over an archive.
 struct Walk<'a> {
     context: &'a Context,
     objects: &'a Objects,
@@ -176,16 +179,16 @@ struct Walk<'a> {
     checker: Checker,
     views: Views,
     replay: Replay,
-    /// The last block in order, with its header's digest.
+    /// The last block read, with its header's digest.
     last: (Header, Digest),
-    /// What a certificate of an earlier extent says of a block that comes later.
+    /// An earlier proof's ballot for a block that we have not read yet, and the name of that proof.
     ahead: Option<(Ballot, String)>,
-    /// Objects by the number that subjects of signatures name them by.
+    /// The names of the objects. A signature's subject refers to one by its index.
     names: Vec<String>,
     blocks: u64,
     checkpoints: u64,
     certified: Option<Height>,
-    /// Whether something of what a later extent rests on is missing or wrong.
+    /// Whether something that later extents depend on is missing or invalid.
     is_broken: bool,
 }
 
@@ -224,7 +227,7 @@ impl<'a> Walk<'a> {
         self.findings.add(name, Place::Height(height), what);
     }
 
-    /// Something that later blocks rest on does not hold.
+    /// Reports a fault that later blocks depend on, and stops executing.
     fn breaks(&mut self, name: &str, height: Height, what: impl Into<String>) {
         self.wrong(name, height, what);
         self.stop();
@@ -235,7 +238,7 @@ impl<'a> Walk<'a> {
         self.replay.stop();
     }
 
-    /// The object; nothing where it cannot be an object of ours, which is told.
+    /// Reads an object. If it is missing or too large, reports a fault and returns `None`.
     fn read(
         &mut self,
         name: &str,
@@ -246,7 +249,7 @@ impl<'a> Walk<'a> {
         self.got(name, height, got)
     }
 
-    /// As [`Walk::read`], of what reading gave.
+    /// Like [`Walk::read`], for an object that has already been fetched.
     fn got(
         &mut self,
         name: &str,
@@ -296,7 +299,7 @@ impl<'a> Walk<'a> {
         }
         self.ends(&name, &extent);
         self.take(&name, &extent);
-        // Without it nothing proves the blocks; what stands behind them may still be followed.
+        // Without the proof, these blocks are unproved, but we can still follow the chain.
         let Some(bytes) = self.read(&cover, last, PROOF_BYTES_MAX)? else {
             return Ok(());
         };
@@ -307,7 +310,8 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// A proof whose extent is not there: its writer was interrupted, or the extent is missing.
+    /// Handles a proof without an extent. Either its writer was interrupted, or the extent has been
+    /// lost.
     fn lone(&mut self, (first, last): (Height, Height)) {
         let cover = &archive::name(self.chain(), Kind::Proof, first, last);
         if first == self.last.0.height.next() {
@@ -318,13 +322,13 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Whether the tail that was read begins behind the height that follows the last extent.
+    /// Returns whether there is a gap between the last extent and the tail.
     fn is_ahead(&self, tail: &Result<Bytes, ObjectsError>) -> bool {
         let opening = tail.as_ref().ok().and_then(archive::tail_opening);
         opening.is_some_and(|opening| opening.first > self.last.0.height.next())
     }
 
-    /// Takes in what reading the tail gave; that there is none is told where one was listed.
+    /// Verifies the fetched tail. A missing tail is a fault only if it was listed.
     fn tail(
         &mut self,
         got: Result<Bytes, ObjectsError>,
@@ -356,7 +360,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// Whether an object begins behind the last block.
+    /// Checks that an object starts directly after the last block.
     fn follows(&mut self, name: &str, first: Height) {
         let want = self.last.0.height.next();
         if first > want {
@@ -369,12 +373,12 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Goes on behind an object that could not be read.
+    /// Continues after an object that could not be read.
     fn skip(&mut self, last: Height) {
         self.last.0.height = self.last.0.height.max(last);
     }
 
-    /// Whether an extent ends where one does.
+    /// Checks that an extent ends where the format requires.
     fn ends(&mut self, name: &str, extent: &Extent) {
         let blocks = extent.blocks.iter().zip(&extent.sizes).enumerate();
         let is_end = |(index, ((block, _), bytes)): (usize, (&(Block, Digest), &u64))| {
@@ -387,7 +391,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Takes in the blocks of an extent.
+    /// Verifies and executes the blocks of an extent.
     fn take(&mut self, name: &str, extent: &Extent) {
         let object = self.names.len() as u64;
         self.names.push(name.to_owned());
@@ -402,7 +406,8 @@ impl<'a> Walk<'a> {
             self.blocks += 1;
             self.checkpoints += u64::from(matches!(block.body, Body::Checkpoint(_)));
             let linked = self.links(block);
-            // Also where it does not follow: what stands behind it is of the view that it made.
+            // Do this even if the link is broken, because later blocks belong to the view that this
+            // one starts.
             let handed = self.hand_over(block, *digest, position);
             if let Err(what) = linked.and(handed)
                 && !self.is_broken
@@ -446,7 +451,7 @@ impl<'a> Walk<'a> {
         checked.map_err(|error| format!("its body: {error}"))
     }
 
-    /// Takes in the votes for a snapshot, and the view that the block makes, if it makes one.
+    /// Queues the signatures of a checkpoint or reconfiguration block, and records the new view.
     fn hand_over(&mut self, block: &Block, digest: Digest, at: Position) -> Result<(), String> {
         let height = block.header.height;
         if let Body::Checkpoint(body) = &block.body {
@@ -463,7 +468,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// Compares a block with what an earlier certificate said of it.
+    /// Compares a block with the digest that an earlier proof certified for its height.
     fn awaited(&mut self, name: &str, height: Height, digest: Digest) {
         if self
             .ahead
@@ -477,7 +482,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Takes in what proves the blocks up to the last one of `extent`.
+    /// Verifies the proof of `extent`.
     fn proof(&mut self, name: &str, extent: &Extent, proof: &Proof) {
         let (last, digest) = extent.last();
         let ballot = &proof.certificate.ballot;
@@ -489,7 +494,7 @@ impl<'a> Walk<'a> {
             checks.map_err(|error| error.to_string())
         };
         let checks = match self.views.certifier(ballot) {
-            // The block that made its view is missing, which was told.
+            // The block that started its view is missing, which has already been reported.
             Err(_) if self.is_broken => return,
             other => other.and_then(of_view),
         };

@@ -1,8 +1,7 @@
-//! Keeps batches from their record to the block that names them.
+//! Caches the log's batches until a block refers to them.
 //!
-//! In: records of batches. Out: their bytes, asked for by digest. Holds: at most `HELD_BYTES_MAX`
-//! bytes are in memory, and a few dozen per batch for its place; what was let go of is read again.
-//! Elsewhere: what a batch holds (`blocks`).
+//! At most `HELD_BYTES_MAX` bytes are cached. Only the position of any other batch is kept, so that
+//! it can be read again.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -12,7 +11,7 @@ use super::walk::Log;
 use crate::crypto::Digest;
 use crate::storage::{LogReader, Position};
 
-/// Bytes of batches held in memory; the oldest is let go of first.
+/// The maximum size of the cached batches. The oldest is evicted first.
 const HELD_BYTES_MAX: usize = 256 << 20;
 
 /// The batches of a log.
@@ -25,7 +24,7 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    /// No batch of `log` yet.
+    /// Creates an empty cache for `log`.
     pub(super) fn new(log: &Log) -> Self {
         Self {
             places: HashMap::new(),
@@ -36,7 +35,7 @@ impl Batches {
         }
     }
 
-    /// Takes in the batch at `position`; whether it was not here before.
+    /// Adds the batch at `position`, and returns whether it is new.
     pub(super) fn take(&mut self, digest: Digest, bytes: &Bytes, position: Position) -> bool {
         if self.places.insert(digest, position).is_some() {
             return false;
@@ -53,13 +52,13 @@ impl Batches {
         true
     }
 
-    /// Whether a batch was logged.
+    /// Returns whether the log contains this batch.
     pub(super) fn has(&self, digest: &Digest) -> bool {
         self.places.contains_key(digest)
     }
 
-    /// The bytes of a batch for the block that names it; nothing where it was not logged, or cannot
-    /// be read again.
+    /// Returns a batch for the block that refers to it, or `None` if it was not logged or cannot be
+    /// read again.
     pub(super) fn give(&mut self, digest: &Digest) -> Option<Bytes> {
         if let Some(bytes) = self.release(digest) {
             return Some(bytes);
@@ -68,7 +67,7 @@ impl Batches {
         Some(bytes.into())
     }
 
-    /// Lets go of a batch's bytes and gives them.
+    /// Removes a batch from the cache and returns it.
     pub(super) fn release(&mut self, digest: &Digest) -> Option<Bytes> {
         let bytes = self.held.remove(digest)?;
         self.bytes -= bytes.len();

@@ -1,9 +1,7 @@
-//! Checks what is kept beside the log: the view chain and the snapshots.
+//! Verifies the snapshot store, which contains the view chain and the snapshots.
 //!
-//! In: the folders of a snapshot store. Out: the views that are proved, the snapshots from which
-//! a pruned log can be replayed. Holds: a snapshot counts where certificates chain to genesis, a
-//! quorum voted for it, and every segment is what its manifest names; every file of the folders is
-//! read. Elsewhere: the state that a snapshot makes (`replay`), what lies above it (`walk`).
+//! A snapshot is trusted if certificates lead from genesis to its checkpoint, a quorum voted for
+//! it, and every segment matches its manifest. A pruned log is replayed from such a snapshot.
 
 use std::fs;
 use std::path::Path;
@@ -20,22 +18,22 @@ use crate::node::store::snapshot_store::{
 };
 use crate::storage::is_pack_name;
 
-/// What is kept beside a log.
+/// The verified contents of the snapshot store.
 #[derive(Default)]
 pub(super) struct Kept {
-    /// None where there is no folder, or where it cannot be used.
+    /// `None` if the store does not exist or cannot be opened.
     pub(super) snapshot_store: Option<SnapshotStore>,
-    /// The view chain, as far as it is kept and holds.
+    /// The valid prefix of the stored view chain.
     pub(super) steps: Vec<Step>,
-    /// Snapshots that hold, by height.
+    /// The trusted snapshots, oldest first.
     pub(super) bases: Vec<Arc<Held>>,
-    /// Signatures that were checked.
+    /// The number of signatures that were verified.
     pub(super) signatures: u64,
 }
 
 impl Kept {
-    /// Reads what is kept in the data directory `data`; while a process writes there segments are
-    /// only read where they are needed.
+    /// Verifies the snapshot store in `data`. If the member is running, missing or damaged segments
+    /// are not reported here, because it may be deleting them.
     pub(super) fn look(
         context: &Context,
         data: &Path,
@@ -132,7 +130,7 @@ impl Kept {
         Some(chain)
     }
 
-    /// The lowest snapshot from which blocks from `first` on can be replayed.
+    /// Returns the oldest snapshot from which the blocks from `first` on can be replayed.
     pub(super) fn base_for(&self, first: Height) -> Option<Arc<Held>> {
         let mut bases = self.bases.iter();
         bases
@@ -141,8 +139,7 @@ impl Kept {
     }
 }
 
-/// Whether certificates lead from genesis to the checkpoint and a quorum voted for its snapshot;
-/// gives how many signatures that took.
+/// Verifies a checkpoint's proof against the view chain, and returns the number of signatures.
 pub(super) fn prove(chain: &ViewChain, proof: &Proof) -> Result<u64, String> {
     let [first, ..] = &proof.headers[..] else {
         return Err("it holds no header".into());
@@ -153,7 +150,8 @@ pub(super) fn prove(chain: &ViewChain, proof: &Proof) -> Result<u64, String> {
             height: pair[0].height,
             digest,
         };
-        // A bootstrap has the header that names the checkpoint, and none between.
+        // A fetched proof has only the later header that refers to the checkpoint, without those in
+        // between.
         if pair[1].checkpoint != link {
             let followed = pair[1].follows(&pair[0], &digest);
             followed.map_err(|error| error.to_string())?;
@@ -187,7 +185,7 @@ pub(super) fn prove(chain: &ViewChain, proof: &Proof) -> Result<u64, String> {
     }
 }
 
-/// Files that do not belong there.
+/// Reports unexpected files in the snapshot store.
 pub(super) fn names(data: &Path, findings: &mut Findings) {
     for folder in [SNAPSHOTS, VIEWS] {
         let entries = fs::read_dir(data.join(folder)).into_iter().flatten();
@@ -212,7 +210,7 @@ pub(super) fn names(data: &Path, findings: &mut Findings) {
     }
 }
 
-/// The file that an error names, from the data directory.
+/// Returns the path that an error refers to, relative to the data directory.
 pub(super) fn file(data: &Path, error: &SnapshotStoreError) -> String {
     let path = match error {
         SnapshotStoreError::Sealed(

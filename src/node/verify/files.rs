@@ -1,8 +1,6 @@
-//! What lies in a data directory, and who runs on it.
+//! Checks the names and small files in a data directory, and finds the process that is using it.
 //!
-//! In: folders. Out: the store's id, what does not belong there.
-//! Holds: only names and small files are read; links are not followed.
-//! Elsewhere: log files and tables themselves (`storage`).
+//! Symbolic links are reported and not followed.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -18,24 +16,24 @@ use crate::storage::{Store, StoreError, StoreId};
 
 const STORE: &str = "STORE";
 const LOCK: &str = "LOCK";
-/// Files of the tables; below folders the engine names what it likes.
+/// The files that `tables/` may contain. The contents of an engine's subdirectory are not checked.
 const TABLES: [&str; 5] = ["DAMAGED", "ENGINE", "REMADE", "SEAL", "tables.redb"];
-/// Names that are tried for a folder of copies.
+/// The number of names to try for the temporary directory.
 const SCRATCH_TRIES: u32 = 1000;
 
-/// A data directory.
+/// A data directory to check.
 pub(super) struct Folder<'a> {
     /// The member's directory.
     pub(super) dir: &'a Path,
     /// The data directory.
     pub(super) data: &'a Path,
-    /// Whether a process runs on it.
+    /// Whether a member is running on it.
     pub(super) is_running: bool,
 }
 
 impl Folder<'_> {
-    /// Looks at names and at the small files; gives the store's id, the key's where the file that
-    /// holds it is damaged.
+    /// Checks the names and small files, and returns the store id. If its file is damaged, the id
+    /// comes from the consensus key.
     pub(super) fn look(&self, findings: &mut Findings) -> Result<Option<StoreId>, VerifyError> {
         for name in ["", "log", "tables"] {
             self.names(name, findings)?;
@@ -70,7 +68,7 @@ impl Folder<'_> {
             let kind = entry.file_type().map_err(failed)?;
             let file = Path::new(folder).join(&name).display().to_string();
             let is_known = match folder {
-                // The system's, where the folder is a volume of its own.
+                // The file system creates this if the directory is a mount point.
                 _ if kind.is_dir() && name == "lost+found" => true,
                 "" if kind.is_dir() => FOLDERS.contains(&&name[..]) || name == forgettable::FOLDER,
                 "" => [STORE, LOCK].contains(&&name[..]),
@@ -138,7 +136,7 @@ fn is_log_name(name: &str) -> bool {
     }
 }
 
-/// Whether it is the folder of a database of sled: `sled`, or `sled-1` and so on for renewed ones.
+/// Returns whether `name` is a sled directory: `sled`, or `sled-1` and so on after compaction.
 fn is_sled_name(name: &str) -> bool {
     let is_number = |number: &str| {
         number.bytes().all(|b| b.is_ascii_digit()) && !number.is_empty() && !number.starts_with('0')
@@ -146,7 +144,7 @@ fn is_sled_name(name: &str) -> bool {
     name == "sled" || name.strip_prefix("sled-").is_some_and(is_number)
 }
 
-/// The process that holds the lock of `data`, as people read it.
+/// Describes the process that holds the lock on `data`.
 pub(crate) fn owner(data: &Path) -> String {
     let found = fs::metadata(data.join(LOCK)).and_then(|lock| {
         let locks = fs::read_to_string("/proc/locks")?;
@@ -158,7 +156,8 @@ pub(crate) fn owner(data: &Path) -> String {
     }
 }
 
-/// The process that holds a lock on `inode`: `1: FLOCK  ADVISORY  WRITE 42 fd:00:1234 0 EOF`.
+/// Finds the process that locks `inode` in lines such as
+/// `1: FLOCK  ADVISORY  WRITE 42 fd:00:1234 0 EOF`.
 fn pid_of(locks: &str, inode: u64) -> Option<u32> {
     let end = format!(":{inode}");
     locks.lines().find_map(|line| {
@@ -168,11 +167,11 @@ fn pid_of(locks: &str, inode: u64) -> Option<u32> {
     })
 }
 
-/// A folder for copies, removed when dropped.
+/// A temporary directory for copies, which is removed when it is dropped.
 pub(super) struct Scratch(PathBuf);
 
 impl Scratch {
-    /// Makes one that nobody else may read, in the system's folder for temporary files.
+    /// Creates a private directory in the system's temporary directory.
     pub(super) fn new() -> Result<Self, VerifyError> {
         let below = std::env::temp_dir();
         let mut tries = 0;
@@ -191,7 +190,7 @@ impl Scratch {
         }
     }
 
-    /// A folder in it that does not exist yet.
+    /// Returns the path of a subdirectory, without creating it.
     pub(super) fn folder(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
@@ -199,12 +198,12 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // What cannot be removed stays in the folder for temporary files; nothing depends on it.
+        // If this fails, the files merely stay in the temporary directory.
         fs::remove_dir_all(&self.0).ok();
     }
 }
 
-/// Copies a folder with everything below it.
+/// Copies a directory recursively.
 pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {

@@ -1,40 +1,38 @@
-//! Collects what a verification finds wrong.
+//! Collects the faults and notes of a verification.
 //!
-//! In: findings of every part. Out: the same, bounded.
-//! Holds: at most [`FAULTS_MAX`] are kept; the rest is counted.
-//! Elsewhere: heights of places in the log (`locate`).
+//! At most [`FAULTS_MAX`] faults are kept, and the rest are only counted.
 
 use super::FAULTS_MAX;
 use crate::committee::Height;
 use crate::crypto::Digest;
 use crate::storage::Position;
 
-/// Notes that are kept; there are about a dozen kinds.
+/// The maximum number of notes. There are only about a dozen kinds.
 const TABLE_NOTES_MAX: usize = 64;
 
-/// Which block a finding is about.
+/// The block that a finding concerns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
-    /// This one.
+    /// The block at this height.
     Height(Height),
-    /// The one under way at this place of the log.
+    /// The next block after this position in the log.
     At(Position),
-    /// The one that names this batch, else the one under way at its place.
+    /// The block that refers to this batch, or else the next block after its position.
     Batch(Digest, Position),
-    /// The last one that holds.
+    /// The last valid block.
     Tip,
 }
 
-/// Something that is wrong.
+/// A fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Finding {
-    /// The file, from the data directory.
+    /// The path of the file, relative to the data directory.
     pub(super) file: String,
     pub(super) place: Place,
     pub(super) what: String,
 }
 
-/// Everything that is wrong.
+/// The faults and notes so far.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     list: Vec<Finding>,
@@ -56,31 +54,31 @@ impl Findings {
         });
     }
 
-    /// Adds a fault in the record at `position`.
+    /// Adds a fault in the log record at `position`.
     pub(super) fn at(&mut self, position: Position, height: Height, what: impl std::fmt::Display) {
         let what = format!("record at byte {}: {what}", position.offset);
         self.add(log_file(position.file), Place::Height(height), what);
     }
 
-    /// Adds something that is no fault; what is beyond the bound is dropped.
+    /// Adds a note that is not a fault, unless there are too many.
     pub(super) fn note(&mut self, note: impl Into<String>) {
         if self.notes.len() < TABLE_NOTES_MAX {
             self.notes.push(note.into());
         }
     }
 
-    /// Drops everything found so far: it follows from what is found now.
+    /// Discards the faults so far, because the one that is about to be added explains them.
     pub(super) fn clear(&mut self) {
         self.list.clear();
         self.beyond = 0;
     }
 
-    /// The findings.
+    /// Returns the faults.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Finding> {
         self.list.iter_mut()
     }
 
-    /// The findings, and the notes with how many findings there are beyond the bound.
+    /// Returns the faults and the notes. A final note gives the number of omitted faults.
     pub(super) fn into_parts(mut self) -> (Vec<Finding>, Vec<String>) {
         if self.beyond > 0 {
             self.notes.push(format!("{} more faults", self.beyond));
@@ -89,7 +87,7 @@ impl Findings {
     }
 }
 
-/// A log file from the data directory.
+/// Returns the path of a log file, relative to the data directory.
 pub(super) fn log_file(number: u64) -> String {
     format!("log/{number:08}.log")
 }

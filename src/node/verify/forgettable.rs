@@ -1,7 +1,6 @@
-//! Checks the forgettable values of a member or an archive, each against its digest.
+//! Checks the forgettable values of a member or an archive against their digests.
 //!
-//! In: their folder, or their objects. Out: findings. Holds: one value is in memory at a time; one
-//! that is erased meanwhile is no fault. Elsewhere: names and bytes (`forgettable::files`).
+//! Values are read one at a time. It is not a fault if one is erased during the check.
 
 use std::io;
 use std::path::Path;
@@ -15,7 +14,7 @@ use crate::storage::{Objects, ObjectsError};
 
 const FOREIGN: &str = "no file of ours has this name";
 
-/// Checks those in the data directory `data`.
+/// Checks the values in the data directory `data`.
 pub(super) fn folder(data: &Path, findings: &mut Findings) -> Result<(), VerifyError> {
     let files = Files(data.join(FOLDER));
     if !files.0.is_dir() {
@@ -56,7 +55,7 @@ fn key(files: &Files, place: &Place, findings: &mut Findings) -> io::Result<()> 
     Ok(())
 }
 
-/// Checks the objects `listed` of `chain`.
+/// Checks the `listed` objects of `chain`.
 pub(super) fn objects(
     (objects, chain): (&Objects, &Digest),
     listed: &[(Place, Name)],

@@ -1,8 +1,7 @@
-//! What a log shows of the agreement of the whole membership.
+//! Verifies the group engine's records in a log.
 //!
-//! In: records of engines, the views. Out: finished rounds that hold, the finality.
-//! Holds: a round counts with a quorum of the members that its view lists.
-//! Elsewhere: what a round signs (`consensus`); what other records say only their engine knows.
+//! A finished round of `quorum-broadcast` must be signed by a quorum of the members that its view
+//! lists. The records of other engines are opaque, and are not checked.
 
 use bytes::Bytes;
 
@@ -16,12 +15,12 @@ use crate::consortium::journal::{Entry, Owner};
 use crate::crypto::Verifier;
 use crate::storage::Position;
 
-/// What was seen of the whole membership.
+/// What the verification found about the group engine.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GroupSeen {
-    /// How many members the newest view lists.
+    /// The number of members that the newest view lists.
     pub(crate) members: usize,
-    /// Records of `quorum-broadcast` whose signatures hold.
+    /// The number of finished `quorum-broadcast` rounds with valid signatures.
     pub(crate) finished_rounds: u64,
 }
 
@@ -34,7 +33,7 @@ impl GroupSeen {
         }
     }
 
-    /// What the finality of the ledger of `genesis` is called.
+    /// Returns the name of the kind of finality that the ledger's group engine provides.
     pub(super) fn finality(&self, genesis: &Genesis) -> &'static str {
         let choice = EngineChoice::parse(&genesis.parameters.group_engine);
         match choice.and_then(|choice| choice.finality(self.members)) {
@@ -45,7 +44,7 @@ impl GroupSeen {
 }
 
 impl Walk<'_> {
-    /// The finished round in an engine's record, if it is one and holds.
+    /// Returns the finished round in an engine's record, if it is one and is valid.
     pub(super) fn finished_round(
         &mut self,
         record: &Bytes,
@@ -55,7 +54,7 @@ impl Walk<'_> {
         let round = FinishedRound::from_bytes(&entry.bytes).ok()?;
         let height = Height(round.place);
         if self.views.get(entry.view).is_none() {
-            // It may be the first record of a newcomer, behind a snapshot.
+            // This may be the first record that a new member wrote after fetching a snapshot.
             self.rebase(self.last.0.height.next().next());
         }
         let chain = engine_chain(self.context.founders.chain(), entry.view);

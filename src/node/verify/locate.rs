@@ -1,8 +1,6 @@
-//! Finds the heights of findings that name only a place in the log.
+//! Determines the heights of findings that have only a position in the log.
 //!
-//! In: findings that name a place or a batch. Out: the same with heights.
-//! Holds: the log is read again only when there is something to find. Elsewhere: what is wrong
-//! (`walk`).
+//! This needs a second pass over the log, which is made only if there are such findings.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,12 +14,12 @@ use crate::consortium::{Record, log_records};
 use crate::crypto::Digest;
 use crate::storage::{LogError, Position, verify_log};
 
-/// A disk writes at least so many bytes at once; an unfinished write ends at a multiple.
+/// The unit in which a disk writes. A torn write ends at a multiple of it.
 const SECTOR_BYTES: u64 = 512;
 
-/// Gives every finding in the log its height.
+/// Assigns a height to each finding that has a position.
 ///
-/// A place is of the block that comes next in the log, a batch of the block that names it.
+/// A position belongs to the next block in the log, and a batch to the block that refers to it.
 pub(super) fn places(log: &Log, findings: &mut Findings) -> Result<(), LogError> {
     let mut wanted: Vec<Position> = Vec::new();
     let mut batches: BTreeMap<Digest, Height> = BTreeMap::new();
@@ -71,11 +69,10 @@ pub(super) fn places(log: &Log, findings: &mut Findings) -> Result<(), LogError>
     Ok(())
 }
 
-/// Whether what stands at `offset` of a log file, where a record does not match its checksum, can
-/// be the first part of a write that a crash cut off: from some sector within the record on,
-/// everything is zero.
+/// Returns whether the record at `offset`, whose checksum failed, looks like a torn write. That is
+/// so if the file is all zeros from some sector boundary within the record.
 ///
-/// `offset` is where the frame of the record starts, whose length stands in its first four bytes.
+/// `offset` is the start of the record's frame, whose first four bytes are its length.
 pub(super) fn is_torn(file: &Path, offset: u64) -> bool {
     let look = || {
         let file = File::open(file)?;

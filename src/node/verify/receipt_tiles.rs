@@ -1,13 +1,11 @@
-//! Compares the stored rows of the receipt log with its edge, which the replay gives.
+//! Checks the stored tiles of the receipt log against the frontier that the replay produces.
 //!
-//! Source: RFC 6962 trees; `node::store::receipt_tiles`.
-//! In: a copy of the tables, the edge of the log at their height. Out: every row that differs.
-//! Holds: a hash is right where it makes, with those beside it, a node of the edge; so no receipt
-//! is needed, and what was pruned or never was here is compared as far as rows of it are kept.
-//! Elsewhere: how rows come about (`node::store::receipt_tiles`), all other tables (`compare`).
+//! A stored hash is correct if, together with its siblings, it hashes up to a node of the frontier.
+//! The receipts themselves are therefore not needed, so tiles of pruned blocks can be checked too.
 //!
-//! A level of rows is looked at once the one above it was: 256 hashes make one of the row above.
-//! Below a row that differs only forms are compared.
+//! The levels are checked from the top down, because each full tile must hash to one entry in the
+//! tile above it. Below a tile that differs, only the shape of the rows is checked.
+//! `store::receipt_tiles` describes the layout.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,9 +17,9 @@ use crate::node::store::receipt_tiles::{
 };
 use crate::storage::{Direction, Range, Row, TableError, Tables};
 
-/// Rows that are read at once; one has up to 8 KiB.
+/// The number of rows that are read at once. Each has up to 8 KiB.
 const ROWS_AT_ONCE: usize = 256;
-/// Rows that are missing in one stretch and are named one by one.
+/// The maximum number of consecutive missing rows that are reported individually.
 const MISSING_NAMED_MAX: usize = 1000;
 
 const EXTRA: &str = "the row is not one that the replay gives";
@@ -30,22 +28,20 @@ const OTHER: &str = "the row is not what the replay gives";
 const NO_MATCH: &str = "it does not make what the replay gives, with the rows beside it: one of \
                         them is wrong";
 
-/// Where the receipt log stands in the tables.
+/// The extent of the receipt log in the database.
 pub(super) struct Span<'a> {
-    /// Its edge.
+    /// The frontier at the database's height.
     pub(super) edge: &'a Frontier,
-    /// Receipts of the snapshot that the tables were filled from.
+    /// The number of receipts in the snapshot that the database was restored from.
     pub(super) base: u64,
-    /// Whether blocks above that snapshot are in the tables; before, there are no rows but pins.
+    /// Whether the database has blocks above that snapshot. If not, it contains only pins.
     pub(super) has_grown: bool,
-    /// Receipts of which rows were given up.
+    /// The number of pruned receipts.
     pub(super) pruned: u64,
 }
 
-/// Compares every row; gives whether there are hashes that could not be compared, since a row above
-/// them differs.
-///
-/// Errors: the tables cannot be read.
+/// Checks every row. Returns whether some hashes could not be checked because a row above them
+/// differs.
 pub(super) fn compare(
     tables: &dyn Tables,
     span: &Span<'_>,
@@ -83,36 +79,36 @@ pub(super) fn compare(
 
 struct Look<'a> {
     tables: &'a dyn Tables,
-    /// Receipts in all.
+    /// The total number of receipts.
     size: u64,
-    /// Nodes that are known, by level and index.
+    /// The nodes of the frontier, by level and index.
     edge: BTreeMap<(u8, u64), Digest>,
-    /// See [`Span`], as the next two.
+    /// This field and the next two are as in [`Span`].
     base: u64,
     has_grown: bool,
     pruned: u64,
-    /// Nodes that a snapshot brought.
+    /// The nodes of the snapshot's frontier.
     pins: BTreeMap<(u8, u64), Digest>,
-    /// Rows that are not there or differ.
+    /// The rows that are missing or differ.
     wrong: BTreeSet<(u8, u64)>,
-    /// The row above that was read last.
+    /// The most recently read row of the level above.
     above: Option<((u8, u64), Vec<Digest>)>,
     is_cut_short: bool,
     found: &'a mut Vec<Difference>,
 }
 
-/// Where the nodes of one level of rows lie.
+/// The range of nodes in one level of tiles.
 #[derive(Clone, Copy)]
 struct Level {
     level: u8,
-    /// The first one that has a place in a row.
+    /// The index of the first stored node.
     first: u64,
-    /// How many there are.
+    /// The total number of nodes at this level.
     nodes: u64,
 }
 
 impl Level {
-    /// The rows that hold any.
+    /// Returns the indexes of the rows that contain stored nodes.
     fn rows(self) -> Range64 {
         match self.first < self.nodes {
             true => self.first / TILE_HASHES..(self.nodes - 1) / TILE_HASHES + 1,
@@ -143,7 +139,7 @@ impl Look<'_> {
         Ok(())
     }
 
-    /// A snapshot brings a node for each bit of its size.
+    /// Loads the pins. A snapshot's frontier has one for each set bit of its number of receipts.
     fn pins(&mut self) -> Result<(), TableError> {
         let base = self.base;
         let levels = (0..64u8).filter(|level| base >> level & 1 == 1);
@@ -166,7 +162,7 @@ impl Look<'_> {
     fn of_level(&self, level: u8) -> Level {
         let shift = level * TILE_LEVELS;
         let (held, nodes) = (self.base >> shift, self.size >> shift);
-        // The edge that the tables begin with has its places as well.
+        // Once the tree has grown, the snapshot's last node at this level is also stored in a tile.
         let of_edge = u64::from(self.has_grown && held & 1 == 1);
         Level {
             level,
@@ -179,7 +175,7 @@ impl Look<'_> {
         let at = self.of_level(level);
         let rows = at.rows();
         if rows.is_empty() {
-            // What the snapshot brought has no row beside it, and is of the edge still.
+            // There is no row at this level, so its pins must still be part of the frontier.
             let index = at.first / TILE_HASHES;
             let count = at.nodes - index * TILE_HASHES;
             self.judge((at, index), (0..count).map(|_| None).collect())?;
@@ -212,7 +208,7 @@ impl Look<'_> {
         }
     }
 
-    /// A row that has its place.
+    /// Checks the shape and the hashes of a row that is expected to exist.
     fn row(&mut self, at: Level, index: u64, row: &[u8]) -> Result<(), TableError> {
         let start = index * TILE_HASHES;
         let count = at.nodes.min(start + TILE_HASHES) - start;
@@ -228,7 +224,8 @@ impl Look<'_> {
         self.judge((at, index), nodes)
     }
 
-    /// Compares all that the nodes of a row make, with those that a snapshot brought.
+    /// Hashes a row up through its levels, and compares each node with the pins, the frontier and
+    /// the row above.
     fn judge(
         &mut self,
         (at, index): (Level, u64),
@@ -266,7 +263,7 @@ impl Look<'_> {
         Ok(())
     }
 
-    /// The nodes at these places are not what a row makes, with what a snapshot brought there.
+    /// Reports a row, and the pins below the differing nodes at `places`.
     fn differs(&mut self, (level, index): (u8, u64), is_row: bool, places: &[(u8, u64)]) {
         let is_under = |&&(at, index): &&(u8, u64)| {
             let mut places = places.iter();
@@ -287,7 +284,7 @@ impl Look<'_> {
         }
     }
 
-    /// The hash in a row above, where that row is right.
+    /// Returns a hash from the row above, unless that row is known to be wrong.
     fn above(&mut self, level: u8, index: u64) -> Result<Option<Digest>, TableError> {
         let (row, place) = ((level, index / TILE_HASHES), index % TILE_HASHES);
         if self.wrong.contains(&row) {

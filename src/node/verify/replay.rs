@@ -1,9 +1,6 @@
-//! Executes every block again and compares what follows with what is stored.
+//! Re-executes blocks, and compares the resulting headers with the stored ones.
 //!
-//! In: blocks in height order with their groups. Out: what was applied, or how the stored header
-//! differs. Holds: it starts at genesis, with an empty application or what a predecessor left;
-//! nothing is applied after a block that did not hold.
-//! Elsewhere: links, batches, certificates (`walk`).
+//! It starts at genesis or at a snapshot, and stops at the first invalid block.
 
 use super::walk::Context;
 use crate::application::Application;
@@ -14,18 +11,18 @@ use crate::crypto::Digest;
 use crate::node::replica::executor::execute;
 use crate::node::store::snapshot_store::{Held, SnapshotStore};
 
-/// The ledger and the application, as far as the log holds.
+/// The ledger and the application after the blocks replayed so far.
 pub(super) struct Replay {
     ledger: Ledger,
     application: Box<dyn Application>,
     good: (Height, Digest),
     stopped: bool,
-    /// Whether the application executed more than what is good.
+    /// Whether the application has executed a block that turned out to differ.
     is_ahead: bool,
 }
 
 impl Replay {
-    /// Stands at genesis.
+    /// Starts at genesis.
     pub(super) fn new(context: &Context) -> Self {
         let (mut ledger, mut application) = (Ledger::genesis(&context.genesis), (context.make)());
         if let Some(carried) = &context.carried {
@@ -42,9 +39,8 @@ impl Replay {
         }
     }
 
-    /// Goes on from the snapshot `held` of `snapshot_store`, whatever stood here before.
-    ///
-    /// Errors: what is wrong with it; nothing changes.
+    /// Replaces the state with the snapshot `held`, and returns its header. After an error, the
+    /// state is unchanged.
     pub(super) fn rebase(
         &mut self,
         context: &Context,
@@ -72,33 +68,33 @@ impl Replay {
         Ok(tip)
     }
 
-    /// The last height that holds, and its header's digest.
+    /// Returns the height and header digest of the last valid block.
     pub(super) fn good(&self) -> (Height, Digest) {
         self.good
     }
 
-    /// Whether a block did not hold.
+    /// Returns whether the replay has stopped at an invalid block.
     pub(super) fn is_stopped(&self) -> bool {
         self.stopped
     }
 
-    /// Applies nothing any more.
+    /// Stops the replay.
     pub(super) fn stop(&mut self) {
         self.stopped = true;
     }
 
-    /// The ledger.
+    /// Returns the ledger.
     pub(super) fn ledger(&self) -> &Ledger {
         &self.ledger
     }
 
-    /// The application.
+    /// Returns the application.
     pub(super) fn application(&self) -> &dyn Application {
         &*self.application
     }
 
-    /// The digest of the application's state at the last good height; zero where it executed a
-    /// block that differs.
+    /// Returns the digest of the application's state after the last valid block, or zero if it has
+    /// since executed a block that differs.
     pub(super) fn state_digest(&self) -> Digest {
         match self.is_ahead {
             true => Digest::ZERO,
@@ -106,10 +102,8 @@ impl Replay {
         }
     }
 
-    /// Applies the next block, whose links hold.
-    ///
-    /// Errors: how the header that follows differs from the stored one; nothing is applied from
-    /// then on.
+    /// Applies the next block, whose links have been checked. If the resulting header differs from
+    /// the stored one, the replay stops and the error names the differing fields.
     pub(super) fn apply(&mut self, block: Block, groups: Vec<Group>) -> Result<Applied, String> {
         assert!(!self.stopped, "nothing is applied behind a faulty block");
         let stored = block.header.clone();

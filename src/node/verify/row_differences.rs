@@ -1,9 +1,7 @@
-//! Compares the rows of a table with those that should be there, in one pass in key order.
+//! Compares a table with its expected rows, in one pass in key order.
 //!
-//! In: expected rows by ascending key. Out: every difference.
-//! Holds: a row that is missing, one that is there and should not be, and one with another value
-//! are each told once; `ROWS_AT_ONCE` rows are in memory.
-//! Elsewhere: what should be there (`compare`).
+//! Each missing, extra or differing row is reported once. At most `ROWS_AT_ONCE` rows are in
+//! memory.
 
 use std::cmp::Ordering;
 use std::iter::Peekable;
@@ -13,24 +11,24 @@ use crate::node::store::result_rows;
 use crate::node::store::sorted_run::Merged;
 use crate::storage::{Direction, Range, Row, TableError, Tables};
 
-/// Rows that are read at once, and bytes of the application's entries.
+/// The number of rows that are read at once. `BYTES_AT_ONCE` also limits the application's entries.
 const ROWS_AT_ONCE: usize = 1024;
 const BYTES_AT_ONCE: usize = 4 << 20;
-/// Bytes of a key that are shown.
+/// The number of bytes of a key that a message shows.
 const KEY_SHOWN: usize = 16;
 
-/// How a table differs from what it should hold.
+/// One difference between a table and its expected contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Difference {
-    /// The table.
+    /// The table's name.
     pub(super) table: &'static str,
-    /// The row; none where the table cannot be read.
+    /// The row's key, or `None` if the table cannot be read.
     pub(super) key: Option<Vec<u8>>,
     what: String,
 }
 
 impl Difference {
-    /// Of a row.
+    /// Creates a difference in one row.
     pub(super) fn row(table: &'static str, key: Vec<u8>, what: &str) -> Self {
         Self {
             table,
@@ -39,7 +37,7 @@ impl Difference {
         }
     }
 
-    /// The table cannot be read.
+    /// Creates a difference for a table that cannot be read.
     pub(super) fn unreadable(table: &'static str, error: &TableError) -> Self {
         Self {
             table,
@@ -60,16 +58,16 @@ impl std::fmt::Display for Difference {
     }
 }
 
-/// Where a cursor reads.
+/// The source of a cursor's rows.
 enum Source {
-    /// Rows of the table.
+    /// A range of the table's rows.
     Rows(Range),
-    /// The application's entries, which stand in rows of the table together.
+    /// The application's entries, which are packed into sorted runs.
     Entries(Merged),
 }
 
 impl Source {
-    /// The next rows; none at the end.
+    /// Returns the next rows, or none at the end.
     fn read(&mut self, table: &str, tables: &dyn Tables) -> Result<Vec<Row>, TableError> {
         match self {
             Self::Rows(range) => {
@@ -98,24 +96,24 @@ impl Source {
     }
 }
 
-/// A place in a table that only goes forward.
+/// A forward-only cursor over a table.
 pub(super) struct Cursor {
     table: &'static str,
     source: Source,
     rows: Peekable<std::vec::IntoIter<Row>>,
     is_at_end: bool,
     is_broken: bool,
-    /// Nothing below it is asked for.
+    /// Keys below this one are not compared.
     first: Vec<u8>,
 }
 
 impl Cursor {
-    /// Before the first row of `range`.
+    /// Creates a cursor before the first row of `range`.
     pub(super) fn new(table: &'static str, range: Range) -> Self {
         Self::reading(table, Source::Rows(range))
     }
 
-    /// Before the first of the application's entries in `table`.
+    /// Creates a cursor over the application's entries in `table`.
     pub(super) fn over(table: &'static str, entries: Merged) -> Self {
         Self::reading(table, Source::Entries(entries))
     }
@@ -131,13 +129,13 @@ impl Cursor {
         }
     }
 
-    /// Goes on at `key`.
+    /// Moves the cursor to `key`, and ignores all lower keys from now on.
     pub(super) fn start_at(&mut self, key: &[u8]) {
         *self = Self::new(self.table, Range::starting_at(key));
         self.first = key.to_vec();
     }
 
-    /// The next row should be this one.
+    /// Checks that the next row is this one.
     pub(super) fn expect(
         &mut self,
         tables: &dyn Tables,
@@ -150,7 +148,8 @@ impl Cursor {
         }
     }
 
-    /// The next row may be this one; gives whether it is, or is below what is compared.
+    /// Like `expect`, but the row may be absent. Returns whether it was found or is below the
+    /// compared range.
     pub(super) fn meets(
         &mut self,
         tables: &dyn Tables,
@@ -180,7 +179,7 @@ impl Cursor {
         }
     }
 
-    /// No row should follow.
+    /// Reports all remaining rows as extra.
     pub(super) fn finish(&mut self, tables: &dyn Tables, found: &mut Vec<Difference>) {
         loop {
             self.fill(tables, found);

@@ -1,8 +1,6 @@
-//! Checks signatures, many at a time, while the replay goes on.
+//! Verifies signatures in batches on background threads, while the replay continues.
 //!
-//! In: signatures and what they belong to. Out: what is wrongly signed.
-//! Holds: at most `JOBS_MAX` groups wait; a full queue makes the replay wait.
-//! Elsewhere: how one is checked (`crypto`).
+//! If `JOBS_MAX` batches are queued, the replay waits.
 
 use std::panic;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -14,39 +12,39 @@ use crate::committee::Height;
 use crate::crypto::{Check, Digest, Verifier};
 use crate::storage::Position;
 
-/// Signatures that are checked as one.
+/// The number of signatures that are verified as one batch.
 const GROUP: usize = 256;
-/// Threads that check.
+/// The number of threads.
 const THREADS: usize = 2;
-/// Groups that wait.
+/// The maximum number of queued batches.
 const JOBS_MAX: usize = 16;
 
-/// What carries signatures.
+/// The item to which signatures belong.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Subject {
-    /// A batch, by its digest.
+    /// A logged batch with this digest.
     Batch(Digest, Position),
-    /// A batch that rides in the block of this height.
+    /// An inline batch in the block at this height.
     Inline(Height, Position),
-    /// A certificate or a vote about this height.
+    /// A certificate or a vote for this height.
     Votes(Height, Position),
 }
 
-/// Signatures with what they belong to.
+/// Signatures to verify, with the number that belongs to each subject.
 #[derive(Default)]
 struct Job {
     subjects: Vec<(Subject, usize)>,
     checks: Vec<Check>,
 }
 
-/// Takes signatures in.
+/// Collects signatures and passes them to the threads.
 pub(super) struct Checker {
     jobs: SyncSender<Job>,
     job: Job,
     count: u64,
 }
 
-/// The threads that check.
+/// The threads that verify signatures.
 pub(super) struct Workers<'scope>(Vec<ScopedJoinHandle<'scope, Vec<Subject>>>);
 
 impl Checker {
@@ -67,7 +65,7 @@ impl Checker {
         (checker, workers)
     }
 
-    /// Takes in the signatures of `subject`.
+    /// Queues the signatures of `subject`.
     pub(super) fn add(&mut self, subject: Subject, checks: Vec<Check>) {
         self.count += checks.len() as u64;
         self.job.subjects.push((subject, checks.len()));
@@ -77,20 +75,21 @@ impl Checker {
         }
     }
 
-    /// Hands over what waits; gives how many signatures there were.
+    /// Submits the last batch, and returns the total number of signatures.
     pub(super) fn finish(mut self) -> u64 {
         self.send();
         self.count
     }
 
     fn send(&mut self) {
-        // Without a thread that listens one has panicked, which `Workers::join` tells.
+        // This fails only if the threads have panicked, which `Workers::join` reports.
         self.jobs.send(std::mem::take(&mut self.job)).ok();
     }
 }
 
 impl Workers<'_> {
-    /// Waits for the last group; gives what is wrongly signed, at most [`FAULTS_MAX`] per thread.
+    /// Waits for the threads, and returns the subjects with invalid signatures, at most
+    /// [`FAULTS_MAX`] per thread.
     pub(super) fn join(self) -> Vec<Subject> {
         let join = |worker: ScopedJoinHandle<'_, Vec<Subject>>| {
             worker
@@ -120,7 +119,7 @@ fn work(queue: &Mutex<Receiver<Job>>) -> Vec<Subject> {
     wrong
 }
 
-/// The next group; nothing when no more come.
+/// Returns the next batch, or `None` at the end.
 fn next(queue: &Mutex<Receiver<Job>>) -> Option<Job> {
     let queue = queue.lock().unwrap_or_else(PoisonError::into_inner);
     queue.recv().ok()

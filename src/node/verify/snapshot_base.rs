@@ -1,9 +1,7 @@
-//! Starts the replay from a snapshot where a log does not reach back to genesis.
+//! Starts the replay from a snapshot if the log does not reach back to genesis.
 //!
-//! In: the first records after what was pruned or never was here.
-//! Out: a replay that begins at a proved snapshot. Holds: a snapshot stands for blocks only where
-//! certificates prove it; the blocks below it that are still here must lead to it.
-//! Elsewhere: what proves a snapshot (`verify::checkpoints`), everything above it (`walk`).
+//! A snapshot replaces blocks only if certificates prove it. Any blocks below it that are still in
+//! the log must lead to it.
 
 use super::findings::Place;
 use super::walk::Walk;
@@ -14,8 +12,8 @@ use crate::node::store::snapshot_store::SNAPSHOTS;
 use crate::storage::Position;
 
 impl Walk<'_> {
-    /// The log begins behind blocks that were pruned: what its first records speak of is known from
-    /// the view chain.
+    /// Prepares for a pruned log, whose first records refer to views that only the view chain
+    /// describes.
     pub(super) fn begin(&mut self) {
         if let Some(held) = self.kept.bases.first() {
             let height = held.taken.height;
@@ -25,7 +23,8 @@ impl Walk<'_> {
         }
     }
 
-    /// Blocks below `first` are not here: the replay goes on from a snapshot, if there is one.
+    /// Continues the replay from a snapshot, because the blocks below `first` are missing. Returns
+    /// whether a suitable snapshot was found.
     pub(super) fn rebase(&mut self, first: Height) -> bool {
         let Some((held, snapshot_store)) = self
             .kept
@@ -57,14 +56,14 @@ impl Walk<'_> {
         true
     }
 
-    /// A record may be the first behind blocks that were never here: it speaks of a snapshot's own
-    /// height, or of a view that only the view chain knows.
+    /// Switches to a snapshot if `record` is the first one after a fetched checkpoint. Such a
+    /// record refers to the snapshot's height, or to a view that only the view chain describes.
     pub(super) fn meet(&mut self, record: &Record) {
         let (view, height) = match record {
             Record::Voter(view, VoterRecord::Persisted(height, _)) => (*view, *height),
             Record::Voter(view, _) => (*view, Height(0)),
             Record::Certificate(held) => (held.ballot.view, held.ballot.height),
-            // It stands before its block.
+            // A decision is logged before its block.
             Record::Decision(held) => (held.ballot.view, Height(0)),
             Record::Payload(..) | Record::Batch(_) | Record::Block(_) => return,
             Record::Engine(..) | Record::Fault(_) => return,
@@ -73,17 +72,18 @@ impl Walk<'_> {
         let mut bases = self.kept.bases.iter().map(|held| held.taken.height);
         let is_base = height > tip && bases.any(|base| base == height);
         if is_base || self.views.get(view).is_none() {
-            // Where there is no snapshot the record is judged as it is.
+            // If there is no snapshot, the record is checked as usual.
             self.rebase(tip.next().next());
         }
     }
 
-    /// A block that a snapshot stands for: it is not executed again, but must lead to the snapshot.
+    /// Handles a block that a snapshot covers. It is not executed, but it must lead to the
+    /// snapshot.
     pub(super) fn pass(&mut self, block: &Block, position: Position) {
         let Block { header, body } = block;
         let (height, digest) = (header.height, header.digest());
         self.known(Name::Block(height), position);
-        // Its PERSIST may follow.
+        // Record the header, because its PERSIST vote may follow.
         let mut wrong = self.votes.block(block, digest).err();
         if let Some((before, digest)) = self.passed.replace((header.clone(), digest))
             && let Err(error) = header.follows(&before, &digest)

@@ -1,9 +1,7 @@
-//! Verifies the snapshots of a member's directory by themselves: no log is read.
+//! Verifies the snapshots in a member's directory, without reading its log.
 //!
-//! In: a member's directory, its genesis document. Out: [`SnapshotsVerdict`].
-//! Holds: a snapshot is whole where each segment is what its manifest names and the state that they
-//! make has the digest that its votes name; certified ones are proved from genesis.
-//! Elsewhere: the log above them (`walk`), comparing members with each other (`cli`).
+//! A snapshot is valid if every segment matches the manifest and the restored state has the
+//! recorded digest. For a certified snapshot, the proof is also verified from genesis.
 
 use std::time::Instant;
 
@@ -19,61 +17,64 @@ use crate::crypto::Digest;
 use crate::node::store::snapshot_store::{Held, SNAPSHOTS, SnapshotStore, UnreadableError};
 use crate::storage::Store;
 
-/// Looks at a folder to which a process writes: what it gives up meanwhile is missing in one.
+/// The number of attempts on a running member, which may delete a snapshot while we are reading it.
 const LOOKS_MAX: usize = 3;
 
-/// What was found in a folder of snapshots.
+/// The result of verifying a member's snapshots.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct SnapshotsVerdict {
-    /// Whether there is no fault.
+    /// Whether no fault was found.
     pub ok: bool,
-    /// Every snapshot, by height.
+    /// The result for each snapshot, oldest first.
     pub checkpoints: Vec<SnapshotVerdict>,
-    /// Signatures that were checked.
+    /// The number of signatures verified.
     pub signatures: u64,
-    /// How long it took.
+    /// The duration of the verification.
     pub seconds: f64,
-    /// Everything that is wrong, at most [`FAULTS_MAX`].
+    /// The faults, at most [`FAULTS_MAX`].
     pub faults: Vec<SnapshotFault>,
-    /// What is worth knowing and no fault.
+    /// Observations that are not faults.
     pub notes: Vec<String>,
 }
 
-/// One snapshot.
+/// The result for one snapshot.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct SnapshotVerdict {
-    /// The height behind which it was taken.
+    /// The height of the block after which it was taken.
     pub height: Height,
-    /// The header's digest there.
+    /// The digest of that block's header.
     pub digest: Digest,
     /// The digest of the whole state.
     pub state_digest: Digest,
-    /// Bytes of all segments.
+    /// The total size of its segments.
     pub bytes: u64,
-    /// Segments.
+    /// The number of segments.
     pub segments: u32,
-    /// Whether a quorum's votes for it are here.
+    /// Whether the member has stored a quorum's votes for it.
     pub certified: bool,
-    /// Whether nothing is wrong with it.
+    /// Whether no fault was found in it.
     pub ok: bool,
 }
 
-/// Something that is not as it must be.
+/// A fault in the snapshot store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SnapshotFault {
-    /// The file or folder, from the member's directory.
+    /// The path of the file or directory, relative to the member's directory.
     pub file: String,
-    /// Of which snapshot, where it is of one.
+    /// The height of the snapshot, if the fault concerns one.
     pub height: Option<Height>,
-    /// Which segment, where it is one.
+    /// The index of the segment, if the fault concerns one.
     pub segment: Option<u32>,
     /// What is wrong.
     pub what: String,
 }
 
-/// Verifies every snapshot in the directory of a member, running or not.
+/// Verifies every snapshot in a member's directory. The member may be running.
 ///
-/// Errors: [`VerifyError`].
+/// # Errors
+///
+/// Fails if the settings or the genesis file are invalid, or if there is no data directory. Invalid
+/// snapshots are reported in the verdict.
 pub fn verify_snapshots(options: VerifyDir<'_>) -> Result<SnapshotsVerdict, VerifyError> {
     let started = Instant::now();
     let VerifyDir {
@@ -112,7 +113,7 @@ pub fn verify_snapshots(options: VerifyDir<'_>) -> Result<SnapshotsVerdict, Veri
     Ok(verdict)
 }
 
-/// One look at a folder.
+/// The results of one attempt.
 #[derive(Default)]
 struct Look {
     checkpoints: Vec<SnapshotVerdict>,
@@ -132,7 +133,7 @@ impl Look {
         let chain = kept.views(context, snapshot_store, findings);
         self.signatures = kept.signatures;
         let held = snapshot_store.held();
-        // Each is read twice: segment by segment, and as a state.
+        // Each snapshot is read twice: once segment by segment, and once to restore its state.
         let total: u64 = held.iter().map(|held| 2 * held.taken.bytes).sum();
         let mut done = 0;
         for held in held {
@@ -158,7 +159,7 @@ impl Look {
                 ok: self.faults.len() == before,
             });
         }
-        // Segments that no snapshot refers to any more are read as well.
+        // Also check the segments that no snapshot refers to any more.
         for problem in snapshot_store.packs().problems() {
             let what = problem.to_string();
             if !self.faults.iter().any(|fault| fault.what == what) {
@@ -176,7 +177,8 @@ impl Look {
         }
     }
 
-    /// Nothing proves it where the view chain here does not hold, which is told then.
+    /// Verifies a snapshot's proof. It is skipped if the view chain is invalid, which has been
+    /// reported already.
     fn proof(&mut self, chain: Option<&ViewChain>, held: &Held) {
         let Some((chain, proof)) = chain.zip(held.proof.as_ref()) else {
             return;

@@ -1,10 +1,8 @@
-//! The views that the blocks of a log made, and what each of them may have signed.
+//! Tracks the views that a log's reconfiguration blocks define, and which heights each may sign.
 //!
-//! In: reconfiguration blocks and certificates, in order.
-//! Out: the view that judges a record, or why none does.
-//! Holds: what is signed in a view lies above the block that opened it; certificates do not lie
-//! above the one that ends it, while votes and decisions may: they are void there.
-//! Elsewhere: whether a block has an effect (`replay`), signatures (`verify::signatures`).
+//! A view may sign only heights above the block that started it. Its certificates must not be above
+//! the block that ends it. Votes and decisions may be, because several heights are in progress at
+//! once, but they have no effect there.
 
 use super::walk::Context;
 use crate::blocks::Step;
@@ -12,17 +10,17 @@ use crate::blocks::body::Reconfiguration;
 use crate::committee::{Ballot, Height, Opening, View, ViewId};
 use crate::crypto::{Check, PublicKey};
 
-/// Views by id; never empty.
+/// The views so far, indexed by id. There is always at least view 0.
 pub(super) struct Views {
     made: Vec<View>,
-    /// The identity keys of the members that each of them lists.
+    /// The identity keys of the members that each view lists.
     listed: Vec<Vec<PublicKey>>,
-    /// The newest view whose opening certificate was read.
+    /// The newest view whose starting block has been certified in the log.
     opened: ViewId,
 }
 
 impl Views {
-    /// The founders' view.
+    /// Starts with view 0.
     pub(super) fn of(context: &Context) -> Self {
         let founders = &context.founders;
         let identities = context.genesis.founders.iter().map(|one| one.identity);
@@ -33,7 +31,7 @@ impl Views {
         }
     }
 
-    /// Takes in views that are proved, up to the block at `base`; those that are here stay.
+    /// Adds the views that `steps` prove, up to the block at `base`.
     pub(super) fn proved(&mut self, steps: &[Step], base: Height) {
         for step in steps.iter().filter(|step| step.header.height <= base) {
             let opening = Opening {
@@ -56,7 +54,7 @@ impl Views {
         self.made.push(view);
     }
 
-    /// Whom view `id` lists; nobody where no block made it.
+    /// Returns the members that view `id` lists, or none if the view is unknown.
     pub(super) fn listed(&self, id: ViewId) -> &[PublicKey] {
         let listed = usize::try_from(id.0)
             .ok()
@@ -64,17 +62,18 @@ impl Views {
         listed.map_or(&[], Vec::as_slice)
     }
 
-    /// How many there are.
+    /// Returns the number of views.
     pub(super) fn count(&self) -> u64 {
         self.made.len() as u64
     }
 
-    /// The view that orders the next block.
+    /// Returns the view that orders the next block.
     pub(super) fn present(&self) -> &View {
         self.made.last().expect("view 0 is there from the start")
     }
 
-    /// Takes in the body of the block at `opening`; gives the signatures in it.
+    /// Adds the view that the reconfiguration block at `opening` defines, and returns the
+    /// signatures in its body.
     pub(super) fn make(
         &mut self,
         body: &Reconfiguration,
@@ -87,7 +86,7 @@ impl Views {
         Ok(checks)
     }
 
-    /// A certificate was read.
+    /// Records a certificate, which may be the one that starts a view.
     pub(super) fn certified(&mut self, ballot: &Ballot) {
         let next = self.get(ballot.view.next());
         if next.is_some_and(|next| next.opening().height == ballot.height) {
@@ -95,7 +94,7 @@ impl Views {
         }
     }
 
-    /// The view in which something about `height` was signed.
+    /// Returns view `id` if it may sign `height`.
     pub(super) fn signed(&self, id: ViewId, height: Height) -> Result<&View, String> {
         let view = self.get(id);
         let view = view.ok_or_else(|| format!("of view {id}, which no block before it made"))?;
@@ -106,8 +105,8 @@ impl Views {
         }
     }
 
-    /// The view in which the member promised something about `height`: it held the certificate of
-    /// the block that opened it.
+    /// Like `signed`, for this member's own promise. The member must also have had the certificate
+    /// that started the view.
     pub(super) fn promised(&self, id: ViewId, height: Height) -> Result<&View, String> {
         let view = self.signed(id, height)?;
         match id <= self.opened {
@@ -118,7 +117,7 @@ impl Views {
         }
     }
 
-    /// The view that certified a block: not above the one that ended it.
+    /// Returns the view of a block certificate, checking that the height lies within that view.
     pub(super) fn certifier(&self, ballot: &Ballot) -> Result<&View, String> {
         let view = self.signed(ballot.view, ballot.height)?;
         let last = self.get(ballot.view.next()).map(|next| next.opening());
@@ -131,13 +130,13 @@ impl Views {
         }
     }
 
-    /// Whether the ballot is of the block that opened the view behind its own.
+    /// Returns whether `ballot` is for the block that started the following view.
     pub(super) fn is_opening(&self, ballot: &Ballot) -> bool {
         let next = self.get(ballot.view.next()).map(View::opening);
         next.is_some_and(|at| (at.height, at.digest) == (ballot.height, ballot.digest))
     }
 
-    /// View `id`.
+    /// Returns the view with this id.
     pub(super) fn get(&self, id: ViewId) -> Option<&View> {
         self.made.get(usize::try_from(id.0).ok()?)
     }

@@ -1,9 +1,8 @@
-//! Checks that the member never contradicted what it promised.
+//! Checks that the member never contradicted its own votes.
 //!
-//! In: records of the voter, of proposals and of decisions. Out: what contradicts.
-//! Holds: one digest per kind, view, regency and height; a PERSIST names the stored header, a
-//! decision the stored body; memory ends with what the voter forgot.
-//! Elsewhere: signatures (`verify::signatures`), the chain (`walk`).
+//! The log must contain only one digest for each kind of vote, view, regency and height. A PERSIST
+//! vote must be for the stored header, and a decision must be for the stored body. Votes are
+//! forgotten at the same point at which the member forgot them, which bounds memory use.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,28 +15,29 @@ use crate::consortium::{Block, Fault};
 use crate::crypto::{Check, Digest, Verifier};
 use crate::fsm::Payload;
 
-/// Headers that a PERSIST may still name; a voter forgets far sooner.
+/// The number of recent headers that a PERSIST vote may refer to. A member forgets them much
+/// sooner.
 const HEADERS_MAX: usize = 16_384;
 
-/// Promises so far.
+/// The member's promises so far.
 #[derive(Default)]
 pub(super) struct Votes {
     floor: Height,
     signed: BTreeMap<(Height, ViewId, Kind, Regency), Digest>,
     headers: BTreeMap<Height, (ViewId, Digest)>,
-    /// Body roots of known proposals, and whether it is a control body.
+    /// The body root of each known proposal, and whether it is a control body.
     bodies: BTreeMap<(Height, Digest), (Digest, bool)>,
     decided: BTreeSet<(Height, ViewId, Digest)>,
-    /// Whether the log begins behind blocks that were pruned and none was read yet: what was
-    /// persisted may be among those.
+    /// Whether the log is pruned and no block has been read yet. A PERSIST vote may then be for a
+    /// pruned block.
     is_headless: bool,
 }
 
-/// What a record is about, and the signatures in it; or what is wrong.
+/// The height that a record concerns, with either its signatures or its fault.
 type Looked = Result<(Height, Vec<Check>), (Height, String)>;
 
 impl Votes {
-    /// Takes in a promise.
+    /// Checks one of the member's promises.
     pub(super) fn promise(&mut self, views: &Views, id: ViewId, record: &VoterRecord) -> Looked {
         let at = match record {
             VoterRecord::Installed(_) | VoterRecord::Lapsed(_) => Height(0),
@@ -49,9 +49,9 @@ impl Votes {
             | VoterRecord::Forgotten(height) => *height,
         };
         let signed = match record {
-            // The base may be the block that opened the view, about which nothing is signed.
+            // The base may be the block that started the view, which this view does not sign.
             VoterRecord::Stopped(data, _) => data.base.next(),
-            // No vote about any height.
+            // These records are not votes for a height.
             VoterRecord::Installed(_) | VoterRecord::Lapsed(_) | VoterRecord::Forgotten(_) => {
                 Height(0)
             }
@@ -135,7 +135,7 @@ impl Votes {
         }
     }
 
-    /// Takes in a proposal that a WRITE names.
+    /// Checks a proposal for which the member voted WRITE.
     pub(super) fn payload(
         &mut self,
         (context, views): (&Context, &Views),
@@ -157,7 +157,7 @@ impl Votes {
         let Some(carried) = &proposal.carried else {
             return Ok((height, Vec::new()));
         };
-        // The first proposals of a view carry what the view before certified.
+        // The first proposals of a view carry a certificate of the previous view.
         let checks = views.certifier(&carried.ballot).and_then(|view| {
             let checks = carried.checks(view);
             checks.map_err(|error| error.to_string())
@@ -166,7 +166,7 @@ impl Votes {
         Ok((height, checks))
     }
 
-    /// Takes in q ACCEPTs.
+    /// Checks a decision, which is a quorum of ACCEPT votes.
     pub(super) fn decision(&mut self, views: &Views, decision: &Certificate) -> Looked {
         let ballot = decision.ballot;
         let height = ballot.height;
@@ -182,13 +182,13 @@ impl Votes {
         Ok((height, checks))
     }
 
-    /// The log begins behind blocks that were pruned.
+    /// Prepares for a log whose blocks below `floor` have been pruned.
     pub(super) fn begin(&mut self, floor: Height) {
         self.is_headless = true;
         self.forget_below(floor);
     }
 
-    /// Takes in a stored block; says whether it is the decided one, as far as the log tells.
+    /// Records a stored block, and checks it against any decision that the log contains for it.
     pub(super) fn block(&mut self, block: &Block, digest: Digest) -> Result<(), String> {
         let Block { header, .. } = block;
         let height = header.height;
@@ -200,10 +200,10 @@ impl Votes {
         let above = (height.next(), ViewId(0), Digest::ZERO);
         let open = self.decided.split_off(&above);
         let decided = std::mem::replace(&mut self.decided, open);
-        // What an earlier view decided here lies above its last block, and is void.
+        // Ignore decisions of an earlier view. They are above its last block, and have no effect.
         let here = { decided.iter() }.filter(|(at, view, _)| (*at, *view) == (height, header.view));
         let bodies = here.filter_map(|(at, _, digest)| self.bodies.get(&(*at, *digest)));
-        // A control body without effect is an empty block.
+        // A control body that has no effect is stored as an empty block.
         let empty = Body::Transactions(Vec::new()).root();
         let is_other = |(root, is_control): &&(Digest, bool)| {
             *root != header.body && !(*is_control && header.body == empty)
@@ -215,12 +215,12 @@ impl Votes {
         Ok(())
     }
 
-    /// The view and the digest of the stored header at `height`, unless that is long ago.
+    /// Returns the view and digest of the stored header at `height`, if it is recent.
     pub(super) fn header(&self, height: Height) -> Option<(ViewId, Digest)> {
         self.headers.get(&height).copied()
     }
 
-    /// What was promised below `height` is settled.
+    /// Forgets the promises below `height`.
     pub(super) fn forget_below(&mut self, height: Height) {
         self.floor = self.floor.max(height);
         let floor = self.floor;
@@ -230,7 +230,7 @@ impl Votes {
     }
 }
 
-/// Checks that kept evidence proves what it says.
+/// Checks that stored evidence proves the fault that it claims.
 pub(super) fn fault((context, views): (&Context, &Views), fault: &Fault) -> Looked {
     let Some(evidence) = &fault.evidence else {
         return Err((Height(0), "a fault without evidence".into()));

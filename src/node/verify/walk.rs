@@ -1,9 +1,8 @@
-//! Reads the log once, record by record, and checks everything that it says.
+//! Reads the log once, and checks each record.
 //!
-//! In: the records of a log, in order. Out: how far the chain holds.
-//! Holds: a block counts only after the one that it names, over the body that it binds, with every
-//! batch logged before it; what is wrong is told and reading goes on.
-//! Elsewhere: frames (`storage`), execution (`replay`), promises (`votes`), tables (`compare`).
+//! A block is valid if it links to the previous one, its body matches its header, and all of its
+//! batches were logged before it. After a fault, execution stops but reading continues, so that one
+//! run reports as many faults as possible.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -32,32 +31,32 @@ use crate::storage::{
     self, DetailedReport, FrameDamage, LogError, Position, StoreId, verify_log_in_detail,
 };
 
-/// Bytes of the log between two words about progress.
+/// The number of log bytes between two progress reports.
 const PROGRESS_BYTES: u64 = 4 << 20;
-/// Heights below a certificate at which a promise may still be repeated.
+/// How far below a certified height a promise may still appear in the log.
 const PROMISES_KEPT: u64 = 4096;
 
-/// What the log is checked against.
+/// The ledger's definition, against which the data is checked.
 pub(super) struct Context {
     pub(super) genesis: Genesis,
-    /// View 0; those after it stand in the log.
+    /// View 0. Later views come from the log.
     pub(super) founders: View,
     pub(super) bounds: Bounds,
-    /// Makes an application at height 0.
+    /// Creates an empty application.
     pub(super) make: fn() -> Box<dyn Application>,
-    /// What the ledger starts from, where it is a successor.
+    /// The initial state, if the ledger is a successor.
     pub(super) carried: Option<PredecessorState>,
 }
 
-/// A log folder.
+/// The log to verify.
 pub(super) struct Log {
     pub(super) dir: PathBuf,
     pub(super) store: StoreId,
-    /// Whether a process writes to it.
+    /// Whether a member is writing to it.
     pub(super) is_running: bool,
 }
 
-/// How far the chain holds, and what was read.
+/// How far the chain is valid, and the counts of what was read.
 pub(super) struct Walked {
     pub(super) height: Height,
     pub(super) digest: Digest,
@@ -68,14 +67,14 @@ pub(super) struct Walked {
     pub(super) signatures: u64,
     pub(super) group: GroupSeen,
     pub(super) certified: Option<Height>,
-    /// Whether a process wrote to the directory.
+    /// Whether a member was running on the directory.
     pub(super) is_running: bool,
-    /// The ledger and the application there.
+    /// The ledger and the application at that height.
     pub(super) replay: Replay,
 }
 
 impl Walked {
-    /// Nothing was read: the chain stands at genesis.
+    /// Returns the result for an empty chain.
     pub(super) fn nothing(context: &Context) -> Self {
         let replay = Replay::new(context);
         let (height, digest) = replay.good();
@@ -95,9 +94,7 @@ impl Walked {
     }
 }
 
-/// Reads the log.
-///
-/// Errors: only when its folder cannot be read.
+/// Verifies the log. Fails only if its directory cannot be read.
 pub(super) fn walk(
     context: &Context,
     log: &Log,
@@ -134,7 +131,7 @@ pub(super) fn walk(
     Ok(walked)
 }
 
-/// Where every log file starts in the whole.
+/// Converts log positions to progress, using the offset of each file within the whole log.
 struct Progress {
     starts: BTreeMap<u64, u64>,
     total: u64,
@@ -170,12 +167,12 @@ impl Progress {
         }
     }
 
-    /// Whether the log begins at a later file than the first.
+    /// Returns whether the first log file is missing.
     fn is_pruned(&self) -> bool {
         self.starts.keys().next().is_some_and(|first| *first > 1)
     }
 
-    /// Earlier files are given up for a snapshot alone.
+    /// Reports missing early log files, unless a trusted snapshot explains their absence.
     fn first(&self, kept: &Kept, findings: &mut Findings) {
         if self.is_pruned() && kept.bases.is_empty() {
             let what = "the file is missing: the log starts at a later one, and no snapshot that \
@@ -185,7 +182,7 @@ impl Progress {
     }
 }
 
-/// Takes over what is wrong with frames.
+/// Reports damaged frames. A torn write at the end of the log is only a note.
 fn problems(log: &Log, detailed: DetailedReport, findings: &mut Findings) {
     for problem in detailed.report.problems {
         let file = format!("log/{}", problem.file);
@@ -209,7 +206,7 @@ fn problems(log: &Log, detailed: DetailedReport, findings: &mut Findings) {
     }
 }
 
-/// Tells of a signature that does not hold.
+/// Reports an invalid signature.
 fn unsigned(subject: Subject, findings: &mut Findings) {
     let (position, place, what) = match subject {
         Subject::Batch(digest, position) => {
@@ -229,27 +226,27 @@ fn unsigned(subject: Subject, findings: &mut Findings) {
     findings.add(log_file(position.file), place, what);
 }
 
-/// The state of one reading.
+/// The state of one pass over the log.
 pub(super) struct Walk<'a> {
     pub(super) context: &'a Context,
     pub(super) findings: &'a mut Findings,
     checker: Checker,
     pub(super) compare: Option<Compare>,
     pub(super) kept: &'a Kept,
-    /// The snapshot that the replay went on from; blocks up to there are not replayed.
+    /// The height of the snapshot from which the replay started. Blocks up to it are not executed.
     pub(super) base: Height,
-    /// The last block that was passed.
+    /// The last block that was checked without being executed.
     pub(super) passed: Option<(Header, Digest)>,
     pub(super) batches: Batches,
     pub(super) views: Views,
     pub(super) votes: Votes,
     pub(super) replay: Replay,
-    /// The last block in order, with its header's digest.
+    /// The last block read, with its header's digest.
     pub(super) last: (Header, Digest),
     counts: Counts,
-    /// Behind every record.
+    /// The position of the last record.
     end: Position,
-    /// Whether the log is of another chain; then nothing else in it means anything.
+    /// Whether the log belongs to another chain, which makes all other checks meaningless.
     is_foreign: bool,
 }
 
@@ -385,7 +382,7 @@ impl<'a> Walk<'a> {
         self.counts.blocks += 1;
         self.counts.checkpoints += u64::from(matches!(block.body, Body::Checkpoint(_)));
         if height > self.last.0.height.next() {
-            // Where there is no snapshot it is missed below.
+            // If there is no snapshot, the gap is reported below.
             self.rebase(height);
         }
         if height <= self.base {
@@ -398,7 +395,8 @@ impl<'a> Walk<'a> {
         }
         let digest = block.header.digest();
         let linked = self.links(&block, digest);
-        // Also where it does not follow: what stands behind it is of the view that it made.
+        // Do this even if the link is broken, because later blocks belong to the view that this one
+        // starts.
         let handed = self.hand_over(&block, digest, position);
         if let Err((at, what)) = linked.and(handed) {
             self.findings.at(position, at, what);
@@ -416,7 +414,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Whether the block follows the last one; else which height is wrong and how.
+    /// Checks that the block follows the previous one. The error gives the faulty height.
     fn links(&mut self, block: &Block, digest: Digest) -> Result<(), (Height, String)> {
         let (tip, tip_digest) = &self.last;
         let Block { header, body } = block;
@@ -448,7 +446,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Takes in the view that the block makes, if it makes one.
+    /// Records the view that the block starts, if it is a reconfiguration block.
     fn hand_over(
         &mut self,
         block: &Block,
@@ -465,7 +463,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// The groups of a block's batches.
+    /// Returns the groups in a block's batches.
     fn groups(&mut self, block: &Block, position: Position) -> Result<Vec<Group>, String> {
         let (chain, bounds) = (*self.context.founders.chain(), self.context.bounds);
         let mut groups = Vec::new();
@@ -526,7 +524,7 @@ impl<'a> Walk<'a> {
                     "a certificate of header {}, the stored one is {header}",
                     ballot.digest
                 )),
-                // It opened a view long ago, and was saved again.
+                // The certificate that started an old view has been saved again.
                 None if self.views.is_opening(&ballot) => Ok(checks),
                 None => Err("a certificate of a block that is not stored before it".into()),
             },
@@ -542,11 +540,12 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Settles what only the end of the log tells; gives whether it is of another chain as well.
+    /// Runs the checks that need the end of the log. Also returns whether the log belongs to
+    /// another chain.
     fn finish(mut self) -> (Walked, bool) {
         let filled = self.compare.as_ref().map_or(Height(0), Compare::filled);
         if filled > self.last.0.height && !self.is_foreign {
-            // The log has nothing above the snapshot yet.
+            // The log has no blocks above the snapshot yet.
             self.rebase(filled.next());
         }
         if let Some(compare) = self.compare.take() {
