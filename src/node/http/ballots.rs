@@ -7,7 +7,7 @@ use crate::application::Application;
 use crate::committee::Height;
 use crate::membership::register::Register;
 
-/// The ballots on operations of `application` that are open at `height`.
+/// Returns the ballots on operations of `application` that are open at `height`.
 pub(super) fn of_application(
     application: &dyn Application,
     register: &Register,

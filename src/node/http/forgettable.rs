@@ -1,7 +1,7 @@
-//! A member's forgettable values as its HTTP server sees them.
+//! Serves the HTTP routes that upload and download forgettable values.
 //!
-//! Source: `src/api/openapi.json`. In: decoded requests. Out: plain data, or a refusal.
-//! Holds: the disk is touched off the server's threads. Elsewhere: the values (`forgettable`).
+//! The values are stored by `node::forgettable`. Disk access runs on a blocking thread, so that it
+//! does not stall the HTTP server.
 
 use std::io;
 

@@ -1,7 +1,8 @@
-//! Every number that operators watch, in the OpenMetrics text format.
+//! Renders the member's metrics in the OpenMetrics text format.
 //!
-//! In: a handle. Out: text. Holds: the set of series is bounded by the members and the kinds, never
-//! by what peers send. Elsewhere: the server that sends it (`api`).
+//! Each scrape builds a new registry from the current counters. The number of series depends only
+//! on the members and on fixed sets of labels, so peers cannot make it grow. The metrics are listed
+//! in `docs/operate/monitor.md`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -18,13 +19,13 @@ use crate::membership::Liveness;
 use crate::node::handle::Handle;
 use crate::node::sync::request_queue::Missed;
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::metrics";
 
 type Labels = Vec<(&'static str, String)>;
 type Counters = Family<Labels, Counter>;
 
-/// One scrape.
+/// Returns the metrics of a running member.
 pub(crate) fn scrape(handle: &Handle) -> String {
     let mut registry = Registry::with_prefix("consortium");
     chain(handle, &mut registry);
@@ -39,7 +40,7 @@ pub(crate) fn scrape(handle: &Handle) -> String {
     written(&registry)
 }
 
-/// One scrape of a member that starts.
+/// Returns the metrics of a member that is still starting.
 pub(crate) fn of_start(told: &Bootstrap) -> String {
     let mut registry = Registry::with_prefix("consortium");
     bootstrapping(&mut registry, true);
@@ -91,7 +92,7 @@ fn bootstrapping(registry: &mut Registry, is: bool) {
 
 fn written(registry: &Registry) -> String {
     let mut text = String::new();
-    // Writing to a string fails only when a metric refuses to be written, which ours never do.
+    // Writing to a string fails only if a metric's encoder fails, which ours never do.
     if let Err(error) = encode(&mut text, registry) {
         tracing::warn!(target: LOG_TARGET, %error, "metrics cannot be written");
     }
@@ -160,7 +161,7 @@ fn chain(handle: &Handle, registry: &mut Registry) {
     }
 }
 
-/// Snapshots, and what else takes space.
+/// Registers the metrics on snapshots and disk usage.
 fn kept(handle: &Handle, registry: &mut Registry) {
     let parts = &handle.parts;
     let seconds = Gauge::<f64, AtomicU64>::default();
@@ -236,7 +237,7 @@ fn counted(handle: &Handle, registry: &mut Registry) {
     desks(&counts.missed, registry);
 }
 
-/// What the disk was asked for and nobody will answer.
+/// Registers the counts of peers' requests that were dropped because a queue was full.
 fn desks(missed: &Missed, registry: &mut Registry) {
     let dropped = Counters::default();
     for (sync_queue, count) in [
@@ -255,7 +256,7 @@ fn misbehaviour(handle: &Handle, registry: &mut Registry) {
     let parts = &handle.parts;
     let faults = Counters::default();
     for kind in FaultKind::ALL {
-        // An alert needs a series before the first fault.
+        // Create every series up front, because an alert needs it to exist before the first fault.
         let labels = vec![("kind", kind.name().to_owned())];
         faults.get_or_create(&labels).inc_by(0);
     }
@@ -273,7 +274,7 @@ fn misbehaviour(handle: &Handle, registry: &mut Registry) {
     registry.register("frames_dropped", help, dropped);
 }
 
-/// Clocks of members beside ours.
+/// Registers the offsets between the other members' clocks and ours.
 fn clocks(handle: &Handle, registry: &mut Registry) {
     let Some(net) = handle.parts.net.upgrade() else {
         return;
@@ -336,7 +337,7 @@ fn network(handle: &Handle, registry: &mut Registry) {
     registry.register("connections_refused", help, refused);
 }
 
-/// What the overlay says of itself.
+/// Registers the metrics that the overlay reports.
 fn overlay(handle: &Handle, registry: &mut Registry) {
     let look = handle.parts.overlay.look();
     let gauges = |label: &'static str, numbers: &[(&str, u64)]| {
@@ -367,7 +368,7 @@ fn overlay(handle: &Handle, registry: &mut Registry) {
     registry.register("overlay_values", help, gauges("name", &look.report.gauges));
 }
 
-/// Datagrams, and the keys that they are under.
+/// Registers the counts of datagrams, by outcome and by encryption key.
 fn datagrams(handle: &Handle, registry: &mut Registry) {
     let net = handle.parts.net.upgrade();
     let Some(stats) = net.and_then(|net| net.datagram_stats()) else {
@@ -394,7 +395,8 @@ fn datagrams(handle: &Handle, registry: &mut Registry) {
     registry.register("keyring_operations", help, operations);
 }
 
-/// One series for each of `numbers`, whose name is the value of `label`.
+/// Returns a counter family with one series for each of `numbers`. The entry's name becomes the
+/// value of `label`.
 fn counters(label: &'static str, numbers: &[(&str, u64)]) -> Counters {
     let family = Counters::default();
     for (name, number) in numbers {

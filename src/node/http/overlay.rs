@@ -1,8 +1,7 @@
-//! What a member answers about its overlay, and which orders to send a user event it takes.
+//! Serves the overlay's status and its user events over HTTP.
 //!
-//! Source: `src/api/openapi.json`. In: the board, the network's routes. Out: plain data.
-//! Holds: only the holder of this member's identity key has it send an event, and once.
-//! Elsewhere: HTTP (`api`), metrics (`metrics`).
+//! A request to broadcast a user event (an *order*) must be signed with this member's identity key.
+//! Repeating an order does not send the event again.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +19,7 @@ use crate::node::messages::ToReplica;
 use crate::node::overlay::board::{Look, ORDER_LASTS, Order};
 use crate::node::replica::clock::Clock;
 
-/// `GET /v1/overlay`.
+/// Returns the response to `GET /v1/overlay`.
 pub(super) fn status(parts: &Parts) -> OverlayStatus {
     let (look, net) = (parts.overlay.look(), parts.net.upgrade());
     let routes = net.as_ref().map(|net| net.routes()).unwrap_or_default();
@@ -47,7 +46,8 @@ pub(super) fn status(parts: &Parts) -> OverlayStatus {
     }
 }
 
-/// What everybody is called; the register goes before the settings.
+/// Returns the names of all members and observers. A name in the register overrides one from the
+/// settings.
 fn names(parts: &Parts) -> BTreeMap<MemberId, String> {
     let mut names = parts.observers.clone();
     names.insert(parts.who.me, parts.who.name.clone());
@@ -60,14 +60,14 @@ fn names(parts: &Parts) -> BTreeMap<MemberId, String> {
     names
 }
 
-/// One entry; there is no `route` to this member itself.
+/// Returns the status entry of one member. `route` is `None` for this member itself.
 fn member(
     look: &Look,
     (id, name): (MemberId, String),
     route: Option<Route>,
     keys: Option<&[KeyId]>,
 ) -> OverlayMember {
-    // Where the overlay keeps nothing, the link tells.
+    // If the overlay does not track this member, derive its liveness from the connection.
     let (word, liveness) = match route {
         None => ("self", Liveness::Alive),
         Some(Route::Datagrams) => ("datagrams", Liveness::Alive),
@@ -100,7 +100,7 @@ fn member(
     }
 }
 
-/// `GET /v1/overlay/events`.
+/// Returns the response to `GET /v1/overlay/events`.
 pub(super) fn events(parts: &Parts, from: u64) -> UserEvents {
     let ((events, next), names) = (parts.overlay.events(from), names(parts));
     let entry = |(number, member, event): (u64, MemberId, UserEvent)| UserEventEntry {
@@ -115,7 +115,7 @@ pub(super) fn events(parts: &Parts, from: u64) -> UserEvents {
     UserEvents { events, next }
 }
 
-/// `POST /v1/overlay/events`.
+/// Handles `POST /v1/overlay/events`: checks the order and passes its event to the replica.
 pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal> {
     let invalid = |reason: String| Refusal::Invalid { reason };
     let (who, look) = (&parts.who, parts.overlay.look());
@@ -128,7 +128,8 @@ pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal>
     ) {
         return Err(Refusal::BadSignature);
     }
-    // Its members may be of a release that takes an event for a fault.
+    // A plain overlay may include members of an older release, which would treat an event as a
+    // fault.
     if look.offers.is_plain() {
         return Err(invalid(format!(
             "the overlay {} carries no user events: set overlay = \"swim\" in member.toml",

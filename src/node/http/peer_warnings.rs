@@ -1,9 +1,10 @@
-//! What the other members tell of this machine: that its clock is off, or that a second one holds
-//! its identity; and which of their names lead nowhere.
+//! Warns the operator about problems that other members observe about this machine.
 //!
-//! Source: `docs/operate/monitor.md`. In: what the network heard. Out: clocks, a remark with its
-//! remedy. Holds: the log hears of each once, when it begins and when it is over.
-//! Elsewhere: how it is heard (`net`), whose proposals are refused for their time (`node::status`).
+//! Peers report their clocks, and whether a second machine is using our identity. A report is
+//! believed only if more than a third of the peers agree, so faulty members alone cannot cause a
+//! warning. The module also warns about peers whose host names do not resolve.
+//!
+//! Each problem is logged once when it appears, rather than at every check.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,20 +14,22 @@ use crate::consortium::SKEW_MAX;
 use crate::net::Net;
 use crate::node::status::SharedStatus;
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::surroundings";
 
-/// How often the log hears what is new.
+/// The interval between checks for new problems.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// A clock that is off by so much is remarked on, long before it matters.
+/// The clock offset that causes a warning. It is far below [`SKEW_MAX`], at which proposals are
+/// rejected, so that the operator has time to react.
 const OFF_MS: i64 = 60_000;
 
-/// What an operator should mend.
+/// A problem that the operator should fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Remark {
-    /// So many members are connected to another process with our identity.
+    /// This many members are connected to another process that has our identity.
     Twin(usize),
-    /// Our clock is so many milliseconds ahead of the others'.
+    /// Our clock is this many milliseconds ahead of the others. A negative value means that it is
+    /// behind.
     Clock(i64),
 }
 
@@ -56,7 +59,7 @@ impl std::fmt::Display for Remark {
     }
 }
 
-/// Our clock beside the others'; none where nobody tells.
+/// Compares our clock with those of our peers. Returns `None` if no peer has reported its clock.
 pub(crate) fn clocks(net: &Net) -> Option<Clocks> {
     compare(net.clocks().into_values().collect())
 }
@@ -72,12 +75,12 @@ fn compare(mut others_us: Vec<i64>) -> Option<Clocks> {
     })
 }
 
-/// Whether so many of the others cannot all be faulty.
+/// Returns whether `tellers` is more than a third of `others`, so that at least one is correct.
 fn is_true(tellers: usize, others: usize) -> bool {
     tellers * 3 > others
 }
 
-/// What is to be mended here, the worst first; what faulty members alone say is nothing.
+/// Returns the problems that enough peers report, the most serious first.
 pub(crate) fn remarks(net: &Net) -> Vec<Remark> {
     let (twins, others) = (net.twins().len(), net.stats().peers.len());
     let twin = is_true(twins, others).then_some(Remark::Twin(twins));
@@ -86,18 +89,19 @@ pub(crate) fn remarks(net: &Net) -> Vec<Remark> {
     twin.into_iter().chain(clock).collect()
 }
 
-/// How far our clock is ahead, where it is off: the one in the middle says so, and enough others.
+/// Returns our clock's offset in milliseconds if both the median and more than a third of the peers
+/// put it at [`OFF_MS`] or more.
 fn is_off(others_us: &[i64], others: usize) -> Option<i64> {
     let ahead_ms = compare(others_us.to_vec())?.ahead_ms;
     let agrees = |us: &&i64| us.saturating_neg() / 1_000 * ahead_ms.signum() >= OFF_MS;
     let agreeing = others_us.iter().filter(agrees).count();
-    // Of two clocks nobody knows which is wrong.
+    // With only two clocks, there is no way to tell which one is wrong.
     let is_off = others_us.len() > 1 && ahead_ms.abs() >= OFF_MS && is_true(agreeing, others);
     is_off.then_some(ahead_ms)
 }
 
-/// Tells the log what is new, for as long as it is awaited; `shared_status` knows the member's
-/// folder.
+/// Logs new problems until the future is dropped. `shared_status` inserts the member's directory
+/// into suggested commands.
 pub(crate) async fn tell(net: &Net, shared_status: &SharedStatus) {
     let (mut told, mut lost) = (Vec::new(), BTreeSet::new());
     loop {

@@ -1,8 +1,7 @@
-//! How far this member is, and whether it is ready.
+//! Reports the member's status and runs the checks of `/readyz`.
 //!
-//! Source: `src/api/openapi.json`. In: what is watched. Out: a status, checks.
-//! Holds: nothing here waits for the replica. Elsewhere: the view's health (`view_health`), how far
-//! the others are (`sync::lag`).
+//! Nothing here waits for the replica thread. All values come from the shared status, so the routes
+//! respond even if the replica is busy. The checks are described in `docs/operate/monitor.md`.
 
 use std::time::Instant;
 
@@ -13,7 +12,7 @@ use crate::node::handle::{Handle, Parts};
 use crate::node::status::{SharedStatus, of_removal};
 use crate::node::sync::lag::Place;
 
-/// The member at this moment.
+/// Returns the member's current status.
 pub(crate) fn status(parts: &Parts, retained: api::Retained) -> api::Status {
     let (overview, _) = parts.shared_status.overview();
     let tip = parts.shared_status.tip();
@@ -68,12 +67,12 @@ pub(crate) fn status(parts: &Parts, retained: api::Retained) -> api::Status {
     }
 }
 
-/// Why who reads here would not read what the others have; none where it would.
+/// Returns the reason why reads from this member may be stale, or `None` if it is up to date.
 pub(crate) fn behind(parts: &Parts) -> Option<String> {
     behind_of(&parts.shared_status, parts.who.me)
 }
 
-/// As [`behind`], for a thread that has no handle.
+/// Does the same as [`behind`], for a thread that has only the shared status.
 pub(crate) fn behind_of(shared_status: &SharedStatus, me: MemberId) -> Option<String> {
     if let Some(removal) = shared_status.removal() {
         return Some(format!("it was {removal}"));
@@ -96,13 +95,13 @@ pub(crate) fn refuse_if_removed(parts: &Parts) -> Result<(), api::Refusal> {
     })
 }
 
-/// Every condition of being ready.
+/// Runs every readiness check and returns the results.
 pub(crate) fn ready(handle: &Handle) -> Vec<api::ReadyCheck> {
     let parts = &handle.parts;
     let view = parts.shared_status.view();
     let sizes = view.sizes();
     let net = parts.net.upgrade();
-    // Members without a seat help nobody to a quorum.
+    // Only members with a seat count towards the quorum.
     let mut connected: Vec<MemberId> = net.map_or_else(Vec::new, |net| {
         net.connected().into_iter().map(MemberId).collect()
     });

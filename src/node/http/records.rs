@@ -1,8 +1,11 @@
-//! Pages of `records`, each of one certified state; a state is held while its pages are read.
+//! Serves paginated queries of the `records` application from certified states.
 //!
-//! Source: `src/api/openapi.json`. In: a query. Out: a page, with its proof if asked for.
-//! Holds: what is answered was read out of its own proof; at most [`HELD_MAX`] states are held,
-//! each for [`HELD_FOR`] after its last page. Elsewhere: the pages (`application::records`).
+//! All pages of one query should come from the same state. If a page has a successor, its state is
+//! therefore held in memory for a while, even after newer states are certified.
+//!
+//! Invariants:
+//! - A page is decoded from its own proof, so the two always agree.
+//! - At most [`HELD_MAX`] states are held, and each expires [`HELD_FOR`] after its last use.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -22,19 +25,20 @@ use crate::node::handle::{Handle, Parts};
 use crate::node::status::Certified;
 use crate::node::store::proofs;
 
-/// States that are held for further pages: each keeps alive what has changed since. When full, no
-/// further one is held, so that new readers cut off no old one.
+/// The largest number of held states. It is limited because each one retains the data that has
+/// changed since. At the limit, no further state is held, so that new readers cannot evict the
+/// states of existing ones.
 const HELD_MAX: usize = 8;
-/// How long after one of its pages a state is held.
+/// How long a state is held after a page was last read from it.
 const HELD_FOR: Duration = Duration::from_secs(30);
-/// How long after its first page at most, so that no reader keeps an old state alive for ever.
+/// The longest time for which a state is held, so that a reader cannot retain it indefinitely.
 const HELD_MOST: Duration = Duration::from_secs(600);
 
-/// States of which a reader was told that there is a next page, by height.
+/// The states for which a reader may still request another page, by height.
 #[derive(Default)]
 pub(crate) struct HeldStates(Mutex<BTreeMap<Height, Held>>);
 
-/// A state, and when its first and its newest page were read.
+/// A held state, with the times at which its first and its latest page were read.
 struct Held {
     state: State,
     first: Instant,
@@ -48,14 +52,14 @@ struct State {
 }
 
 impl HeldStates {
-    /// Those whose time is not over.
+    /// Drops the expired states and returns the others.
     fn held(&self) -> MutexGuard<'_, BTreeMap<Height, Held>> {
         let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         held.retain(|_, it| it.newest.elapsed() < HELD_FOR && it.first.elapsed() < HELD_MOST);
         held
     }
 
-    /// The state of `height`, or the newest certified one.
+    /// Returns the state at `height`, or the newest certified state if `height` is `None`.
     fn choose(&self, parts: &Parts, height: Option<Height>) -> Result<State, Refusal> {
         if let Some(state) = height.and_then(|it| Some(self.held().get(&it)?.state.clone())) {
             return Ok(state);
@@ -73,7 +77,7 @@ impl HeldStates {
         Ok(State { certified, reader })
     }
 
-    /// Holds `state` for a while from now on, and says whether it was not held before.
+    /// Holds `state` or extends its lifetime. Returns whether it was newly added.
     fn hold(&self, state: State) -> bool {
         let (mut held, height) = (self.held(), state.certified.header.height);
         let (first, newest) = (Instant::now(), Instant::now());
@@ -95,7 +99,7 @@ impl HeldStates {
     }
 }
 
-/// Lets go of the state of `height` once its time is over, also where nobody reads any more.
+/// Releases the state at `height` after it expires, even if no further request arrives.
 async fn let_go(parts: Weak<Parts>, height: Height) {
     loop {
         tokio::time::sleep(HELD_FOR).await;
@@ -106,7 +110,7 @@ async fn let_go(parts: Weak<Parts>, height: Height) {
     }
 }
 
-/// The page that `asked` names.
+/// Returns the page that `asked` requests.
 pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Records, Refusal> {
     let application = &handle.genesis().parameters.application;
     if application != records::PLUGIN.name {
@@ -132,7 +136,7 @@ pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Re
     Ok(page)
 }
 
-/// The page, and whether there is a next one.
+/// Reads a page from a state, and returns it with whether there is a next page.
 fn read(
     parts: &Parts,
     State { certified, reader }: &State,

@@ -1,8 +1,7 @@
-//! What a member keeps of the ledger, as plain data: snapshots, the lowest block, bytes of disk.
+//! Reports which snapshots and blocks a member retains, and how much disk space they use.
 //!
-//! Source: `src/api/openapi.json`. In: the snapshot store, the index, the disk.
-//! Out: the shapes of `api`. Holds: what was deleted is told apart from what never was.
-//! Elsewhere: when it is deleted (`store::checkpointer`), blocks and events (`http::responses`).
+//! It also distinguishes data that was pruned from data that never existed, so that a client knows
+//! whether to ask another member. The pruning itself is done by `store::checkpointer`.
 
 use std::sync::Arc;
 
@@ -18,7 +17,7 @@ use crate::node::store::index::IndexError;
 use crate::node::store::proofs::LookError;
 use crate::node::store::snapshot_store::{Held, Proof};
 
-/// Every snapshot that is here, and how much else is.
+/// Returns all local snapshots, the extent of the retained data, and when the next snapshot is due.
 pub(crate) fn checkpoints(parts: &Parts) -> Result<api::Checkpoints, Refusal> {
     let held = parts.index.snapshot_store().held();
     Ok(api::Checkpoints {
@@ -28,7 +27,7 @@ pub(crate) fn checkpoints(parts: &Parts) -> Result<api::Checkpoints, Refusal> {
     })
 }
 
-/// The snapshot of `height` with one page of its segments.
+/// Returns the snapshot at `height` with one page of its segments.
 pub(crate) fn checkpoint(
     parts: &Parts,
     height: Height,
@@ -97,9 +96,9 @@ fn next(parts: &Parts) -> NextSnapshot {
     }
 }
 
-/// Measures what is here, and notes it for those who cannot wait.
+/// Measures the retained data and caches the result for [`recent`].
 pub(crate) fn retained(parts: &Parts) -> Result<Retained, IndexError> {
-    // The tip first: what is applied meanwhile is above it.
+    // Read the tip first, so that any block applied in the meantime is above it.
     let tip = parts.shared_status.tip().header;
     let snapshot_store = parts.index.snapshot_store();
     let newest = snapshot_store.newest();
@@ -115,7 +114,8 @@ pub(crate) fn retained(parts: &Parts) -> Result<Retained, IndexError> {
     Ok(retained)
 }
 
-/// What was measured last, and measures again where that is old; nothing before the first time.
+/// Returns the cached measurement, or `None` if there is none yet. A stale one is refreshed in the
+/// background.
 pub(crate) fn recent(parts: &Arc<Parts>) -> Option<Retained> {
     let disk_usage = parts.index.snapshot_store().disk_usage();
     let last = disk_usage.last()?;
@@ -130,12 +130,12 @@ pub(crate) fn recent(parts: &Arc<Parts>) -> Option<Retained> {
     Some(last)
 }
 
-/// Why the block at `height` is not here: it was given up, or `error`.
+/// Returns the API error for a missing block: `Pruned` if it was pruned, and otherwise `error`.
 pub(crate) fn missing_block(parts: &Parts, height: Height, error: LookError) -> Refusal {
     missing(parts, &format!("block {height}"), height, error)
 }
 
-/// As [`missing_block`], of something in it that is called `what`.
+/// Does the same as [`missing_block`], for an item in the block that `what` describes.
 pub(crate) fn missing(parts: &Parts, what: &str, height: Height, error: LookError) -> Refusal {
     let lowest = lowest_block(parts).filter(|lowest| height < *lowest);
     match (error, lowest) {
@@ -147,16 +147,17 @@ pub(crate) fn missing(parts: &Parts, what: &str, height: Height, error: LookErro
     }
 }
 
-/// The lowest block that is here; nothing above the tip was given up.
+/// Returns the height of the oldest retained block. It is at most the height after the tip, because
+/// future blocks cannot have been pruned.
 fn lowest_block(parts: &Parts) -> Option<Height> {
     let tip = parts.shared_status.tip().header.height;
     let first = parts.index.first_block().ok()?;
     Some(first.unwrap_or(tip.next()).min(tip.next()))
 }
 
-/// Why there is no event `from`: its block was given up.
+/// Returns a `Pruned` error if the block that contains event `from` was pruned.
 pub(crate) fn pruned_event(parts: &Parts, from: u64) -> Option<Refusal> {
-    // The tip first: what is executed meanwhile is above it.
+    // Read the tip first, so that any event executed in the meantime is above it.
     let size = parts.shared_status.tip().header.receipts.size;
     let first = parts.index.first_sequence().ok()?;
     let lowest = first.unwrap_or(size);
@@ -166,7 +167,7 @@ pub(crate) fn pruned_event(parts: &Parts, from: u64) -> Option<Refusal> {
     })
 }
 
-/// As [`pruned_event`], or `error`.
+/// Returns the API error for a missing event: `Pruned` if it was pruned, and otherwise `error`.
 pub(crate) fn missing_event(parts: &Parts, from: u64, error: LookError) -> Refusal {
     pruned_event(parts, from).unwrap_or_else(|| not_found(error))
 }

@@ -1,9 +1,8 @@
-//! Settings of the HTTP server: keys of `member.toml` beside those of
-//! [`Config`](crate::node::Config).
+//! The settings of the HTTP server.
 //!
-//! In: the same file and environment. Out: [`HttpSettings`].
-//! Holds: a key that is known here is known there, so a file is read by both or by none.
-//! Elsewhere: how files are read (`config`), what the server does (`api`).
+//! They come from the same `member.toml` and environment variables as
+//! [`Config`](crate::node::Config). Both loaders know the same keys, so neither rejects the other's
+//! settings as unknown.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,14 +12,16 @@ use serde::{Deserialize, Serialize};
 use crate::api::IDLE;
 use crate::node::config::{ConfigError, merged, settled, text_in};
 
-/// The longest time that a connection may be idle, in seconds: a day.
+/// The largest allowed idle timeout, which is one day.
 const IDLE_SECONDS_MAX: u64 = 86_400;
 
-/// How clients are served.
+/// The settings that control how a member serves HTTP clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HttpSettings {
-    /// Seconds that a connection may be idle; more than a proxy before the member keeps one.
+    /// The number of seconds after which an idle connection is closed. If a proxy is in front of
+    /// the member, set this higher than the proxy's idle timeout, so that the proxy does not reuse
+    /// a connection that the member is closing.
     pub api_idle_seconds: u64,
 }
 
@@ -33,21 +34,24 @@ impl Default for HttpSettings {
 }
 
 impl HttpSettings {
-    /// Those of the member in `dir`, as [`Config::load`](crate::node::Config::load) reads them.
+    /// Loads the settings of the member in `dir`, from the same sources as
+    /// [`Config::load`](crate::node::Config::load).
     ///
-    /// Errors: [`ConfigError`].
+    /// # Errors
+    ///
+    /// Returns a [`ConfigError`] if the file cannot be read or a setting is invalid.
     pub fn load(dir: &Path) -> Result<Self, ConfigError> {
         let (place, text) = text_in(dir)?;
         let table = merged(&place, &text, |name| std::env::var(name).ok())?;
         Self::of(&place, &table)
     }
 
-    /// See [`HttpSettings::api_idle_seconds`].
+    /// Returns [`HttpSettings::api_idle_seconds`] as a duration.
     pub fn idle(&self) -> Duration {
         Duration::from_secs(self.api_idle_seconds)
     }
 
-    /// Those among all settings of a file that came from `place`.
+    /// Extracts and validates the HTTP settings in `table`. `place` names their source in errors.
     pub(crate) fn of(place: &str, table: &toml::Table) -> Result<Self, ConfigError> {
         let door: Self = settled(place, table)?;
         match door.api_idle_seconds {
@@ -59,7 +63,7 @@ impl HttpSettings {
         }
     }
 
-    /// The whole file: these keys, and `others` as they stand.
+    /// Returns the text of a settings file that contains these settings, followed by `others`.
     pub fn and(&self, others: &str) -> String {
         format!(
             "# seconds that a client's connection may be idle: more than a proxy before this \

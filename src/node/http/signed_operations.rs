@@ -1,9 +1,9 @@
-//! Operations that this member signs for its callers.
+//! Signs JSON operations on behalf of HTTP callers that have no key of their own.
 //!
-//! Source: `src/api/openapi.json`. In: operations as JSON. Out: signed groups.
-//! Holds: one id has one sequence under one key, at every member that signs with that key; no
-//! value for a forgettable space is signed.
-//! Elsewhere: who may ask for it (`api::submit`), which members share a key (`init`).
+//! Invariants:
+//! - The same `id` and client key give the same sequence number at every member. A caller can
+//!   therefore retry at any member that shares the key without executing the operation twice.
+//! - A plain value for a forgettable space is never signed.
 
 use std::path::Path;
 
@@ -15,9 +15,9 @@ use crate::crypto::{Domain, Hasher, PublicKey, SecretKey};
 use crate::node::handle::Parts;
 use crate::node::keys::{self, KeyError};
 
-/// Blocks that an operation signed here may wait, at most.
+/// The most blocks for which an operation signed here stays valid.
 const EXPIRY_BLOCKS: u64 = 5_000;
-/// The expiry moves on in steps of this part of it.
+/// The number of steps into which the validity period is divided when the expiry is rounded.
 const EXPIRY_STEPS: u64 = 5;
 
 /// Signs `operation` with the member's client key.
@@ -43,7 +43,8 @@ pub(crate) fn sign(parts: &Parts, operation: &api::Operation) -> Result<SignedGr
     Ok(SignedGroup::sign(&chain, secret, &[transaction]))
 }
 
-/// Refuses a value for a forgettable space: the ledger would refuse it too, in a block for ever.
+/// Rejects a plain value for a forgettable space. The ledger would reject it too, but only after
+/// storing it permanently in a block.
 fn check_forgettable(parts: &Parts, operation: &[u8]) -> Result<(), Refusal> {
     if parts.forgettable.is_none() {
         return Ok(());
@@ -60,18 +61,19 @@ fn check_forgettable(parts: &Parts, operation: &[u8]) -> Result<(), Refusal> {
     Err(Refusal::Invalid { reason })
 }
 
-/// The last height of what is signed at `height` and may wait for `ahead` blocks.
+/// Returns the expiry height for an operation that is signed at `height` and may wait for up to
+/// `ahead` blocks.
 ///
-/// Members that stand a few blocks apart sign the same bytes for one id, so that a submission that
-/// is sent to several of them is one group everywhere, not one for each.
+/// The height is rounded down, so that members that are a few blocks apart usually sign identical
+/// bytes for the same id. A submission that is sent to several of them then becomes one group
+/// rather than one for each member.
 fn expiry(height: Height, ahead: u64) -> Height {
     let step = (ahead / EXPIRY_STEPS).max(1);
     let last = height.plus(ahead).0;
     Height(last - last % step)
 }
 
-/// The sequence that stands for `id`, the same at every member that signs as `client`; without an
-/// id one that nobody else draws.
+/// Derives the sequence number from `client` and `id`, or returns a random one if there is no id.
 fn sequence(client: &PublicKey, id: Option<&str>) -> Result<u64, Refusal> {
     let bytes = match id {
         Some(id) => {
@@ -87,15 +89,17 @@ fn sequence(client: &PublicKey, id: Option<&str>) -> Result<u64, Refusal> {
     Ok(u64::from_le_bytes([a, b, c, d, e, f, g, h]))
 }
 
-/// The client key with which the member in `dir` signs for its callers: the one that it shares with
-/// others, or else one of its own.
+/// Returns the key with which the member in `dir` signs for its callers. This is the shared client
+/// key if the member has one, and otherwise a key of its own.
 ///
-/// Errors: [`KeyError`].
+/// # Errors
+///
+/// Returns a [`KeyError`] if the shared key exists but cannot be loaded.
 pub(crate) fn client_key(dir: &Path, identity: &SecretKey) -> Result<SecretKey, KeyError> {
     if let Some(shared) = keys::client(dir)? {
         return Ok(shared);
     }
-    // Drawn from the identity, so that it is the same after every start and one file is enough.
+    // Derive the key from the identity, so that it survives restarts without needing its own file.
     let mut hasher = Hasher::new(Domain::Operation);
     hasher.update(b"client of member\0").update(identity.seed());
     Ok(SecretKey::from_seed(hasher.finish().0))

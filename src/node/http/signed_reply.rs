@@ -1,15 +1,15 @@
-//! A member's own word on a transaction, before a certificate covers it.
+//! Signs a member's statement of a transaction's result, for use when no certificate proves it.
 //!
-//! Source: `docs/reference/formats.md`, replies. In: what was executed. Out: a signed reply.
-//! Holds: the identity key signs it and no vote; f + 1 equal ones are one correct member's word.
-//! Elsewhere: when a reply is due (`host`), what it says (`api`), how many are needed (`client`).
+//! A client can trust f + 1 matching replies, because at least one comes from a correct member. A
+//! reply is signed with the identity key and is not a consensus vote. Its format is described in
+//! `docs/reference/formats.md`.
 
 use crate::api::{self, Reply};
 use crate::consortium::Executed;
 use crate::crypto::PublicKey;
 use crate::node::handle::Parts;
 
-/// Says what transaction `sequence` of `client` gave here.
+/// Returns this member's signed reply for transaction `sequence` of `client`.
 pub(crate) fn reply(
     parts: &Parts,
     client: &PublicKey,

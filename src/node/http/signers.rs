@@ -1,14 +1,13 @@
-//! The answer to `GET /v1/signers`.
+//! Builds the response to `GET /v1/signers` from the register as of the newest block.
 //!
-//! Source: `src/api/openapi.json`. In: the register behind the newest block. Out: its named keys.
-//! Holds: names are those that the application is told. Elsewhere: the names (`membership`).
+//! The names are the same ones that the application sees when it executes a transaction.
 
 use crate::api::{SignerEntry, Signers};
 use crate::blocks::Signer;
 use crate::membership::register::Named;
 use crate::node::handle::Parts;
 
-/// Every key that has a name now.
+/// Returns every key that currently has a name.
 pub(super) fn named(parts: &Parts) -> Signers {
     let (height, register) = parts.shared_status.register();
     let signers = register.named().iter().filter_map(entry).collect();

@@ -1,9 +1,8 @@
-//! What the state holds under a key, now or under a certificate.
+//! Reads values from the application's state, either the latest one or a certified one.
 //!
-//! In: a key. Out: its value, with a proof where that is asked for.
-//! Holds: a value that is called certified was checked against a certified root; where there is
-//! none, as on a ledger to which nobody wrote yet, one comes about.
-//! Elsewhere: proofs (`proofs`), their form (`http::responses`).
+//! A value is reported as certified only after its proof has been checked against a certified state
+//! root. If there is no such root yet, for example on a new ledger, the member submits a
+//! transaction that has no effect so that a block is certified.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,17 +24,18 @@ use crate::node::intake::pending_replies::Promise;
 use crate::node::status::Certified;
 use crate::node::store::proofs;
 
-/// How long a block that is asked for may take: below what the door gives a read.
+/// How long to wait for a requested block. It is below the HTTP server's timeout for reads.
 const BLOCK_LIMIT: Duration = Duration::from_secs(5);
-/// Blocks that the transaction which asks for it may wait.
+/// The number of blocks for which the no-op transaction stays valid.
 const EXPIRY_BLOCKS: u64 = 64;
-/// Where the sequences of these transactions begin; others of a member are drawn.
+/// The base of the no-op transactions' sequence numbers. A member's other transactions use random
+/// ones, so a collision is unlikely.
 const NOTHING: u64 = u64::from_le_bytes(*b"nothing ");
 
-/// Bytes of paths in one answer, after which no further key is proved.
+/// No further key is proved once the Merkle paths in a response exceed this size.
 const PATHS_BYTES: usize = 1 << 20;
 
-/// The value in the newest state that is executed here.
+/// Returns the value of `key` in the newest executed state, without a proof.
 pub(crate) fn present_value(parts: &Parts, key: &[u8]) -> Result<api::Value, Refusal> {
     let reader = parts.latest.get();
     let value = responses::lookup(&*reader, key)?;
@@ -46,12 +46,12 @@ pub(crate) fn present_value(parts: &Parts, key: &[u8]) -> Result<api::Value, Ref
     ))
 }
 
-/// The value in the newest state that can be proved.
+/// Returns the value of `key` in the newest certified state, with a proof.
 pub(crate) async fn certified_value(handle: &Handle, key: Bytes) -> Result<api::Value, Refusal> {
     certified(handle, move |parts| proved_value(parts, &key)).await
 }
 
-/// Proofs of the first of `keys` in the newest state that can be proved.
+/// Proves a prefix of `keys` against the newest certified state. See [`PATHS_BYTES`].
 pub(crate) async fn state_proofs(
     handle: &Handle,
     keys: Vec<Bytes>,
@@ -59,7 +59,8 @@ pub(crate) async fn state_proofs(
     certified(handle, move |parts| proved_keys(parts, &keys)).await
 }
 
-/// What `read` finds in the newest state that can be proved. Where none can, a block is asked for.
+/// Runs `read`, which needs a certified state. If there is none, this causes a block to be
+/// certified and tries again.
 pub(super) async fn certified<T: Send + 'static>(
     handle: &Handle,
     read: impl Fn(&Parts) -> Result<T, Refusal> + Send + Sync + 'static,
@@ -77,11 +78,12 @@ pub(super) async fn certified<T: Send + 'static>(
     }
     let after = shared_status.newest_certified();
     let height = |at: &Option<Certified>| at.as_ref().map(|held| held.header.height);
-    // The root was let go while we looked: the next one is there by now.
+    // The root was released during the read because a newer one was certified, so use that.
     if height(&before) != height(&after) {
         return prove().await;
     }
-    // Each certified header has a root, unless the application keeps none.
+    // A certified header lacks a root only if the application has none, and then a new block would
+    // not help.
     if after.is_some_and(|held| held.header.state.is_none()) {
         return found;
     }
@@ -96,15 +98,15 @@ pub(super) async fn certified<T: Send + 'static>(
     }
 }
 
-/// A transaction of this member that does nothing, so that a block is made and certified. Whoever
-/// asks meanwhile waits for the same one.
+/// Returns a no-op transaction whose only purpose is to produce a certified block. Concurrent
+/// readers at the same height build the same transaction and so share the block.
 fn nothing(handle: &Handle) -> SignedGroup {
     let who = &handle.parts.who;
     let height = handle.parts.shared_status.tip().header.height;
     let transaction = Transaction {
         sequence: NOTHING.wrapping_add(height.0),
         expiry: height.plus(EXPIRY_BLOCKS.min(who.genesis.parameters.expiry_blocks_max.into())),
-        // Refused whoever says it: no block has this digest.
+        // This operation is always rejected, because no block has the zero digest.
         operation: Operation::CaughtUp(Height(0), Digest::ZERO)
             .to_bytes()
             .into(),
@@ -112,7 +114,7 @@ fn nothing(handle: &Handle) -> SignedGroup {
     SignedGroup::sign(&who.genesis.chain(), &who.identity, &[transaction])
 }
 
-/// The newest certified block that has a state root, and that root.
+/// Returns the newest certified block that has a state root, and that root.
 pub(super) fn provable(parts: &Parts) -> Result<(Certified, Digest), Refusal> {
     let newest = parts.shared_status.provable();
     let rooted = newest.and_then(|newest| newest.header.state.map(|root| (newest, root)));

@@ -1,13 +1,11 @@
-//! Whether the present view can order: it lives, it has stalled, or it is dead.
+//! Classifies the current view as live, stalled or dead.
 //!
-//! In: the replica's overview, evidence that is kept.
-//! Out: a condition with its reason, what a status says of views.
-//! Holds: `dead` is said only where it is known that no quorum is left, or that more seats
-//! than f are faulty; a member that cannot be reached may come back, so that is `stalled`, and
-//! only after [`STALLED_AFTER`]. A member that reaches nobody cannot tell whether it is cut off
-//! alone: only a caller that asks all of them knows more.
-//! Elsewhere: which seats are lost (`consortium::views::lost_seats`), the successor of a dead
-//! view (`cli`).
+//! A view is *dead* only if that is certain: too many seats have lost their keys to form a quorum,
+//! or evidence convicts more than f seats. Unreachable members may return, so a view without a
+//! reachable quorum is only *stalled*, and only after [`STALLED_AFTER`].
+//!
+//! A member that reaches nobody cannot tell whether the fault is its own. The `status` command
+//! decides that by asking all members.
 
 use std::time::{Duration, Instant};
 
@@ -17,25 +15,26 @@ use crate::consortium::Overview;
 use crate::membership::register::Register;
 use crate::node::handle::Parts;
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::vitals";
 
-/// Without a quorum for so long a view has stalled; a member that starts takes a while to connect.
+/// How long a quorum must be unreachable before the view counts as stalled. The delay gives a
+/// starting member time to connect.
 pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(10);
 
-/// What is known of the present view, and since when.
+/// Tracks the condition of the current view.
 #[derive(Debug, Default)]
 pub(crate) struct ViewHealth {
-    /// Since when fewer seats than a quorum are reachable.
+    /// The time since which fewer than a quorum of seats have been reachable.
     starved: Option<Instant>,
-    /// Seats that evidence of this view convicts.
+    /// The number of seats that evidence from this view convicts.
     convicted: usize,
-    /// What was told last.
+    /// The condition that was last logged.
     told: Condition,
 }
 
 impl ViewHealth {
-    /// The replica says where it stands; tells the log when the condition is another.
+    /// Processes a periodic report from the replica, and logs any change of the condition.
     pub(crate) fn beat(&mut self, overview: &Overview, view: &View) {
         let (sizes, now) = (view.sizes(), Instant::now());
         match overview.losses.reachable >= sizes.q {
@@ -57,17 +56,17 @@ impl ViewHealth {
         }
     }
 
-    /// Evidence of this view convicts so many seats.
+    /// Records the number of seats that evidence from this view convicts.
     pub(crate) fn convicted(&mut self, count: usize) {
         self.convicted = count;
     }
 
-    /// The condition, and why it is no better.
+    /// Returns the view's condition, with the reason if it is not live.
     pub(crate) fn judge(&self, overview: &Overview, view: &View) -> (Condition, Option<String>) {
         let Sizes { n, f, q } = view.sizes();
         let losses = &overview.losses;
         if view.id() != ViewId(overview.view) {
-            return (Condition::Live, None); // Between two views.
+            return (Condition::Live, None); // The view is changing.
         }
         if losses.is_dead(&view.sizes()) {
             let (count, who) = (losses.lost.len(), names(&losses.lost));
@@ -107,7 +106,7 @@ fn names(members: &[MemberId]) -> String {
     members.iter().map(short).collect::<Vec<_>>().join(" ")
 }
 
-/// What a status says of views.
+/// Returns the `views` part of the member's status.
 pub(crate) fn status(parts: &Parts) -> ViewStatus {
     let (overview, _) = parts.shared_status.overview();
     let view = parts.shared_status.view();
@@ -138,10 +137,10 @@ pub(crate) fn status(parts: &Parts) -> ViewStatus {
     }
 }
 
-/// Why a seated member signs nothing, where its seat has no key here.
+/// Returns a note for the operator if this member has a seat but not the key for it.
 pub(crate) fn vacancy(overview: &Overview, register: &Register, me: &MemberId) -> Option<String> {
-    // Of a log that was rolled back another note tells, as soon as it is known of which promise,
-    // and one of a state that is not the ledger's.
+    // These states have their own notes: `wiped` for a log that was rolled back, and `failed` for a
+    // state that has diverged.
     if !overview.losses.is_vacant || matches!(overview.state, "wiped" | "failed") {
         return None;
     }
