@@ -85,14 +85,17 @@ fn one_round(plan: &Plan, seconds: f64) -> Vec<Row> {
     let idle = idle(plan, Duration::from_secs_f64(seconds));
 
     let alone = "1 client";
-    let few = "32 clients, a signature each";
-    let groups = "1,024 clients, 32 under one signature";
-    let singles = "1,024 clients, a signature each";
-    let flood = "2.5 times its best";
-    let a_second = "committed a second";
-    let (cpu, cpu_less) = ("processor time, µs", "processor time less checks, µs");
-    let checks = (number(&each, CPU), Some(("checks one by one", checks_us)));
-    let flooded = (number(&over, SPEED), Some(("its best", best)));
+    let few = "32 clients, 1 per signature";
+    let groups = "1,024 clients, 32 per signature";
+    let singles = "1,024 clients, 1 per signature";
+    let flood = "2.5 times the peak load";
+    let a_second = "commits per second";
+    let (cpu, cpu_less) = (
+        "processor time, µs",
+        "processor time without signatures, µs",
+    );
+    let checks = (number(&each, CPU), Some(("signatures alone", checks_us)));
+    let flooded = (number(&over, SPEED), Some(("peak", best)));
     let lone_cpu = less_checks(beside(&lone, CPU));
     let some_cpu = less_checks(beside(&some, CPU));
     let refusals = (number(&over, "/refusals"), None);
@@ -106,9 +109,9 @@ fn one_round(plan: &Plan, seconds: f64) -> Vec<Row> {
         row(groups, cpu, beside(&many, CPU), AtMost(0.25)),
         row(singles, cpu, checks, AtMost(0.9)),
         row(flood, a_second, flooded, AtLeast(0.9)),
-        row(flood, "busy answers", refusals, Goal::None),
-        row(flood, "changes of leader", changes, AtMost(0.0)),
-        row("idle", "% of a core a member", (idle, None), AtMost(1.0)),
+        row(flood, "busy responses", refusals, Goal::None),
+        row(flood, "leader changes", changes, AtMost(0.0)),
+        row("idle", "% of a core per member", (idle, None), AtMost(1.0)),
     ]
 }
 
@@ -124,7 +127,7 @@ fn bench(plan: &Plan, seconds: f64, load: &str) -> Value {
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{words}: {said}");
     let told = serde_json::from_slice(&output.stdout).expect("JSON");
-    eprintln!("{load}: {:.0} a second", number(&told, SPEED));
+    eprintln!("{load}: {:.0} per second", number(&told, SPEED));
     told
 }
 
@@ -142,7 +145,7 @@ fn number(of: &Value, place: &str) -> f64 {
 /// Returns the processor use of a member of an idle ledger, in percent of a core.
 fn idle(plan: &Plan, length: Duration) -> f64 {
     let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
-    let folder = folder.expect("a folder");
+    let folder = folder.expect("a temporary directory");
     let mut members = plan.members(&folder.path().join("ledger"));
     members.start_all();
     members.leader();
@@ -160,10 +163,10 @@ fn idle(plan: &Plan, length: Duration) -> f64 {
 fn markdown(members: usize, words: &Words, rounds: &[Vec<Row>]) -> String {
     let mut text = format!(
         "`campaign bench --seconds {} --rounds {}`: {members} members, operations of {SIZE} bytes, \
-         `--wait durable`; etcd has three\nmembers and gets the same load. Medians of the rounds. \
-         Processor time is that of all servers for one transaction; checks\nare those of the \
-         client's signature, one at each member.\n\n\
-         | load | figure | ledger | beside it | ratio | goal |\n|---|---|---|---|---|---|\n",
+         `--wait durable`.\netcd has three members and gets the same load. Values are medians of \
+         the rounds.\nProcessor time is the total of all servers per transaction. Signatures \
+         means verifying\nthe client's signature once on each member.\n\n\
+         | load | figure | ledger | baseline | ratio | goal |\n|---|---|---|---|---|---|\n",
         words.seconds, words.rounds
     );
     for (at, first) in rounds[0].iter().enumerate() {

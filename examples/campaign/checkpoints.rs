@@ -67,7 +67,7 @@ fn lost(members: &Members) -> usize {
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
-    let folder = folder.expect("a folder");
+    let folder = folder.expect("a temporary directory");
     let dir = folder.path().join("ledger");
     let mut members = plan.members(&dir);
     settle(&members);
@@ -89,7 +89,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     until("a checkpoint at every member", || {
         all(&|dir| checkpoint(dir).is_some())
     });
-    until("logs that begin at a later file", || {
+    until("the logs to be pruned", || {
         all(&|dir| first_log_file(dir) > 1)
     });
     let disks = (0..members.count()).map(|number| du(&members.at(number).dir) >> 20);
@@ -125,7 +125,7 @@ fn come_back(members: &mut Members, load: &Load, words: &Words) -> Value {
     let id = members.status(lost).expect("it runs").member.id.to_string();
     members.kill(lost);
     let with_three = Stretch::of(members, load, words);
-    fs::remove_dir_all(members.at(lost).dir.join("data")).expect("it is there");
+    fs::remove_dir_all(members.at(lost).dir.join("data")).expect("the data directory exists");
     let doors: Vec<String> = (0..lost)
         .map(|number| members.at(number).api.clone())
         .collect();
@@ -148,7 +148,7 @@ fn come_back(members: &mut Members, load: &Load, words: &Words) -> Value {
     let during = stretch.end(members, load);
     let given = sent(members).into_iter().zip(before);
     let given: Vec<f64> = given.map(|(now, then)| now - then).collect();
-    until("the member that follows", || {
+    until("the wiped member to catch up", || {
         let tip = |number| members.status(number).map(|status| status.tip.sequence);
         let tips = tip(lost).zip(tip(0));
         tips.is_some_and(|(own, other)| own + 10_000 > other)
@@ -283,7 +283,7 @@ fn fetch(members: &mut Members, words: &Words, begun: Instant) -> u32 {
     while checkpoint(&dir).is_none() {
         assert!(
             begun.elapsed() < LIMIT,
-            "no checkpoint comes: {}/talk",
+            "no checkpoint was fetched, see {}/talk",
             dir.display()
         );
         if kills < words.kills && is_fetching(&dir.join("data")) {
@@ -311,7 +311,7 @@ fn settle(members: &Members) {
 /// Changes the parameters in every copy of the genesis file. The ledger must not have started yet.
 pub(crate) fn amend(members: &Members, change: impl FnOnce(&mut Value)) {
     let path = members.genesis();
-    let text = fs::read_to_string(&path).expect("a genesis document");
+    let text = fs::read_to_string(&path).expect("a genesis file");
     let mut document: Value = serde_json::from_str(&text).expect("JSON");
     change(&mut document["parameters"]);
     let copies = (0..members.count()).map(|number| members.at(number).dir.join("genesis.json"));
@@ -323,8 +323,8 @@ pub(crate) fn amend(members: &Members, change: impl FnOnce(&mut Value)) {
 
 /// Writes the keys with these `numbers`, using different values in each round.
 fn write(members: &Members, words: &Words, round: u64, numbers: &[u64]) {
-    let text = fs::read_to_string(members.genesis()).expect("a genesis document");
-    let genesis = Genesis::from_json(&text).expect("a genesis document");
+    let text = fs::read_to_string(members.genesis()).expect("a genesis file");
+    let genesis = Genesis::from_json(&text).expect("a genesis file");
     let doors = members.doors();
     let apis: Vec<Api> = doors
         .iter()
@@ -338,7 +338,7 @@ fn write(members: &Members, words: &Words, round: u64, numbers: &[u64]) {
     runtime.expect("a runtime").block_on(async {
         let client = Client::new(
             Arc::new(Doors(apis)),
-            Rules::of(&genesis).expect("a genesis document that holds"),
+            Rules::of(&genesis).expect("a valid genesis file"),
             &genesis.parameters,
             SecretKey::from_seed([u8::try_from(round).unwrap_or(u8::MAX); 32]),
             Options {
@@ -375,7 +375,7 @@ fn write(members: &Members, words: &Words, round: u64, numbers: &[u64]) {
 fn until(what: &str, mut look: impl FnMut() -> bool) {
     let started = Instant::now();
     while !look() {
-        assert!(started.elapsed() < LIMIT, "not seen: {what}");
+        assert!(started.elapsed() < LIMIT, "timed out waiting for {what}");
         std::thread::park_timeout(PAUSE);
     }
 }

@@ -70,7 +70,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
         run.load.wait_for(plan.enough());
         stalls += usize::from(outage.fresh >= LIMIT);
         eprintln!(
-            "{kill}: {:?} silent, {:?} fresh",
+            "{kill}: longest gap {:?}, new commit after {:?}",
             outage.silent, outage.fresh
         );
         fresh.push(outage.fresh);
@@ -109,15 +109,15 @@ impl Probe {
             .worker_threads(2)
             .enable_all()
             .build();
-        let runtime = runtime.expect("the system gives a runtime");
-        let text = std::fs::read_to_string(run.members.genesis()).expect("a genesis document");
-        let genesis = Genesis::from_json(&text).expect("a genesis document");
+        let runtime = runtime.expect("a runtime");
+        let text = std::fs::read_to_string(run.members.genesis()).expect("a genesis file");
+        let genesis = Genesis::from_json(&text).expect("a genesis file");
         let doors = run.members.doors();
         let doors: Vec<Api> = doors.iter().flat_map(|door| Api::new(door)).collect();
         let client = runtime.block_on(async {
             Client::new(
                 Arc::new(Doors(doors.clone())),
-                Rules::of(&genesis).expect("a genesis document that holds"),
+                Rules::of(&genesis).expect("a valid genesis file"),
                 &genesis.parameters,
                 SecretKey::from_seed([9; 32]),
                 Options::default(),

@@ -26,7 +26,7 @@ pub(crate) struct Words {
 }
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let disk = Disk::make(folder.path())?;
     let victim = plan.members - 1;
     let mut run = plan.start("full", |members, _| {
@@ -41,17 +41,19 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
         let said = talk(&run.members.at(victim).dir);
         match ended {
             Some(status) if !status.success() => ends.push(status.to_string()),
-            Some(status) => wrong.push(format!("cycle {cycle}: it ends with {status}: {said}")),
-            None => wrong.push(format!("cycle {cycle}: it does not end: {said}")),
+            Some(status) => wrong.push(format!("cycle {cycle}: unexpected {status}: {said}")),
+            None => wrong.push(format!("cycle {cycle}: the member did not exit: {said}")),
         }
         if !said.contains("No space left") {
-            wrong.push(format!("cycle {cycle}: it does not say why: {said}"));
+            wrong.push(format!(
+                "cycle {cycle}: the full disk was not logged: {said}"
+            ));
         }
         run.load.wait_for(plan.enough()); // The other members must continue without it.
         disk.make_room();
         run.members.start(victim);
         run.load.wait_for(plan.enough());
-        eprintln!("{cycle}: goes on");
+        eprintln!("cycle {cycle}: recovered");
     }
     let facts = json!({ "cycles": words.cycles, "ends": ends });
     let mut verdict = run.finish();

@@ -41,7 +41,7 @@ const PROGRESS: u64 = 500_000;
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
-    let folder = folder.expect("a folder");
+    let folder = folder.expect("a temporary directory");
     let mut members = plan.members(&folder.path().join("ledger"));
     members.start_all();
     members.leader();
@@ -88,13 +88,13 @@ impl Writers {
     fn new(members: &Members, entries: u64) -> Self {
         let runtime = Runtime::new().expect("a runtime");
         let _inside = runtime.enter();
-        let text = std::fs::read_to_string(members.genesis()).expect("a genesis document");
-        let genesis = Genesis::from_json(&text).expect("a genesis document");
+        let text = std::fs::read_to_string(members.genesis()).expect("a genesis file");
+        let genesis = Genesis::from_json(&text).expect("a genesis file");
         let doors = members.doors().into_iter();
         let doors = doors.map(|door| Api::new(&door).expect("an address"));
         let doors = Arc::new(Doors(doors.collect()));
         let clients = (1..=CLIENTS).map(|number| {
-            let rules = Rules::of(&genesis).expect("a genesis document that holds");
+            let rules = Rules::of(&genesis).expect("a valid genesis file");
             let (doors, secret) = (Arc::clone(&doors), SecretKey::from_seed([number; 32]));
             Client::new(
                 doors,

@@ -47,7 +47,7 @@ struct Ledger {
 pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
     let mut folder = tempfile::Builder::new();
     let folder = folder.prefix("campaign-").disable_cleanup(true).tempdir();
-    let folder = folder.expect("a folder");
+    let folder = folder.expect("a temporary directory");
     eprintln!("large: in {}", folder.path().display());
     let Words {
         overlay, blocks, ..
@@ -69,14 +69,17 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
     let rotated = timed("a view has ended", || ledger.rotate());
     let idle = ledger.idle(Duration::from_secs(words.idle_seconds));
     let lost_in = ledger.status(0).order.view;
-    let level = timed("the wiped member is level", || ledger.wipe());
-    let seated = timed("it sits again", || ledger.seat(lost_in));
+    let level = timed("the wiped member has caught up", || ledger.wipe());
+    let seated = timed("it has a seat again", || ledger.seat(lost_in));
     ledger.level();
     let order = ledger.status(0).order;
     let violations = ledger.judge();
     match violations.is_empty() {
-        true => fs::remove_dir_all(folder.path()).expect("our own folder"),
-        false => eprintln!("violations; kept: {}", folder.path().display()),
+        true => fs::remove_dir_all(folder.path()).expect("the run's directory can be removed"),
+        false => eprintln!(
+            "found violations, so the directory is kept: {}",
+            folder.path().display()
+        ),
     }
     let puts = &mut ledger.put_seconds;
     puts.sort_by(f64::total_cmp);
@@ -108,7 +111,10 @@ fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
         if let Some(seen) = look() {
             return seen;
         }
-        assert!(start.elapsed() < LIMIT, "not seen in {LIMIT:?}: {what}");
+        assert!(
+            start.elapsed() < LIMIT,
+            "timed out after {LIMIT:?} waiting for {what}"
+        );
         park_timeout(PAUSE);
     }
 }
@@ -120,7 +126,7 @@ impl Ledger {
     }
 
     fn status(&self, number: usize) -> Status {
-        until("an answer", || self.members.status(number))
+        until("a status response", || self.members.status(number))
     }
 
     /// Runs the program with the arguments `words` against the first few members, and returns its
@@ -181,11 +187,11 @@ impl Ledger {
         let last = self.last();
         self.members.kill(last);
         let dir = self.members.folder(last);
-        fs::remove_dir_all(dir.join("data")).expect("it is there");
+        fs::remove_dir_all(dir.join("data")).expect("the data directory exists");
         self.told(&["rejoin", "--dir", &dir.display().to_string()]);
         let height = self.status(0).tip.height;
         self.members.start(last);
-        until("its height", || {
+        until("the wiped member to catch up", || {
             (self.members.status(last)?.tip.height >= height).then_some(())
         });
     }
@@ -193,7 +199,7 @@ impl Ledger {
     /// Writes until the last member has a seat in a view after `lost_in`.
     fn seat(&mut self, lost_in: ViewId) {
         let id = self.status(self.last()).member.id.to_string();
-        self.put_until("its seat", |ledger| {
+        self.put_until("the wiped member's seat", |ledger| {
             if ledger.status(0).order.view <= lost_in {
                 return false; // In that view, its seat belongs to the lost key.
             }
@@ -205,7 +211,7 @@ impl Ledger {
 
     /// Waits until all members have the same last block.
     fn level(&self) {
-        until("one digest", || {
+        until("the same last block everywhere", || {
             let mut tips = (0..self.members.count()).map(|at| self.status(at).tip.digest);
             let first = tips.next();
             tips.all(|tip| Some(tip) == first).then_some(())
@@ -225,7 +231,7 @@ impl Ledger {
                 violations.push(format!("{key} is {}", got["value"]));
             }
         }
-        let talk = fs::read_to_string(wiped.dir.join("talk")).expect("it has talked");
+        let talk = fs::read_to_string(wiped.dir.join("talk")).expect("the member's log output");
         if !talk.contains("the checkpoint is here") {
             violations.push("the wiped member fetched no checkpoint".into());
         }
@@ -234,7 +240,7 @@ impl Ledger {
             .end()
             .into_iter()
             .filter(|code| *code != Some(0));
-        violations.extend(failed.map(|code| format!("a member ended with {code:?}")));
+        violations.extend(failed.map(|code| format!("a member exited with {code:?}")));
         violations.extend(self.members.verify(self.last()).err());
         violations
     }

@@ -77,7 +77,7 @@ mod rig;
 const LOG_FILE_MIB: u32 = 64;
 
 #[derive(Parser)]
-#[command(about = "Long runs of the built program under faults")]
+#[command(about = "Long-running fault-injection tests and benchmarks")]
 struct Words {
     /// Number of members
     #[arg(long, default_value_t = 4, global = true)]
@@ -199,9 +199,9 @@ struct Lacking(String);
 
 /// Returns the path of the `consortium` binary in the same target directory as this example.
 fn built() -> PathBuf {
-    let here = std::env::current_exe().expect("this program has a place");
+    let here = std::env::current_exe().expect("the path of this program");
     let folder = here.parent().and_then(Path::parent);
-    let program = folder.expect("examples have a folder").join("consortium");
+    let program = folder.expect("a target directory").join("consortium");
     assert!(program.exists(), "build it first: {}", program.display());
     program
 }
@@ -245,7 +245,7 @@ impl Plan {
             .prefix("campaign-")
             .disable_cleanup(true)
             .tempdir();
-        let folder = folder.expect("a folder");
+        let folder = folder.expect("a temporary directory");
         eprintln!("{name}: in {}", folder.path().display());
         let dir = folder.path().join("ledger");
         let mut members = self.members(&dir);
@@ -282,8 +282,12 @@ impl Run {
         history.puts.extend(puts);
         let verdict = judge(&mut self.members, &history);
         match verdict.violations.is_empty() {
-            true => std::fs::remove_dir_all(self.folder.path()).expect("our own folder"),
-            false => eprintln!("violations; kept: {}", self.folder.path().display()),
+            true => std::fs::remove_dir_all(self.folder.path())
+                .expect("the run's directory can be removed"),
+            false => eprintln!(
+                "found violations, so the directory is kept: {}",
+                self.folder.path().display()
+            ),
         }
         verdict
     }

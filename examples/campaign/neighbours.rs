@@ -31,7 +31,7 @@ pub(crate) struct Words {
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     if !words.old.is_file() {
-        return Err(Lacking(format!("there is no {}", words.old.display())));
+        return Err(Lacking(format!("no such file: {}", words.old.display())));
     }
     let founder = Plan {
         program: words.old.clone(),
@@ -50,7 +50,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
             run.members
                 .run_by(number, is_old.then_some(words.old.as_path()));
             let ended = run.members.end_one(number);
-            assert_eq!(ended, Some(0), "member {number} ends in order");
+            assert_eq!(ended, Some(0), "member {number} exits cleanly");
             if is_old {
                 // The earlier release cannot open a newer local database (see
                 // `docs/operate/upgrade.md`).
@@ -64,7 +64,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
         for _ in 0..KILLS {
             let leader = run.members.leader();
             let release = if old.contains(&leader) { "old" } else { "new" };
-            eprintln!("kills member {leader}, which leads and is {release}");
+            eprintln!("killing the leader, member {leader} ({release} release)");
             run.members.kill(leader);
             run.load.wait_for(plan.enough());
             back(&mut run, plan, leader);

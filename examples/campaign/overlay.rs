@@ -63,7 +63,7 @@ struct Dev {
 pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
     let mut folder = tempfile::Builder::new();
     let folder = folder.prefix("campaign-").disable_cleanup(true).tempdir();
-    let folder = folder.expect("a folder");
+    let folder = folder.expect("a temporary directory");
     eprintln!("overlay: in {}", folder.path().display());
     let dir = folder.path().join("ledger");
     let mut dev = Dev::start(plan, words, &dir);
@@ -72,8 +72,11 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
     let load = load(&mut dev, plan, &dir, &mut violations);
     drop(dev);
     match violations.is_empty() {
-        true => fs::remove_dir_all(folder.path()).expect("our own folder"),
-        false => eprintln!("violations; kept: {}", folder.path().display()),
+        true => fs::remove_dir_all(folder.path()).expect("the run's directory can be removed"),
+        false => eprintln!(
+            "found violations, so the directory is kept: {}",
+            folder.path().display()
+        ),
     }
     let facts = json!({
         "overlay": words.overlay,
@@ -102,7 +105,7 @@ fn idle(dev: &Dev, words: &Words, violations: &mut Vec<String>) -> Value {
     let held_dead = dev.sum("consortium_overlay_members", r#"state="dead""#);
     if called_dead + held_dead > 0 {
         violations.push(format!(
-            "all live, and {called_dead} were called dead, {held_dead} are held for dead"
+            "running processes were declared dead {called_dead} times ({held_dead} still are)"
         ));
     }
     let datagrams = |what: &str| dev.sum("consortium_datagrams_total", what);
@@ -132,12 +135,16 @@ fn load(dev: &mut Dev, plan: &Plan, dir: &Path, violations: &mut Vec<String>) ->
     let after = dev.copies();
     let doomed = (plan.members..dev.living.len()).rev().step_by(3);
     let killed: Vec<String> = doomed.map(|number| dev.kill(number)).collect();
-    eprintln!("{} observers are killed", killed.len());
+    eprintln!("killed {} observers", killed.len());
     load.wait_for(4 * plan.enough());
     let puts = load.finish().puts.len();
     let ended = Instant::now();
     let (height, lagging) = dev.level();
-    violations.extend(lagging.iter().map(|name| format!("{name} lacks {height}")));
+    violations.extend(
+        lagging
+            .iter()
+            .map(|name| format!("{name} lacks block {height}")),
+    );
     json!({
         "puts": puts,
         "blocks": height,
@@ -188,7 +195,7 @@ impl Dev {
     fn sum(&self, metric: &str, label: &str) -> u64 {
         let of = |process: &Process| -> u64 {
             let text = self.runtime.block_on(process.door().metrics(LIMIT));
-            let text = text.expect("who lives answers");
+            let text = text.expect("a running process responds");
             let is_meant = |line: &&str| line.starts_with(metric) && line.contains(label);
             let value = |line: &str| line.rsplit(' ').next()?.parse::<u64>().ok();
             text.lines().filter(is_meant).filter_map(value).sum()
@@ -221,7 +228,7 @@ impl Dev {
             let lagging = self.living.iter().zip(tips).filter(|(_, tip)| *tip != last);
             let lagging: Vec<&str> = lagging.map(|(one, _)| one.name.as_str()).collect();
             if lagging.is_empty() || start.elapsed() > LIMIT {
-                return (last.expect("somebody answers").0, lagging);
+                return (last.expect("some member responds").0, lagging);
             }
             park_timeout(PAUSE);
         }

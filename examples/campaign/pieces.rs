@@ -36,29 +36,32 @@ pub(crate) fn run() -> String {
     let decode = || CheckedBatch::decode(batch.clone(), &CHAIN, &bounds).expect("a batch");
     let append = || (0..COUNT).for_each(|_| frontier.append(leaf_hash(&[0; RECEIPT_BYTES])));
     let rows = [
-        ("make a signature", us(|| checks.iter().for_each(sign))),
-        ("check one alone", check_us()),
+        ("create a signature", us(|| checks.iter().for_each(sign))),
+        ("verify a single signature", check_us()),
         (
-            "check one by its seat's table",
+            "verify a seat's signature with a precomputed table",
             us(|| assert!(checks.iter().all(by_table))),
         ),
         (
-            "check one of 64 of a client",
+            "verify a client's signature in a batch of 64",
             us(|| assert!(checks.chunks(64).all(together))),
         ),
         (
             "hash a transaction in its batch",
             us(|| Digest::of(Domain::Batch, &batch)),
         ),
-        ("decode it, with the digests of group and batch", us(decode)),
         (
-            "put it beside 100,000 entries, in a sealed block of 1,024",
+            "decode it, including the group and batch digests",
+            us(decode),
+        ),
+        (
+            "execute it on 100,000 entries, in a sealed block of 1,024",
             put_us(),
         ),
         ("append its receipt", us(append)),
     ];
     let rows = rows.map(|(piece, us)| format!("| {piece} | {us:.2} |\n"));
-    format!("| piece | µs |\n|---|---|\n{}", rows.concat())
+    format!("| step | µs |\n|---|---|\n{}", rows.concat())
 }
 
 /// Returns the microseconds that it takes to verify one client signature by itself.

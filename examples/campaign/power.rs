@@ -30,7 +30,7 @@ pub(crate) struct Words {
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     let hit = words.hit.unwrap_or(plan.members).min(plan.members);
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let mut disk = Disk::make(folder.path())?;
     let mut run = plan.start("power", |members, _| {
         for number in 0..hit {
@@ -57,7 +57,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
         }
         (0..hit).for_each(|number| run.members.start(number));
         run.load.wait_for(plan.enough());
-        eprintln!("{cycle}: goes on");
+        eprintln!("cycle {cycle}: recovered");
     }
     let facts = json!({ "cycles": words.cycles, "members_hit": hit });
     let mut verdict = run.finish();

@@ -135,7 +135,7 @@ impl Ledger {
     /// Starts a new ledger. If `has_spaces` is true, creates spaces that its clients may write to.
     fn start(plan: &Plan, application: &str, has_spaces: bool) -> Self {
         let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
-        let folder = folder.expect("a folder");
+        let folder = folder.expect("a temporary directory");
         let plan = Plan {
             application: application.into(),
             ..plan.clone()
@@ -144,14 +144,14 @@ impl Ledger {
         members.start_all();
         members.leader();
         let runtime = Runtime::new().expect("a runtime");
-        let text = std::fs::read_to_string(members.genesis()).expect("a genesis document");
-        let genesis = Genesis::from_json(&text).expect("a genesis document");
+        let text = std::fs::read_to_string(members.genesis()).expect("a genesis file");
+        let genesis = Genesis::from_json(&text).expect("a genesis file");
         let doors = members.doors().into_iter();
         let doors = doors.map(|door| Api::new(&door).expect("an address"));
         let doors = Arc::new(Doors(doors.collect()));
         let client = |secret| {
             let _inside = runtime.enter();
-            let rules = Rules::of(&genesis).expect("a genesis document that holds");
+            let rules = Rules::of(&genesis).expect("a valid genesis file");
             let options = Options::default();
             Client::new(doors.clone(), rules, &genesis.parameters, secret, options)
         };

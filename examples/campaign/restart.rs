@@ -57,7 +57,7 @@ const GOAL: f64 = 3.0;
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
-    let folder = folder.expect("a folder");
+    let folder = folder.expect("a temporary directory");
     let dir = words.folder.clone();
     let dir = dir.unwrap_or_else(|| folder.path().to_owned());
     let rotation = words.rotation_blocks.to_string();
@@ -97,7 +97,7 @@ fn make(members: &Members, words: &Words, top: u64) -> f64 {
         let key = format!("account/{:08}", height.0 % keys);
         put(&key, height.0)
     });
-    made.unwrap_or_else(|error| panic!("no history: {error}"));
+    made.unwrap_or_else(|error| panic!("cannot generate the history: {error}"));
     begun.elapsed().as_secs_f64()
 }
 
@@ -177,7 +177,7 @@ fn prune(members: &mut Members) {
         door.put(1);
         checkpoint(&dir).is_some()
     });
-    until("a log that begins later", || {
+    until("the log to be pruned", || {
         !is_long || first_log_file(&dir) > first
     });
     members.end();
@@ -235,15 +235,15 @@ impl Door {
 }
 
 fn client(genesis: &Path, address: &str) -> Client {
-    let text = fs::read_to_string(genesis).expect("a genesis document");
-    let genesis = Genesis::from_json(&text).expect("a genesis document");
+    let text = fs::read_to_string(genesis).expect("a genesis file");
+    let genesis = Genesis::from_json(&text).expect("a genesis file");
     let mut seed = [0; 32];
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let now = now.expect("a clock").as_nanos();
     seed[..16].copy_from_slice(&now.to_le_bytes()); // Use a new client key each time.
     Client::new(
         Arc::new(Doors(vec![Api::new(address).expect("an address")])),
-        Rules::of(&genesis).expect("a genesis document that holds"),
+        Rules::of(&genesis).expect("a valid genesis file"),
         &genesis.parameters,
         SecretKey::from_seed(seed),
         ClientOptions {
@@ -256,7 +256,7 @@ fn client(genesis: &Path, address: &str) -> Client {
 fn until(what: &str, mut look: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !look() {
-        assert!(begun.elapsed() < LIMIT, "not seen: {what}");
+        assert!(begun.elapsed() < LIMIT, "timed out waiting for {what}");
         std::thread::park_timeout(PAUSE);
     }
 }

@@ -60,7 +60,7 @@ const FOLDERS: [&str; 4] = ["log", "tables", "snapshots", "views"];
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
-    let folder = folder.expect("a folder");
+    let folder = folder.expect("a temporary directory");
     let dir = folder.path().join("ledger");
     let mut members = plan.members(&dir);
     settle(&members, words);
@@ -160,8 +160,8 @@ fn settle(members: &Members, words: &Words) {
 
 /// Overwrites the same keys until `ends` is set.
 fn load(genesis: &Path, doors: &[String], words: &Words, ends: &AtomicBool) {
-    let text = fs::read_to_string(genesis).expect("a genesis document");
-    let genesis = Genesis::from_json(&text).expect("a genesis document");
+    let text = fs::read_to_string(genesis).expect("a genesis file");
+    let genesis = Genesis::from_json(&text).expect("a genesis file");
     let apis = doors.iter().map(|door| Api::new(door).expect("an address"));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -174,7 +174,7 @@ fn load(genesis: &Path, doors: &[String], words: &Words, ends: &AtomicBool) {
         };
         let client = Client::new(
             Arc::new(Doors(apis.collect())),
-            Rules::of(&genesis).expect("a genesis document that holds"),
+            Rules::of(&genesis).expect("a valid genesis file"),
             &genesis.parameters,
             SecretKey::from_seed([9; 32]),
             options,

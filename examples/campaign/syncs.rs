@@ -40,8 +40,9 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
         let (end, verdict) = one(plan, words, sync);
         eprintln!("{sync}: {end}");
         if words.error.is_some() && end == json!("exit status: 0") {
-            all.violations
-                .push(format!("sync {sync} failed, and the member ended well"));
+            all.violations.push(format!(
+                "sync {sync} failed, but the member exited with status 0"
+            ));
         }
         ends.push(json!({ "sync": sync, "exit": end }));
         all.sent += verdict.sent;
@@ -76,7 +77,9 @@ fn one(plan: &Plan, words: &Words, sync: usize) -> (Value, Verdict) {
     let end = match ended {
         Some(status) => json!(status.to_string()),
         None => {
-            verdict.violations.push(format!("it does not end: {said}"));
+            verdict
+                .violations
+                .push(format!("the member did not exit: {said}"));
             Value::Null
         }
     };

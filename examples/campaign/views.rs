@@ -126,7 +126,7 @@ impl Town {
             let status = members.status(*number)?;
             Some((status.tip.height, *number))
         });
-        let (_, number) = heights.max().expect("somebody answers");
+        let (_, number) = heights.max().expect("some member responds");
         let door = members.at(number).api.clone();
         members.told(&["member", "list", "--api", &door])
     }
@@ -184,7 +184,7 @@ impl Town {
         let id = self.id(number);
         self.run.members.kill(number);
         let data = self.run.members.at(number).dir.join("data");
-        fs::remove_dir_all(data).expect("it is there");
+        fs::remove_dir_all(data).expect("the data directory exists");
         self.told(&["rejoin"], number);
         self.until_seated(&id, false);
         self.run.members.start(number);
@@ -244,8 +244,11 @@ impl Town {
         violations.extend(folders(&mut members, &listed));
         let told = history.puts.iter().filter(|put| put.told.is_some()).count();
         match violations.is_empty() {
-            true => fs::remove_dir_all(folder.path()).expect("our own folder"),
-            false => eprintln!("violations; kept: {}", folder.path().display()),
+            true => fs::remove_dir_all(folder.path()).expect("the run's directory can be removed"),
+            false => eprintln!(
+                "found violations, so the directory is kept: {}",
+                folder.path().display()
+            ),
         }
         let seconds = start.elapsed().as_secs_f64();
         json!({
@@ -274,18 +277,18 @@ fn folders(members: &mut Members, listed: &BTreeSet<usize>) -> Vec<String> {
     let mut wrong = Vec::new();
     for ended in members.end() {
         if ended != Some(0) {
-            wrong.push(format!("a member ends with {ended:?}"));
+            wrong.push(format!("a member exited with {ended:?}"));
         }
     }
     let mut digests = BTreeSet::new();
     for number in listed {
         match members.verify(*number) {
             Ok(digest) => drop(digests.insert(digest)),
-            Err(said) => wrong.push(format!("folder of member {number}: {said}")),
+            Err(said) => wrong.push(format!("directory of member {number}: {said}")),
         }
     }
     if digests.len() > 1 {
-        wrong.push(format!("folders differ: {digests:?}"));
+        wrong.push(format!("the members' directories differ: {digests:?}"));
     }
     wrong
 }

@@ -85,7 +85,7 @@ impl Count {
         let here: BTreeSet<_> = executed.map(|t| (t.client, t.sequence)).collect();
         if let Some((client, sequence)) = here.iter().find(|name| self.names.contains(name)) {
             let height = self.height;
-            return Err(format!("{sequence} of {client} executes again at {height}").into());
+            return Err(format!("transaction {sequence} of {client} repeats at {height}").into());
         }
         self.names.extend(here);
         Ok(())

@@ -44,13 +44,13 @@ pub(crate) async fn run(
     frozen_seconds: u64,
 ) -> Result<(), Failed> {
     let frozen = Duration::from_secs(frozen_seconds);
-    println!("\nmembers fail:");
+    println!("\nwith faults:");
     let faults = measure(&folder.join("faults"), entries, 1, Some(frozen)).await?;
-    println!("\nall members are well:");
+    println!("\nwithout faults:");
     let well = measure(&folder.join("well"), entries, faults.passes, None).await?;
     let heads = ["", "seconds", "per second", "slowest", "executed", "copies"];
     println!("\n{}", row(heads.map(str::to_owned)));
-    let runs = [("members fail", faults), ("all are well", well)];
+    let runs = [("with faults", faults), ("no faults", well)];
     for (name, run) in &runs {
         let seconds = run.took.as_secs_f64();
         let rate = (entries.len() * run.passes) as f64 / seconds;
@@ -68,7 +68,9 @@ pub(crate) async fn run(
     }
     let has_many = |count: &Count| count.copies() * COPIES_ONE_IN >= count.executed;
     match runs.iter().find(|(_, run)| has_many(&run.count)) {
-        Some((name, _)) => Err(format!("{name}: more than one copy in {COPIES_ONE_IN}").into()),
+        Some((name, _)) => {
+            Err(format!("{name}: 1 in {COPIES_ONE_IN} or more are duplicates").into())
+        }
         None => Ok(()),
     }
 }
@@ -138,7 +140,7 @@ async fn fail(members: &mut Members, clock: &Clock, frozen: Duration) -> Result<
     let first = members.follower(None).await?;
     clock.say(&format!("member-{first} is frozen for {frozen:?}"));
     members.freeze(first, frozen).await?;
-    clock.say(&format!("member-{first} goes on"));
+    clock.say(&format!("member-{first} resumes"));
     back(members, clock, first).await?;
 
     let second = members.follower(Some(first)).await?;
@@ -149,11 +151,11 @@ async fn fail(members: &mut Members, clock: &Clock, frozen: Duration) -> Result<
 
     for _ in 0..KILLS {
         let leader = members.leader().await?;
-        clock.say(&format!("member-{leader}, which leads, is killed"));
+        clock.say(&format!("the leader, member-{leader}, is killed"));
         members.end_one(leader, Signal::KILL).await?;
         let took = members.go_on(ENOUGH).await?;
         clock.say(&format!(
-            "{ENOUGH} transactions later, after {took:.1?}, it starts"
+            "{ENOUGH} more transactions took {took:.1?}, restarting it"
         ));
         members.start_one(leader)?;
         back(members, clock, leader).await?;
@@ -163,9 +165,7 @@ async fn fail(members: &mut Members, clock: &Clock, frozen: Duration) -> Result<
 
 async fn back(members: &Members, clock: &Clock, number: usize) -> Result<(), Failed> {
     let took = members.level(number).await?;
-    clock.say(&format!(
-        "member-{number} is level with the others after {took:.1?}"
-    ));
+    clock.say(&format!("member-{number} has caught up after {took:.1?}"));
     Ok(())
 }
 

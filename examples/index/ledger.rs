@@ -57,15 +57,15 @@ impl Ledger {
         let cluster: serde_json::Value = serde_json::from_str(&cluster)?;
         let genesis = cluster["genesis"]
             .as_str()
-            .ok_or("cluster.json names no genesis")?;
+            .ok_or("cluster.json has no genesis file")?;
         let genesis = Genesis::from_json(&fs::read_to_string(genesis)?)?;
         let members = cluster["members"]
             .as_array()
-            .ok_or("cluster.json names no members")?;
+            .ok_or("cluster.json lists no members")?;
         let text = |member: &serde_json::Value, field: &str| -> Result<String, Failed> {
             Ok(member[field]
                 .as_str()
-                .ok_or("a member without a field")?
+                .ok_or("a member in cluster.json lacks a field")?
                 .to_owned())
         };
         let mut doors = Vec::new();
@@ -193,7 +193,7 @@ impl Ledger {
                 return Err(format!("members differ at one height: {tips:?}").into());
             }
             if start.elapsed() > LIMIT {
-                return Err(format!("members do not meet at one height: {tips:?}").into());
+                return Err(format!("members did not reach the same height: {tips:?}").into());
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }

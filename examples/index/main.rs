@@ -33,7 +33,7 @@ type Failed = Box<dyn Error + Send + Sync>;
 const UNDER_WAY: usize = 512;
 
 #[derive(Parser)]
-#[command(about = "Loads a package index into a ledger and reads it back certified")]
+#[command(about = "Load a package index into a ledger and read it back with proofs")]
 struct Words {
     /// Directory of a running `consortium dev`, or a new directory with --faults
     folder: PathBuf,

@@ -52,7 +52,7 @@ impl Members {
     /// Starts a new ledger in `dir`.
     pub(crate) async fn start(dir: &Path) -> Result<Self, Failed> {
         if dir.exists() {
-            return Err(format!("{} is there already; name a new folder", dir.display()).into());
+            return Err(format!("{} already exists: choose a new directory", dir.display()).into());
         }
         fs::create_dir_all(dir)?;
         let mut dev = Command::new(program()?)
@@ -70,11 +70,17 @@ impl Members {
         let all = cluster["members"].as_array().ok_or("no members")?;
         let member = |member: &Value| -> Result<Member, Failed> {
             let pid = member["pid"].as_i64().and_then(|pid| pid.try_into().ok());
-            let text = |name: &str| member[name].as_str().ok_or("a member without a field");
+            let text = |name: &str| {
+                member[name]
+                    .as_str()
+                    .ok_or("a member in cluster.json lacks a field")
+            };
             Ok(Member {
                 dir: text("dir")?.into(),
                 door: Api::new(text("api")?)?,
-                pid: pid.and_then(Pid::from_raw).ok_or("a member does not run")?,
+                pid: pid
+                    .and_then(Pid::from_raw)
+                    .ok_or("a member is not running")?,
                 own: None,
             })
         };
@@ -100,7 +106,7 @@ impl Members {
             }
             sleep(PAUSE).await;
         }
-        Err("nobody leads".into())
+        Err("no member became the leader".into())
     }
 
     /// Returns the index of a member that is neither the leader nor `other`.
@@ -130,7 +136,7 @@ impl Members {
         let start = Instant::now();
         while test_kill_process(member.pid).is_ok() {
             if start.elapsed() > LIMIT {
-                return Err(format!("member-{number} does not end").into());
+                return Err(format!("member-{number} did not exit").into());
             }
             sleep(PAUSE).await;
         }
@@ -152,7 +158,9 @@ impl Members {
             .kill_on_drop(true)
             .spawn()?;
         let pid = own.id().and_then(|pid| pid.try_into().ok());
-        member.pid = pid.and_then(Pid::from_raw).ok_or("it ended at once")?;
+        member.pid = pid
+            .and_then(Pid::from_raw)
+            .ok_or("the member exited at once")?;
         member.own = Some(own);
         Ok(())
     }
@@ -172,7 +180,7 @@ impl Members {
             }
             sleep(PAUSE).await;
         }
-        Err(format!("member-{number} is not level after {LEVEL_LIMIT:?}").into())
+        Err(format!("member-{number} did not catch up in {LEVEL_LIMIT:?}").into())
     }
 
     /// Waits until `more` further transactions have executed, and returns how long that took.
@@ -189,7 +197,7 @@ impl Members {
             }
             sleep(PAUSE).await;
         }
-        Err(format!("nothing is committed within {LIMIT:?}").into())
+        Err(format!("too little was committed within {LIMIT:?}").into())
     }
 
     /// Returns each member's status, or `None` for a member that does not respond.
@@ -207,7 +215,9 @@ impl Members {
             }
         }
         let dev = self.dev.id().and_then(|pid| pid.try_into().ok());
-        let dev = dev.and_then(Pid::from_raw).ok_or("dev ended by itself")?;
+        let dev = dev
+            .and_then(Pid::from_raw)
+            .ok_or("dev has already exited")?;
         kill_process(dev, Signal::INT)?;
         timeout(LIMIT, self.dev.wait()).await??;
         Ok(())

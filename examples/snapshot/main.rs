@@ -20,7 +20,7 @@ use consortium::storage::Packs;
 use serde_json::{Value, json};
 
 #[derive(Parser)]
-#[command(about = "What a snapshot of a large state costs")]
+#[command(about = "Measure the cost of a snapshot of a large state")]
 struct Words {
     /// Size of the state in MiB
     #[arg(long, default_value_t = 256)]

@@ -91,12 +91,14 @@ impl Handler for Accounts {
 
     fn check(&self, operation: &Operation) -> Result<(), CheckError> {
         let reason = match operation {
-            Operation::Open { account, .. } if account.is_empty() => "name the account".to_owned(),
+            Operation::Open { account, .. } if account.is_empty() => {
+                "the account name must not be empty".to_owned()
+            }
             Operation::Open { account, .. } if account.len() > NAME_BYTES_MAX => {
                 format!("give the account a name of at most {NAME_BYTES_MAX} bytes")
             }
             Operation::Transfer { from, to, .. } if from == to => {
-                "name two accounts: a transfer goes from one to another".to_owned()
+                "a transfer needs two different accounts".to_owned()
             }
             Operation::Open { .. } | Operation::Transfer { .. } => return Ok(()),
         };

@@ -114,12 +114,12 @@ fn what_may_not_enter_a_block_says_what_to_write() {
         ),
         (
             r#"{"open": {"account": "", "balance": 1}}"#,
-            "name the account",
+            "the account name must not be empty",
         ),
         (&long, "at most 256 bytes"),
         (
             r#"{"transfer": {"from": "a", "to": "a", "amount": 1}}"#,
-            "name two accounts",
+            "two different accounts",
         ),
     ] {
         let json = serde_json::from_str(operation).expect("JSON");
