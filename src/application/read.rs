@@ -17,6 +17,7 @@ pub enum ReadError {
         count: usize,
     },
     /// A field is too long or too short.
+    // `State::put` copies this message into certified results, so it must not change.
     #[error("{field} has {have} bytes, allowed are {min} to {max}")]
     Length {
         /// The name of the field.

@@ -111,13 +111,13 @@ pub enum RegistryError {
         name: &'static str,
     },
     /// A plug-in's name is empty or contains invalid characters.
-    #[error("'{name}' is no name: use lower-case letters, digits and hyphens")]
+    #[error("invalid application name '{name}': use lower-case letters, digits and hyphens")]
     Name {
         /// The invalid name.
         name: &'static str,
     },
     /// No plug-in has the requested name.
-    #[error("no application is named '{name}'; there are: {known}")]
+    #[error("no application is named '{name}' (available: {known})")]
     Unknown {
         /// The requested name.
         name: String,

@@ -98,9 +98,9 @@ impl Hosted {
 
     /// Takes back the engine from a completed job, and returns its outputs.
     pub(crate) fn finish(&mut self, job: Job) -> Vec<EngineOutput> {
-        assert_eq!(job.owner, self.owner, "a job returns to where it began");
+        assert_eq!(job.owner, self.owner, "a job returns to its own host");
         assert!(job.inputs.is_empty(), "a job returns when it has run");
-        match self.away.take().expect("a job was away") {
+        match self.away.take().expect("a job was running") {
             Away::Replaced => Vec::new(),
             Away::Present => {
                 self.engine = Some(job.engine);

@@ -24,10 +24,10 @@ const FAULT: u8 = 8;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RecordError {
     /// The kind byte is unknown.
-    #[error("records of kind {kind} are not known; a newer program wrote this log")]
+    #[error("unknown record kind {kind}: a newer release may have written this log")]
     Kind { kind: u8 },
     /// The payload is invalid for its kind.
-    #[error("record: {0}")]
+    #[error("malformed log record: {0}")]
     Decode(#[from] DecodeError),
 }
 

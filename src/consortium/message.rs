@@ -238,13 +238,13 @@ impl Heard {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HearError {
     /// The frame cannot be decoded.
-    #[error("frame: {0}")]
+    #[error("malformed frame: {0}")]
     Decode(#[from] DecodeError),
     /// The message may only be sent by a seat, and the sender does not hold that seat.
-    #[error("only a seat may say this")]
+    #[error("the sender does not hold the seat that this message requires")]
     NoSeat,
     /// The message belongs to another view, so either the sender or this member lags.
-    #[error("said in view {got}")]
+    #[error("the message belongs to another view ({got})")]
     OtherView {
         /// The view that the message names.
         got: ViewId,
@@ -256,19 +256,19 @@ pub enum HearError {
         what: &'static str,
     },
     /// A proposal is invalid, regardless of the ledger's state.
-    #[error("proposal: {0}")]
+    #[error("invalid proposal: {0}")]
     Proposal(#[from] ProposalError),
     /// An ordering message is invalid.
     #[error(transparent)]
     Order(#[from] fsm::MessageError),
     /// A batch is invalid.
-    #[error("batch: {0}")]
+    #[error("invalid batch: {0}")]
     Batch(#[from] GroupError),
     /// A certificate is invalid.
-    #[error("certificate: {0}")]
+    #[error("invalid certificate: {0}")]
     Certificate(#[from] CertificateError),
     /// A signature is invalid.
-    #[error("a signature does not hold")]
+    #[error("a signature is invalid")]
     BadSignature,
 }
 

@@ -146,7 +146,7 @@ impl Kv {
         assert_eq!(
             self.bytes,
             state_bytes(&self.view.map),
-            "the map counts what its changes did"
+            "the map's size matches the accounted size"
         );
         self.view.height = block.height;
         let state_root = block.sealed.then(|| self.seal());
@@ -443,7 +443,7 @@ impl Filling {
             let place = self.edits.iter().position(|edit| {
                 before.value_at(&edit.path, &edit.key).is_some() || !seen.insert(edit.path)
             });
-            let place = place.expect("entries that are missing stood twice") as u64;
+            let place = place.expect("a missing entry was a duplicate") as u64;
             let index = before.len() + place;
             return Err(RestoreError::Order { index });
         }

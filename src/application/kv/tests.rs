@@ -639,7 +639,7 @@ fn applications_are_found_by_name_in_sorted_order() {
     let error = registry.get("sql").expect_err("nobody registered it");
     assert_eq!(
         error.to_string(),
-        "no application is named 'sql'; there are: a-third-party, kv, records"
+        "no application is named 'sql' (available: a-third-party, kv, records)"
     );
 }
 

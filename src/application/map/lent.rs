@@ -48,6 +48,6 @@ impl Lent {
             }
             lent = &entry.below[usize::from(turn)];
         }
-        unreachable!("two paths part before they end")
+        unreachable!("two different paths differ in some bit")
     }
 }

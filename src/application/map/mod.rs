@@ -157,7 +157,9 @@ impl Map {
             trie = taken;
         }
         let is_digest = trie.is_digest();
-        let (found, held) = trie.take_first().expect("what has no fork is an entry");
+        let (found, held) = trie
+            .take_first()
+            .expect("a subtree without a fork is a single entry");
         if found == key {
             return MapProof::present(value.unwrap_or(held), steps);
         }

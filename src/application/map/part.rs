@@ -106,7 +106,8 @@ impl<'a> Entry<'a> {
     /// Returns the first bit in which the paths of two entries differ.
     pub(super) fn difference(&self, other: &Self) -> u8 {
         match (self.prefix ^ other.prefix).leading_zeros() {
-            32 => first_difference(&self.path(), &other.path()).expect("two keys have two paths"),
+            32 => first_difference(&self.path(), &other.path())
+                .expect("different keys have different paths"),
             bit => bit as u8,
         }
     }
@@ -131,7 +132,7 @@ impl Part {
         let count = entries.len();
         let bytes: usize = entries.iter().map(Entry::bytes).sum();
         let mut part: Arc<[u8]> = BLANK[..HEAD + count * (PLACE + 32) - 32 + bytes].into();
-        let all = Arc::get_mut(&mut part).expect("nobody else has it yet");
+        let all = Arc::get_mut(&mut part).expect("the new part is not shared yet");
         let (head, rest) = all.split_at_mut(HEAD);
         let (places, rest) = rest.split_at_mut(count * PLACE);
         let (forks, mut free) = rest.split_at_mut((count - 1) * 32);
@@ -171,7 +172,9 @@ impl Part {
     }
 
     fn at<const N: usize>(&self, at: usize) -> &[u8; N] {
-        self.0[at..].first_chunk().expect("a part is whole")
+        self.0[at..]
+            .first_chunk()
+            .expect("the offset is within the part")
     }
 
     /// Returns the hash of the fork between the entries at `place - 1` and `place`.
@@ -227,7 +230,7 @@ impl Part {
         let bit = first.difference(&last);
         let mut places = places.clone();
         let high = places.find(|place| self.entry(*place).side(bit) == 1);
-        (bit, high.expect("the last one is on the higher side"))
+        (bit, high.expect("the last entry is on the high side"))
     }
 
     /// Returns the hash of the entries at `places`, which must form a complete subtree.

@@ -226,13 +226,13 @@ pub enum ProofError {
     #[error("unreadable proof: {0}")]
     Read(#[from] ReadError),
     /// The steps cannot occur in any map.
-    #[error("the proof's steps are not a walk through a map")]
+    #[error("the proof's steps are not a valid Merkle path")]
     Walk,
     /// The proof is for a different key.
     #[error("the proof is for another key")]
     Key,
     /// The proof leads to a different root, so its key, value or state is wrong.
-    #[error("the proof leads to root {got}")]
+    #[error("the proof leads to a different root, {got}")]
     Root {
         /// The root that the proof leads to.
         got: Digest,

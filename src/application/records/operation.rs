@@ -256,7 +256,8 @@ impl Operation {
 }
 
 fn write_count(count: usize, out: &mut Vec<u8>) -> Result<(), FormError> {
-    let rule = FormError::Rule("a transaction has at most 65,535 conditions, and as many changes");
+    let rule =
+        FormError::Rule("a transaction can have at most 65,535 conditions and 65,535 changes");
     out.extend_from_slice(&u16::try_from(count).or(Err(rule))?.to_le_bytes());
     Ok(())
 }

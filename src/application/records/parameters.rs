@@ -65,7 +65,7 @@ impl Query {
         let is_hex = match parameters.remove("encoding").as_deref() {
             None | Some("utf8") => false,
             Some("hex") => true,
-            Some(_) => return Err("encoding is utf8 or hex".into()),
+            Some(_) => return Err("encoding must be utf8 or hex".into()),
         };
         let mut given = Given { parameters, is_hex };
         let query = match name {
@@ -85,7 +85,7 @@ impl Query {
             _ => return Err("there is no such query".into()),
         };
         if let Some(left) = given.parameters.keys().next() {
-            return Err(format!("{name} takes no parameter {left:.40}"));
+            return Err(format!("{name} does not accept the parameter {left:.40}"));
         }
         query.to_bytes().map_err(|error| error.to_string())?;
         Ok(query)
@@ -107,7 +107,7 @@ impl Given {
     fn bytes(&mut self, name: &str) -> Result<Bytes, String> {
         let text = self.parameters.remove(name).unwrap_or_default();
         let bytes = match self.is_hex {
-            true => hex::decode(text).map_err(|_| format!("{name} is not hex digits"))?,
+            true => hex::decode(text).map_err(|_| format!("{name} is not valid hex"))?,
             false => text.into_bytes(),
         };
         Ok(bytes.into())
@@ -119,7 +119,7 @@ impl Given {
             .ok()
             .map(|limit| limit.unwrap_or(LIMIT));
         let limit = limit.filter(|limit| (1..=LIMIT_MAX).contains(limit));
-        limit.ok_or_else(|| format!("limit is 1 to {LIMIT_MAX}"))
+        limit.ok_or_else(|| format!("limit must be 1 to {LIMIT_MAX}"))
     }
 
     fn range(&mut self) -> Result<Range, String> {

@@ -67,7 +67,8 @@ pub(super) fn check(root: &Digest, proof: &Bytes) -> Result<(Digest, Query, Answ
     let way = MapProof::from_bytes(way).map_err(refused)?;
     let tree = way.verify(root, &[]).map_err(refused)?;
     let tree = tree.and_then(|value| value[..].try_into().ok()).map(Digest);
-    let tree = tree.ok_or_else(|| refused("this state holds no records"))?;
+    let tree =
+        tree.ok_or_else(|| refused("the state does not belong to the records application"))?;
     let hashes: Vec<Digest> = pages.iter().map(Page::hash).collect();
     let pages: BTreeMap<Digest, Page> = hashes.iter().copied().zip(pages).collect();
     let walk = Walk::of_pages(&tree, pages);
@@ -75,7 +76,7 @@ pub(super) fn check(root: &Digest, proof: &Bytes) -> Result<(Digest, Query, Answ
     match walk.into_pages().keys().eq(&hashes) {
         true => Ok((tree, query, answer)),
         false => Err(refused(
-            "it has a page that it does not need, or in another order",
+            "the tree pages are out of order or include one that is not needed",
         )),
     }
 }
@@ -89,7 +90,10 @@ fn parts(proof: &Bytes) -> Result<(Query, &[u8], Vec<Page>), FormError> {
     let (digest, query) = (cursor.digest()?, cursor.bytes(PART)?);
     // A modified query, for example with another limit, could need the same pages. Its result would
     // still be true, but we want to detect any change to a proof file.
-    demand(digest == query_digest(query), "its query was changed")?;
+    demand(
+        digest == query_digest(query),
+        "the query does not match its digest",
+    )?;
     let (query, way, mut pages) = (Query::from_bytes(query)?, cursor.bytes(PART)?, Vec::new());
     while !cursor.0.is_empty() {
         pages.push(Page::from_bytes(proof.slice_ref(cursor.bytes(PART)?))?);

@@ -266,7 +266,7 @@ impl Query {
 }
 
 fn limit(limit: u16) -> Result<u16, FormError> {
-    demand((1..=LIMIT_MAX).contains(&limit), "limit is 1 to 1000").map(|()| limit)
+    demand((1..=LIMIT_MAX).contains(&limit), "limit must be 1 to 1000").map(|()| limit)
 }
 
 fn write_moment(moment: Option<Moment>, out: &mut Vec<u8>) {

@@ -78,7 +78,7 @@ impl FromStr for Effect {
     type Err = &'static str;
 
     fn from_str(word: &str) -> Result<Self, Self::Err> {
-        let wrong = "an effect is c, u or d and a version, or -";
+        let wrong = "an effect must be c, u or d followed by a version number, or -";
         let (letter, version) = word.split_at_checked(1).ok_or(wrong)?;
         match (letter, version.parse()) {
             ("c", Ok(version)) => Ok(Self::Created(version)),

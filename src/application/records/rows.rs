@@ -83,7 +83,7 @@ impl Version {
         }
         out.extend_from_slice(self.client.as_bytes());
         let name = self.signer.as_deref().unwrap_or_default();
-        out.push(u8::try_from(name.len()).expect("two names are short"));
+        out.push(u8::try_from(name.len()).expect("a signer's name is shorter than 256 bytes"));
         out.extend_from_slice(name.as_bytes());
         out.push(self.value.is_some().into());
         out.extend_from_slice(self.value.as_deref().unwrap_or_default());

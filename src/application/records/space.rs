@@ -18,7 +18,7 @@ use crate::crypto::PublicKey;
 /// The maximum number of writers of one space.
 pub const WRITERS_MAX: usize = 32;
 
-const TOO_MANY: &str = "a space has at most 32 writers";
+const TOO_MANY: &str = "a space can have at most 32 writers";
 
 const WHO: Bound = Bound {
     field: "name",
@@ -44,7 +44,7 @@ pub enum Who {
 
 /// The text is not a valid [`Who`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("'{0}' is nobody: write MEMBER, MEMBER/CLIENT, a key of 64 hex digits, or everybody")]
+#[error("invalid name '{0}': use MEMBER, MEMBER/CLIENT, a key of 64 hex digits, or everybody")]
 pub struct WhoError(String);
 
 impl Who {
@@ -92,7 +92,7 @@ impl Who {
             .ok()
             .and_then(|text| text.parse().ok());
         let who = who.filter(|who: &Self| who.to_string().as_bytes() == bytes);
-        who.ok_or(FormError::Rule("a writer or owner is nobody"))
+        who.ok_or(FormError::Rule("a writer or owner has an invalid name"))
     }
 
     /// Writes the count (u8) and then each principal, sorted by their text.
@@ -110,10 +110,7 @@ impl Who {
         let all = (0..count).map(|_| Self::read(cursor));
         let all = all.collect::<Result<Vec<_>, _>>()?;
         let ascend = all.is_sorted_by(|one, next| one.to_string() < next.to_string());
-        demand(
-            ascend,
-            "writers stand in the order of their text, each once",
-        )?;
+        demand(ascend, "writers must be sorted and must not be repeated")?;
         Ok(all.into_iter().collect())
     }
 }

@@ -54,7 +54,7 @@ impl Cache {
         let mut held: usize = self.leaves.iter().map(|(_, bytes)| bytes).sum();
         while let Some((leaf, bytes)) = self.leaves.front().filter(|_| held > MEMORY_BYTES) {
             if let Some(Err(error)) = leaf.upgrade().map(|leaf| leaf.move_to(&**store)) {
-                tracing::warn!(%error, held, "records stay in memory: the disk takes none");
+                tracing::warn!(%error, held, "cannot move records to disk, so they stay in memory");
                 return;
             }
             held -= bytes;

@@ -206,7 +206,9 @@ impl Consortium {
             let here = self.pool.get(&digest).or(self.pool.rider(&digest));
             match (here, batch) {
                 (Some(batch), _) => groups.extend(batch.groups.iter().cloned()),
-                (None, BatchRef::Named(_)) => unreachable!("nothing was missing"),
+                (None, BatchRef::Named(_)) => {
+                    unreachable!("all batches of the block are in the pool")
+                }
                 (None, BatchRef::Inline(bytes)) => {
                     // This cannot fail, because correct seats decoded the batch before they voted.
                     let chain = self.view.chain();

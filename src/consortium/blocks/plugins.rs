@@ -69,7 +69,7 @@ impl Plugins {
             .orders_committee
         {
             let name = &parameters.committee_engine;
-            let reason = format!("engine '{name}' does not order inside the committee");
+            let reason = format!("engine '{name}' cannot be used as the committee engine");
             return Err(PlugError { reason });
         }
         Ok(Self {
@@ -131,7 +131,7 @@ impl Plugins {
             .map_err(PlugError::new)?;
         if engine.agrees() {
             return Err(PlugError::new(
-                "the group engine refuses the members of this view",
+                "the group engine cannot run with the members of this view",
             ));
         }
         self.finality = engine.finality();

@@ -175,7 +175,10 @@ fn stretch(
 ) -> Option<(Vec<Block>, Certificate)> {
     let certificate = archive.certificate_at_or_after(next)?;
     let last = certificate.ballot.height;
-    assert!(last >= next, "an archive looks upwards");
+    assert!(
+        last >= next,
+        "the certificate is at or above the requested height"
+    );
     if last.0 - from.0 >= EXTENT_BLOCKS_MAX as u64 {
         return None;
     }

@@ -275,11 +275,15 @@ impl Consortium {
     }
 
     fn gate(&self) -> &Gate {
-        self.gate.as_ref().expect("the engine agrees")
+        self.gate
+            .as_ref()
+            .expect("only a replica with a gate calls this")
     }
 
     pub(crate) fn gate_mut(&mut self) -> &mut Gate {
-        self.gate.as_mut().expect("the engine agrees")
+        self.gate
+            .as_mut()
+            .expect("only a replica with a gate calls this")
     }
 }
 

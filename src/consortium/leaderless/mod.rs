@@ -86,7 +86,7 @@ impl Leaderless {
         let most = options.genesis.parameters.members_max();
         if let Some(most) = most.filter(|most| options.genesis.founders.len() > *most) {
             return Err(PlugError::new(format!(
-                "a ledger without a leader has at most {most} members"
+                "a ledger without a leader can have at most {most} members"
             )));
         }
         let (view, journal) = (&restored.view, &restored.journal);

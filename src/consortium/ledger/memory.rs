@@ -120,7 +120,7 @@ impl Memory {
     /// Raises the expiry of `name`, which must be present. An earlier `expiry` is ignored.
     pub(super) fn extend(&mut self, name: &Name, expiry: Height) {
         let number = self.number(name);
-        let entry = &mut self.entries[number.expect("only what is remembered is lengthened")];
+        let entry = &mut self.entries[number.expect("only a remembered transaction is extended")];
         if expiry <= entry.expiry {
             return;
         }

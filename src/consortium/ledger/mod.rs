@@ -318,7 +318,7 @@ impl Ledger {
         );
         assert_eq!(
             decided.view, self.parts.views.present,
-            "a block is of the present view"
+            "a block belongs to the current view"
         );
         let Decided {
             height,

@@ -53,7 +53,7 @@ impl Parts {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
     /// The last header belongs to a different chain.
-    #[error("the kept tip is of chain {got}, not {want}")]
+    #[error("the last stored block belongs to chain {got}, not {want}")]
     OtherChain {
         /// The header's chain ID.
         got: Digest,
@@ -61,7 +61,7 @@ pub enum RestoreError {
         want: Digest,
     },
     /// The receipt log's size or root differs from that in the last header.
-    #[error("the kept receipt log has {have} receipts or another root, the tip names {want}")]
+    #[error("the stored receipt log ({have} receipts) does not match the last block ({want})")]
     Receipts {
         /// The size of the stored receipt log.
         have: u64,
@@ -69,7 +69,7 @@ pub enum RestoreError {
         want: u64,
     },
     /// The register belongs to a different chain.
-    #[error("the kept register is of chain {got}, not {want}")]
+    #[error("the stored membership list belongs to chain {got}, not {want}")]
     OtherRegister {
         /// The register's chain ID.
         got: Digest,
@@ -78,7 +78,7 @@ pub enum RestoreError {
     },
     /// A remembered transaction has expired, is newer than the last header, is a duplicate, or
     /// exceeds the limit.
-    #[error("the kept transaction {sequence} of {client} does not belong to this tip")]
+    #[error("stored transaction {sequence} of client {client} is inconsistent with the last block")]
     Entry {
         /// The transaction's client.
         client: PublicKey,

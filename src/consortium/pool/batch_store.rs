@@ -147,7 +147,7 @@ impl BatchStore {
             self.adopted.add(weight);
         }
         let before = self.entries.insert(digest, entry);
-        assert!(before.is_none(), "a batch stands here once");
+        assert!(before.is_none(), "a batch is stored only once");
     }
 
     /// Marks another member's batch as adopted. It still counts against its origin's quota.
@@ -191,7 +191,7 @@ impl BatchStore {
         self.give_back(&entry.origin, weight);
         self.by_arrival.remove(&entry.arrival);
         let digests = self.by_expiry.get_mut(&entry.expiry);
-        let digests = digests.expect("each batch stands under its expiry");
+        let digests = digests.expect("each batch is indexed by its expiry");
         digests.remove(digest);
         if digests.is_empty() {
             self.by_expiry.remove(&entry.expiry);

@@ -145,7 +145,7 @@ impl OvertakenBatches {
             }
             self.due.remove(&(due, batch));
             let watch = self.watches.get_mut(&batch);
-            let watch = watch.expect("what is due is watched");
+            let watch = watch.expect("a due batch is watched");
             if watch.since < self.excused {
                 watch.restart(self.excused);
             } else if watch.reminders < REMINDERS {

@@ -131,7 +131,7 @@ fn what_is_no_operation_or_query_is_refused_with_the_reason() {
             "unknown field `unless`",
         ),
         (create("", &["a"], json!({})), "prefix has 0 bytes"),
-        (create("p", &["a/"], json!({})), "'a/' is nobody"),
+        (create("p", &["a/"], json!({})), "invalid name 'a/'"),
         (
             change("p", json!({ "add_writers": many })),
             "at most 32 writers",
@@ -142,14 +142,18 @@ fn what_is_no_operation_or_query_is_refused_with_the_reason() {
         assert!(reason.contains(want), "{reason}");
     }
     for (name, given, want) in [
-        ("list", &[("limit", "0")][..], "limit is 1 to 1000"),
-        ("list", &[("limit", "70000")], "limit is 1 to 1000"),
-        ("list", &[("key", "k")], "list takes no parameter key"),
-        ("list", &[("at", "noon")], "at: write a height, or a time"),
+        ("list", &[("limit", "0")][..], "limit must be 1 to 1000"),
+        ("list", &[("limit", "70000")], "limit must be 1 to 1000"),
+        (
+            "list",
+            &[("key", "k")],
+            "list does not accept the parameter key",
+        ),
+        ("list", &[("at", "noon")], "at: expected a block height"),
         (
             "list",
             &[("prefix", "g"), ("encoding", "hex")],
-            "prefix is not hex",
+            "prefix is not valid hex",
         ),
         ("history", &[], "key has 0 bytes"),
         ("diff", &[], "since is missing"),
