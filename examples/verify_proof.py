@@ -1,12 +1,14 @@
 #!/usr/bin/env python3
-"""Checks a proof file against a genesis document, with Python's standard library alone.
-
-The checks are those of the Python client, in clients/python/consortium: proofs.py, records.py and
-crypto.py were written from docs/reference/formats.md, for who checks proofs in another language.
+"""Verifies a proof file against a genesis document, using only Python's standard library.
 
     python3 verify_proof.py genesis.json paid.proof
 
-Exit: 0 and what is proved, or 4 and what does not hold.
+If the proof is valid, this prints what it proves and exits with 0. Otherwise it prints the reason
+and exits with 4.
+
+The checks are those of the Python client in clients/python/consortium. Its modules proofs.py,
+proof_file.py, records.py and crypto.py follow docs/reference/formats.md, and are a good starting
+point for a verifier in another language.
 """
 
 import dataclasses

@@ -1,4 +1,4 @@
-"""A client of a consortium ledger: it signs, asks again safely, and believes what proofs show.
+"""A client for a consortium ledger that signs writes, retries safely and verifies every response.
 
 >>> ledger = Client(["http://127.0.0.1:7200"], Genesis.load("genesis.json"), Key.named("erp"))
 >>> ledger.put("order/17", "paid", id="order-17")

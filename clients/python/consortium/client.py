@@ -1,7 +1,8 @@
-"""Writes, reads and events of one ledger.
+"""The client that writes to a ledger, reads from it and follows its events.
 
-Results and what is read come out of proofs that were checked, and are of what was asked. The same
-signed bytes are sent again, to any member, so nothing executes twice. Events are a member's word.
+The client trusts only the genesis document. It takes every result from a verified proof, and checks
+that the proof answers the request that was made. A write is signed once and the same bytes are sent
+on every retry, to any member, so that it never executes twice.
 """
 
 import re
@@ -35,11 +36,12 @@ PUT_OVERHEAD_BYTES = 9
 
 
 class Client:
-    """A ledger, asked at the members whose `urls` are given.
+    """A client for the ledger whose members listen at `urls`.
 
-    `genesis` is its document, or that document's digest in hex: then members are asked for it.
-    Without a `key` it only reads. A call that no member answers for `timeout` seconds raises
-    `Unreachable`. A write whose code is not 0 raises `Rejected`. Threads may share a client.
+    `genesis` is the genesis document, or its digest in hex (the chain id), in which case the client
+    fetches the document from a member. Without a `key`, the client can only read. A call raises
+    `Unreachable` if too few members respond within `timeout` seconds, and a write raises `Rejected`
+    if its result code is not 0. Several threads may share one client.
     """
 
     def __init__(
@@ -54,7 +56,7 @@ class Client:
         self._members = Members([urls] if isinstance(urls, str) else urls, timeout, tls)
         self.genesis = genesis if isinstance(genesis, Genesis) else self._fetch(genesis)
         self.key = key
-        # The highest height that was proved to this client: no read goes back behind it.
+        # The greatest height that this client has verified. No read returns an older state.
         self._seen = 0
 
     def _fetch(self, chain: str) -> Genesis:
@@ -68,16 +70,18 @@ class Client:
 
         return self._members.ask(fetch)[0]
 
-    # --- Writes. With an `id` one executes once, whichever process of this home makes the call. ---
+    # --- Writes. With an `id`, a write executes once, even if several processes repeat it. ---
 
     def put(self, key: Text, value: Text, *, id: str | None = None) -> Result:
+        """Sets `key` to `value`."""
         return self.submit(b"\1" + part(key) + part(value), id=id)
 
     def delete(self, key: Text, *, id: str | None = None) -> Result:
+        """Deletes `key`. Raises `Rejected` with the code `absent` if it has no value."""
         return self.submit(b"\3" + part(key), id=id)
 
     def cas(self, key: Text, old: Text | None, new: Text, *, id: str | None = None) -> Result:
-        """Sets `key` to `new` where it holds `old`; None stands for absent."""
+        """Sets `key` to `new` if its value is `old`. If `old` is None, the key must be absent."""
         operation = b"\4" + part(key) + some(old, part) + part(new)
         return self.submit(operation, id=id)
 
@@ -89,7 +93,10 @@ class Client:
         if_version: Mapping[Any, int] | None = None,
         id: str | None = None,
     ) -> Result:
-        """Makes all `changes` or none; as a value None deletes a key, or wants it absent."""
+        """Applies all `changes` atomically if every condition is met, and otherwise none.
+
+        A value of None deletes the key in `changes`, and requires it to be absent in `if_value`.
+        """
         conditions = [part(key) + some(it, part) for key, it in (if_value or {}).items()]
         conditions += [part(key) + b"\2" + u(64, it) for key, it in (if_version or {}).items()]
         writes = [part(key) + some(value, part) for key, value in changes.items()]
@@ -107,7 +114,7 @@ class Client:
         forgettable: bool = False,
         id: str | None = None,
     ) -> Result:
-        """Makes a space that this key's name owns; `mode` is `change`, `grow` or `once`."""
+        """Creates a space that the signer owns. `mode` is `change`, `grow` or `once`."""
         rules = names(writers) + mode_of(mode) + u(32, keep_versions, keep_seconds)
         return self.submit(b"\x11" + part(prefix) + rules + u(8, forgettable), id=id)
 
@@ -123,7 +130,7 @@ class Client:
         keep_seconds: int | None = None,
         id: str | None = None,
     ) -> Result:
-        """Changes what is named; what loosens the space is rejected with `needs_vote`."""
+        """Changes the given rules of a space. Loosening a rule is rejected with `needs_vote`."""
         change = (
             some(owner, part) + names(add_writers) + names(remove_writers) + some(mode, mode_of)
         )
@@ -209,15 +216,15 @@ class Client:
         return self.key
 
     def forget(self, key: Text, *, id: str | None = None) -> Result:
-        """Has every value erased that `key` has held so far; the space's owner may."""
+        """Erases all past and current values of a key in a forgettable space (owner only)."""
         return self.submit(b"\x13" + part(key), id=id)
 
     def submit(self, operation: bytes, *, id: str | None = None) -> Result:
-        """Any operation, in the encoding of the ledger's application."""
+        """Signs and sends an operation in the binary encoding of the ledger's application."""
         return self._send(self.sign(operation, id=id))
 
     def sign(self, operation: bytes, *, id: str | None = None) -> bytes:
-        """The bytes for `send`, which hold for some thousand blocks."""
+        """Returns a signed transaction for `send`. It expires after at most 5,000 blocks."""
         operation = raw(operation)
         key, most = self._own_key(), self.genesis.parameters["transaction_bytes_max"]
         if len(operation) > most:
@@ -232,9 +239,9 @@ class Client:
         return key.sign(self.genesis.chain, operation, present, ahead, id)
 
     def _present(self) -> int:
-        """A height that faulty members can neither raise nor lower.
+        """Returns the current height, in a way that faulty members can neither raise nor lower.
 
-        Where the application proves its state, no later read is of an older one.
+        If the application proves its state, no later read returns a state older than this height.
         """
         members, named = self._members, len(self._members.order)
         faulty = members.faults(self.genesis.seats)
@@ -247,17 +254,17 @@ class Client:
             return int(member.status(self.genesis.chain, seconds)["height"])
 
         if self.genesis.parameters["application"] in ("kv", "records"):
-            # Any proof will do: none is of a block to come, and a correct member gives its newest.
+            # No member can prove a future block, and one of f + 1 proves its newest honestly.
             wanted = min(faulty + 1, named)
             proved = max(members.ask(prove, wanted, wanted))
             self._seen = max(self._seen, proved)
             return self._seen
-        # The middle one of 2f + 1 is between the words of two correct members.
+        # The median of 2f + 1 heights lies between the heights of two correct members.
         wanted = min(2 * faulty + 1, named)
         return max(median_low(members.ask(tell, wanted, wanted)), self._seen)
 
     def send(self, signed: bytes) -> Result:
-        """Has what `sign` gave executed once, however often it is sent, and proves the result."""
+        """Sends a transaction from `sign` and verifies its result. Sending it again is safe."""
         [(_, _, operation)] = read_group(signed[40:-64])
         if plain_keys(operation):
             try:
@@ -299,7 +306,7 @@ class Client:
     # --- Reads ---
 
     def get(self, key: Text) -> Value:
-        """What `key` holds; the `value` is None where it is proved absent."""
+        """Returns the current value of `key`. Its `value` is None if the key is proved absent."""
         key = raw(key)
 
         def check(shown: object) -> Value:
@@ -309,16 +316,19 @@ class Client:
         return self._read(f"/v1/kv/{key.hex()}?certified=true&encoding=hex", check, None)
 
     def entry(self, key: Text, at: Moment | None = None) -> Entry | None:
-        """What `key` holds or held, with version, time and signer; None before its first."""
+        """Returns the version of `key` at the moment `at`, or now, with its time and signer.
+
+        Returns None if the key had never been written by then.
+        """
         return next(iter(Listing[Entry](self, Query("record", raw(key), at=at))), None)
 
     def get_forgettable(self, key: Text, at: Moment | None = None) -> bytes | None:
-        """The value behind the salted digest that `key` holds or held. Raises `Forgotten`."""
+        """Returns the forgettable value of `key`. Raises `Forgotten` if it has been erased."""
         entry = self.entry(key, at)
         return self.reveal(entry) if entry else None
 
     def reveal(self, entry: Entry) -> bytes | None:
-        """As `get_forgettable`, of an entry from a list or a history."""
+        """Like `get_forgettable`, but for an entry that `list` or `history` returned."""
         if entry.state == "forgotten":
             raise Forgotten(f"version {entry.version} of {entry.key!r} was forgotten")
         if entry.state == "not_kept":
@@ -345,25 +355,25 @@ class Client:
     def list(
         self, prefix: Text = "", at: Moment | None = None, limit: int = 100
     ) -> "Listing[Entry]":
-        """The keys of `prefix` that hold something, in order; `limit` is the size of a page."""
+        """Returns the entries under `prefix` in key order. `limit` is the size of one page."""
         return Listing(self, Query("list", raw(prefix), None, limit, at))
 
     def history(self, key: Text, limit: int = 100) -> "Listing[Entry]":
-        """The versions of `key` that are kept, from the newest down."""
+        """Returns the retained versions of `key`, newest first."""
         return Listing(self, Query("history", raw(key), None, limit))
 
     def diff(
         self, since: Moment, until: Moment | None = None, prefix: Text = "", limit: int = 100
     ) -> "Listing[Difference]":
-        """The keys of `prefix` whose versions at two moments are not the same."""
+        """Returns the keys under `prefix` that changed between `since` and `until`."""
         return Listing(self, Query("diff", raw(prefix), None, limit, until, since))
 
     def spaces(self, prefix: Text = "", limit: int = 100) -> "Listing[Space]":
-        """The spaces that have keys of `prefix`."""
+        """Returns the spaces that overlap `prefix`."""
         return Listing(self, Query("spaces", raw(prefix), None, limit))
 
     def page(self, query: Query, state: int | None = None) -> Page[Item]:
-        """One page, of the newest state or of one that a member holds for further pages."""
+        """Returns one page of results, from the newest state or the one at height `state`."""
         asked = query.to_bytes()
         parameters = query.parameters() | ({} if state is None else {"state": state})
 
@@ -395,23 +405,24 @@ class Client:
         prefix: Text = "",
         signer: str | None = None,
     ) -> "Events":
-        """Executed transactions from the sequence `start` to below `end`, or for ever."""
+        """Follows the executed transactions from sequence `start` up to, but excluding, `end`."""
         return Events(self._members, self.genesis, start, end, raw(prefix), signer)
 
 
 class Listing(Generic[T]):
-    """The items of one state, page by page while the ledger goes on."""
+    """The results of a query. Pages are fetched on demand, and all show the same state."""
 
     def __init__(self, client: Client, query: Query) -> None:
         self._client, self.first = client, cast(Page[T], client.page(query))
         self.height = self.first.height
         self.event = self.first.event
-        """Who has read all items follows the events from here on."""
+        """The first event after this state. Follow from here to keep a copy up to date."""
 
     def __iter__(self) -> Iterator[T]:
         return (item for page in self.pages() for item in page.items)
 
     def pages(self) -> Iterator[Page[T]]:
+        """Yields the pages, each with its proof."""
         page = self.first
         yield page
         while page.next is not None:
@@ -419,7 +430,7 @@ class Listing(Generic[T]):
             try:
                 page = cast(Page[T], self._client.page(query, page.height))
             except (Refused, Unreachable):
-                # Nobody holds that state any more: a later one looks back at it.
+                # No member retains that state any more, so read it from a later state's history.
                 is_ahead = isinstance(query.at, datetime) and query.at > self.first.time
                 if query.name in ("list", "diff") and (query.at is None or is_ahead):
                     query = replace(query, at=self.height)
@@ -428,6 +439,7 @@ class Listing(Generic[T]):
 
 
 def some(value: Any, write: Callable[[Any], bytes]) -> bytes:
+    """Encodes an optional value as a flag byte, followed by the value if there is one."""
     return b"\0" if value is None else b"\1" + write(value)
 
 

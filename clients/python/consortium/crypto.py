@@ -1,8 +1,8 @@
-"""BLAKE3 digests and the check of ed25519 signatures.
+"""BLAKE3 digests, and Ed25519 signature verification by the rules of ZIP-215.
 
-Source: the BLAKE3 specification; ZIP-215. The packages `blake3` and `cryptography` do the work
-where they are installed. Without them the standard library does, slowly, so that an auditor needs
-nothing else. No secret passes through the arithmetic here.
+The packages `blake3` and `cryptography` do the work if they are installed. Otherwise slower code in
+this file does, so that an auditor needs only the standard library to verify a proof. That code
+handles only public values, so it does not need to run in constant time.
 """
 
 import hashlib
@@ -19,7 +19,7 @@ if HAS_LIBRARIES:
 
 
 def digest(domain: str, data: bytes) -> bytes:
-    """The digest of `data` as a thing of `domain`."""
+    """Returns the digest of `data`. `domain` keeps digests of different kinds of data apart."""
     context = f"consortium 1 {domain}"
     if HAS_LIBRARIES:
         return blake3(data, derive_key_context=context).digest()
@@ -29,13 +29,14 @@ def digest(domain: str, data: bytes) -> bytes:
 # Responses from the same block carry the same certificate.
 @lru_cache(maxsize=1024)
 def is_signed(key: bytes, signature: bytes, statement: bytes) -> bool:
-    """Whether members take this signature."""
+    """Returns whether members would accept this signature."""
     if HAS_LIBRARIES:
         try:
             Ed25519PublicKey.from_public_bytes(key).verify(signature, statement)
             return True
         except InvalidSignature:
-            # OpenSSL takes fewer than ZIP-215: a faulty seat could spoil a certificate that holds.
+            # OpenSSL rejects some signatures that ZIP-215 accepts. Without the second check, a
+            # faulty member could use one to make a valid certificate fail here.
             pass
     return is_signed_by_zip215(key, signature, statement)
 
@@ -65,7 +66,7 @@ def compress(key: list[int], block: bytes, counter: int, flags: int) -> list[int
 
 
 def tree(key: list[int], data: bytes, first: int, flags: int) -> list[int]:
-    """The chaining value of `data`, whose first chunk has the number `first`."""
+    """Returns the chaining value of `data`, whose first chunk has the index `first`."""
     if len(data) > 1024:
         left = 1024 << ((len(data) - 1) // 1024).bit_length() - 1
         pair = tree(key, data[:left], first, flags & ~ROOT)
@@ -83,7 +84,7 @@ def derive(context: str, data: bytes) -> bytes:
     return struct.pack("<8I", *tree(key, data, 0, MATERIAL | ROOT))
 
 
-# --- ed25519 as ZIP-215 has it ---
+# --- Ed25519 verification according to ZIP-215 ---
 
 P = 2**255 - 19
 ELL = 2**252 + 27742317777372353535851937790883648493
@@ -95,7 +96,7 @@ Point = tuple[int, int, int, int]
 
 
 def point(data: bytes) -> Point | None:
-    """The point, or none; encodings that are not canonical are taken."""
+    """Decodes a point, also from a non-canonical encoding. Returns None if it is off the curve."""
     y = int.from_bytes(data, "little")
     sign, y = y >> 255, (y & (1 << 255) - 1) % P
     square = (y * y - 1) * pow(D * y * y + 1, -1, P) % P

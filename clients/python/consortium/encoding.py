@@ -1,6 +1,7 @@
-"""The bytes that are signed and hashed: numbers are little-endian, parts follow their length.
+"""The binary encoding of everything that is signed or hashed.
 
-Source: docs/reference/formats.md.
+Integers are little-endian, and a variable-length field (a "part") is prefixed with its length. See
+docs/reference/formats.md.
 """
 
 import json
@@ -10,7 +11,7 @@ from typing import Any
 from .errors import need
 
 Text = str | bytes
-"""A key or a value: any bytes, or text, which stands for its UTF-8."""
+"""A key or a value: arbitrary bytes, or a string that is encoded as UTF-8."""
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 LAST_US = 253_402_300_799_999_999
@@ -23,10 +24,12 @@ def raw(data: Text) -> bytes:
 
 
 def u(bits: int, *numbers: int) -> bytes:
+    """Encodes unsigned integers of `bits` bits each."""
     return b"".join(number.to_bytes(bits // 8, "little") for number in numbers)
 
 
 def part(data: Text, bits: int = 32) -> bytes:
+    """Prefixes `data` with its length."""
     data = raw(data)
     return u(bits, len(data)) + data
 
@@ -51,24 +54,24 @@ def decode(text: str, encoding: str) -> bytes:
 
 
 def fixed(digits: str, size: int = 32) -> bytes:
-    """A field without a length: a longer one would shift the next under the same digest."""
+    """Decodes a fixed-size field. The size check stops bytes from moving between hashed fields."""
     data = bytes.fromhex(digits)
     need(len(data) == size, f"a field of {len(data)} bytes in place of {size}")
     return data
 
 
 def statement(tag: str, chain: bytes, *fields: bytes) -> bytes:
-    """What a signature of the kind `tag` is over."""
+    """Returns the bytes that a signature of the kind `tag` covers."""
     return f"consort/{tag}".encode().ljust(16, b"\0") + b"\1" + chain + b"".join(fields)
 
 
 def time_of(microseconds: int) -> datetime:
-    """What lies beyond the year 9999 is its end."""
+    """Converts a Unix time in microseconds, clamped to the end of the year 9999."""
     return EPOCH + timedelta(microseconds=min(microseconds, LAST_US))
 
 
 class Reader:
-    """Takes fields off the front of bytes."""
+    """Decodes fields one after another. Raises `ProofError` if the bytes are malformed."""
 
     def __init__(self, data: bytes) -> None:
         self._data, self._at = data, 0

@@ -1,4 +1,4 @@
-"""What can go wrong, and what is known of the ledger afterwards."""
+"""The exceptions of this package, and what each one says about the state of the ledger."""
 
 from typing import TYPE_CHECKING
 
@@ -7,7 +7,7 @@ if TYPE_CHECKING:
 
 
 class Error(Exception):
-    """Anything that this package raises, but for wrong arguments and files that cannot be read."""
+    """The base of all exceptions here, except those for invalid arguments and unreadable files."""
 
     def __str__(self) -> str:
         # Messages quote members and other users, whose text must not control a terminal.
@@ -24,14 +24,14 @@ def restore(kind: type[Error], args: tuple[object, ...]) -> Error:
 
 
 class ProofError(Error):
-    """A proof shows nothing, or something else than was asked. Whoever gave it is at fault."""
+    """A proof is invalid, or does not answer the request. Its source is at fault."""
 
 
 class Refused(Error):
-    """The members say no, with the `code` of their HTTP answer: `pruned`, `conflict`, ..."""
+    """The request was not accepted. `code` is the HTTP API's error code, such as `pruned`."""
 
     retry_after = 0.0
-    """Seconds after which it may pass."""
+    """The seconds after which a retry may succeed."""
 
     def __init__(self, status: int, code: str, message: str) -> None:
         super().__init__(f"{code}: {message}")
@@ -39,7 +39,7 @@ class Refused(Error):
 
 
 class Rejected(Error):
-    """A transaction stands in its block and changed nothing: `code` is `denied`, `unmet`, ..."""
+    """A transaction is recorded in a block, but changed nothing. `code` says why: `denied`, ..."""
 
     def __init__(self, result: "Result") -> None:
         why = result.value.decode(errors="replace") if 6 <= result.code < 256 else ""
@@ -48,13 +48,13 @@ class Rejected(Error):
 
 
 class Unreachable(Error):
-    """No answer in time. A transaction may still execute: pass `signed` to `Client.send`."""
+    """The call timed out. A write may still execute, so retry it with `Client.send(signed)`."""
 
     signed: bytes | None = None
 
 
 class Forgotten(Error):
-    """The owner of the space had this value erased."""
+    """The owner of the space has erased this value."""
 
 
 class StaleWarning(UserWarning):
@@ -62,6 +62,6 @@ class StaleWarning(UserWarning):
 
 
 def need(holds: object, what: str) -> None:
-    """Refuses a proof because of `what`, unless something holds."""
+    """Raises `ProofError` with the message `what` unless `holds` is true."""
     if not holds:
         raise ProofError(what)

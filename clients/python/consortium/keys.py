@@ -1,7 +1,8 @@
-"""Keys, and the signed bytes of submissions that have an id: the files of the command line.
+"""Signing keys, and the stored transactions that make a write with an id idempotent.
 
-Secrets are 0600 in a 0700 folder, and wider rights are refused. For one chain, key and id one
-transaction is ever signed in a home, and any process sends those bytes.
+Both use the same files as the command line, in $CONSORTIUM_HOME. A key file must have mode 0600 and
+its directory mode 0700. For each chain, key and id, only the first signed transaction is stored,
+and every process that shares the directory sends those same bytes.
 """
 
 import json
@@ -19,15 +20,15 @@ from .errors import Error, Refused
 
 HEADS = ("consortium client key 1", "consortium identity key 1")
 IDS_MAX = 65_536
-"""Kept ids of one chain; when full, those that expired go, then new ones are refused."""
+"""The most ids stored per chain. At this limit, expired ids are deleted or new ones rejected."""
 
 
 class Key:
-    """A secret that signs; `public` is its key in hex."""
+    """An Ed25519 signing key. `public` is its public key in hex."""
 
     def __init__(self, seed: bytes, home: str | os.PathLike[str] | None = None) -> None:
-        """The key of 32 secret bytes, whose ids are kept in `home`."""
-        # Imported here: who only checks proofs needs no library.
+        """Creates a key from 32 secret bytes. Its transactions with ids are stored in `home`."""
+        # Imported here so that a program that only verifies proofs needs no library.
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
         self._secret, self._home = Ed25519PrivateKey.from_private_bytes(seed), home
@@ -36,7 +37,7 @@ class Key:
 
     @classmethod
     def named(cls, name: str = "default", home: str | os.PathLike[str] | None = None) -> Self:
-        """The key of `--key NAME`, made on first use, in $CONSORTIUM_HOME or ~/.consortium."""
+        """Loads or creates the key of `--key NAME`, in $CONSORTIUM_HOME or ~/.consortium."""
         if not re.fullmatch(r"(?!\.)[A-Za-z0-9_.@-]{1,64}", name):
             raise ValueError("a key's name is 1 to 64 letters, digits, - _ . @")
         path = private(home_of(home)) / f"{name}.key"
@@ -46,7 +47,7 @@ class Key:
 
     @classmethod
     def load(cls, path: str | os.PathLike[str], home: str | os.PathLike[str] | None = None) -> Self:
-        """The key in a client's file, or in a member's `identity.key`."""
+        """Loads a client's key file, or a member's `identity.key`."""
         with open(path, encoding="ascii", errors="replace") as file:
             if os.fstat(file.fileno()).st_mode & 0o177:
                 raise Error(f"others may read {path}; type: chmod 600 {path}")
@@ -58,7 +59,7 @@ class Key:
     def sign(
         self, chain: bytes, operation: bytes, height: int, ahead: int, id: str | None
     ) -> bytes:
-        """A group of one transaction that expires `ahead` blocks above `height`, as it is sent."""
+        """Returns a signed group of one transaction that expires `ahead` blocks after `height`."""
         if id is None:
             return self._group(chain, secrets.randbits(64), height + ahead, operation)
         if len(id.encode()) > 128:
@@ -81,7 +82,7 @@ class Key:
         return self._public + part(data, 64) + signature
 
     def consent(self, chain: bytes, member: str, name: str) -> str:
-        """What `member` types as KEY in `consortium client add NAME KEY` to list this key."""
+        """Returns the KEY with which `member` lists this key: `consortium client add NAME KEY`."""
         said = statement("client", chain, part(member), part(name))
         return f"{self.public}:{self._secret.sign(said).hex()}"
 
@@ -101,7 +102,7 @@ def home_of(given: str | os.PathLike[str] | None) -> Path:
 
 
 def private(folder: Path) -> Path:
-    """Makes `folder` for its owner alone; an existing one must be so already."""
+    """Creates a directory that only its owner can access, or checks that it already is one."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     if folder.stat().st_mode & 0o077:
         raise Error(f"others may enter {folder}; type: chmod 700 {folder}")
@@ -109,12 +110,12 @@ def private(folder: Path) -> Path:
 
 
 def place(path: Path, text: str) -> None:
-    """Writes a whole new file under `path`, unless there is one already."""
+    """Creates the file `path` atomically and durably, unless it already exists."""
     with tempfile.NamedTemporaryFile("w", dir=path.parent, suffix=".draft") as draft:
         draft.write(text)
         draft.flush()
         os.fsync(draft.fileno())
-        # A link never replaces: of two processes one is first, and both then read its file.
+        # Linking never replaces a file, so if two processes race, both then read the winner's.
         with suppress(FileExistsError):
             os.link(draft.name, path)
     folder = os.open(path.parent, os.O_RDONLY)
@@ -125,10 +126,11 @@ def place(path: Path, text: str) -> None:
 
 
 def make_room(folder: Path, height: int) -> None:
+    """Deletes expired ids if the directory is full."""
     if len(os.listdir(folder)) < IDS_MAX:
         return
     for path in folder.glob("*.json"):
-        # Another process may make room at the same time.
+        # Another process may be deleting the same files.
         with suppress(FileNotFoundError):
             if parse_json(path.read_bytes())["expiry"] < height:
                 path.unlink()

@@ -1,7 +1,8 @@
-"""Several members as one that answers: who is asked, for how long, and when a no counts.
+"""Sends HTTP requests to the members of a ledger, with failover and retries.
 
-Every answer has a bound in bytes and time. Nothing but the addresses that were given is asked: no
-redirection is followed.
+Any single member may be faulty, so a rejection counts only when f + 1 members agree on it, and
+every response is limited in size and time. Redirects are not followed, so the client contacts only
+the addresses that it was given.
 """
 
 import base64
@@ -23,15 +24,15 @@ T = TypeVar("T")
 
 ANSWER_BYTES_MAX = 64 << 20
 PATIENCE = 2.0
-"""Seconds for one member in the first round; each round doubles them."""
+"""The seconds that each member gets in the first round. They double with every round."""
 PAUSE = 0.1
-"""Seconds between two rounds, at least."""
+"""The minimum number of seconds between two rounds."""
 FAILURES = (Error, OSError, HTTPException, *MALFORMED)
-"""What a member that is gone, refuses or lies can bring about."""
+"""The exceptions that a member can cause by being down, rejecting a request or lying."""
 
 
 class Member:
-    """One member's address, which may have a path, a name and a password for a proxy."""
+    """One member's address. It may include a path, and a user name and password for a proxy."""
 
     def __init__(self, url: str, tls: ssl.SSLContext | None) -> None:
         parts = urlsplit(url)
@@ -63,7 +64,7 @@ class Member:
     def ask(
         self, path: str, seconds: float, method: str = "GET", body: bytes | None = None
     ) -> Json:
-        """The answer; a refusal is raised, unless a proof stands beside it."""
+        """Returns the JSON response. Raises on an error status, unless it comes with a proof."""
         with self.open(path, seconds, method, body) as response:
             answer = read(response, seconds)
         if response.status != 200 and "proof" not in answer:
@@ -103,15 +104,15 @@ def refusal(problem: Json) -> Refused:
 
 
 def stays(error: Exception) -> bool:
-    """Whether asking this member again is of no use."""
+    """Returns whether an error is permanent, so that asking this member again is pointless."""
     if not isinstance(error, Refused) or error.status >= 500:
         return False
-    # What one member does not have yet it may have in a moment.
+    # A member that lags may have the missing item a moment later.
     return error.status not in (408, 429) and error.code not in ("absent", "not_found")
 
 
 class Members:
-    """The members of one ledger; who failed last is asked last."""
+    """The members of one ledger, ordered so that the one that failed last is asked last."""
 
     def __init__(self, urls: Iterable[str], timeout: float, tls: ssl.SSLContext | None) -> None:
         # An address that is listed twice must not count as two members.
@@ -139,7 +140,11 @@ class Members:
         *,
         is_read: bool = False,
     ) -> list[T]:
-        """Goes round the members until `wanted` have answered, or a round ends with `least`."""
+        """Asks the members in turn and returns their responses.
+
+        Returns as soon as `wanted` members have responded, or after a round in which at least
+        `least` have.
+        """
         until, patience = time.monotonic() + self.timeout, PATIENCE
         found: dict[Member, T] = {}
         errors: dict[Member, Exception] = {}
@@ -171,7 +176,7 @@ class Members:
     def judge(
         self, errors: dict[Member, Exception], is_late: bool, *, is_read: bool = False
     ) -> None:
-        """Raises what stands after a round: a no that a correct member is among, or the end."""
+        """Raises if f + 1 members reject alike, if all members lie, or if the time is up."""
         refusals = [it for it in errors.values() if isinstance(it, Refused) and stays(it)]
         for code, count in Counter(it.code for it in refusals).items():
             if count >= self.one_correct:

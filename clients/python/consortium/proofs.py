@@ -1,7 +1,9 @@
-"""Offline proofs of transactions, values and pages, checked from the genesis document on.
+"""Verifies proofs of transactions, values and query results offline.
 
-Source: docs/reference/formats.md. Nothing is taken from a proof that its certificate does not
-bind. Elsewhere: the reads that answer a query (records).
+Verification starts at the genesis document, follows the view chain to the committee that signed the
+block header, and then checks a Merkle path to a root in that header. (A view is the term of one
+committee, which other systems call an epoch.) Only data that the certificate binds is returned.
+The formats are specified in docs/reference/formats.md, and records.py replays queries.
 """
 
 import hashlib
@@ -19,43 +21,43 @@ from .records import Item, Next, Query, Reads, Tree
 
 Json = dict[str, Any]
 Link = tuple[int, bytes]
-"""A height, and the header's digest there."""
+"""A reference to a block: its height and the digest of its header."""
 T_co = TypeVar("T_co", bound=Item, covariant=True)
 
 MALFORMED = (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError)
-"""What reading a document of another shape raises."""
+"""The exceptions that reading JSON of an unexpected shape can raise."""
 CODES = ("done", "absent", "mismatch", "full", "malformed", "raw", "denied", "fixed", "unmet")
 RECORDS_CODES = ("occupied", "needs_vote", "bad_rules", "no_space", "forgettable")
 
 
 @dataclass(frozen=True)
 class Result:
-    """What became of a transaction."""
+    """The verified result of a transaction."""
 
     client: str
-    """The key that signed, in hex."""
+    """The public key that signed it, in hex."""
     sequence: int
-    """The client's name for it."""
+    """The number that the client chose to identify the transaction."""
     operation: bytes
     height: int
     event: int
-    """Its place among all executed transactions."""
+    """Its position among all executed transactions, which is the sequence of its event."""
     code: int
     value: bytes
     by: datetime
-    """The time of the certified block, which is its own or a later one."""
+    """The time of the certified block. The transaction executed at this time or earlier."""
     proof: Json = field(repr=False)
 
     @property
     def code_name(self) -> str:
-        """The word for its code in `kv` and `records`."""
+        """The name of the result code in the applications `kv` and `records`."""
         names = CODES + RECORDS_CODES
         return names[self.code] if self.code < len(names) else f"code {self.code}"
 
 
 @dataclass(frozen=True)
 class Value:
-    """What a key held in a certified state; None where it was absent."""
+    """The value of a key in a certified state. `value` is None if the key was absent."""
 
     key: bytes
     value: bytes | None
@@ -66,16 +68,16 @@ class Value:
 
 @dataclass(frozen=True)
 class Page(Generic[T_co]):
-    """What a certified state answers to a query."""
+    """One page of a query's results in a certified state."""
 
     query: Query
     items: tuple[T_co, ...]
     next: Next
-    """Where the next page begins; None on the last."""
+    """The start of the next page, or None on the last page."""
     height: int
     time: datetime
     event: int
-    """The first event after that state."""
+    """The sequence of the first event after this state."""
     proof: Json = field(repr=False)
 
 
@@ -93,7 +95,7 @@ class Header(NamedTuple):
 
 
 class View(NamedTuple):
-    """A committee: consensus keys and member ids by seat, and the block that opened it."""
+    """A committee: its consensus keys and member ids by seat, and the block that installed it."""
 
     keys: list[bytes | None]
     members: list[bytes]
@@ -102,7 +104,7 @@ class View(NamedTuple):
 
 
 class Genesis:
-    """A ledger's genesis document: the root of trust. It remembers the views that were proved."""
+    """A ledger's genesis document, which is the root of trust. It caches verified views."""
 
     def __init__(self, document: Json) -> None:
         try:
@@ -124,16 +126,21 @@ class Genesis:
 
     @classmethod
     def load(cls, path: str | os.PathLike[str]) -> Self:
+        """Reads a `genesis.json` file."""
         with open(path, "rb") as file:
             return cls(parse_json(file.read()))
 
     @property
     def seats(self) -> int:
-        """How many the newest view has that was proved."""
+        """The size of the newest committee that has been verified."""
         return len(self._views[-1].keys)
 
     def check(self, proof: Json | Text) -> Result | Value | Page[Item]:
-        """What the content of a proof file shows. Raises `ProofError` where it shows nothing."""
+        """Verifies a proof and returns what it proves. Raises `ProofError` if it is invalid.
+
+        `proof` is the content of a proof file, or its parsed JSON. A file must be formatted exactly
+        as the ledger writes it. Check that the result is about the key or query that you expect.
+        """
         try:
             proof = read_proof(proof)
             header = self.certified(proof)
@@ -155,7 +162,7 @@ class Genesis:
                 if number == len(views):
                     views.append(follow(self.chain, number, views[-1], step))
                 elif step != views[number].step:
-                    # Members may hold certificates of different seats over one block.
+                    # Two members may have certificates with different signers for the same block.
                     other = follow(self.chain, number, views[number - 1], step)
                     need(other.opened == views[number].opened, "a view that ended twice")
 
@@ -176,7 +183,7 @@ class Genesis:
         return header
 
 
-# What a document leaves out means this for ever.
+# The defaults for omitted fields. They are part of the chain id, so they can never change.
 PARAMETERS: Json = {
     "application": "kv",
     "committee_engine": "mod-smart",
@@ -196,7 +203,7 @@ CHECKPOINTS = {"every_blocks": 100000, "every_bytes": 1 << 30, "segment_bytes": 
 
 
 def chain_of(genesis: Json) -> bytes:
-    """The chain id: the digest of what the document says, defaults included."""
+    """Returns the chain id, which is the digest of the document's fields including defaults."""
     need(genesis["version"] in (1, 2), "a genesis document of a later version")
     p = PARAMETERS | genesis.get("parameters", {})
     views, due = VIEWS | p.get("views", {}), CHECKPOINTS | p.get("checkpoints", {})
@@ -231,7 +238,7 @@ def chain_of(genesis: Json) -> bytes:
 
 
 def header_of(given: Json) -> Header:
-    """A header as a proof file has it."""
+    """Parses a block header from the JSON of a proof."""
     out = u(8, given["version"]) + fixed(given["chain"]) + u(64, given["height"], given["view"])
     out += fixed(given["previous"]) + fixed(given["body"])
     out += u(64, given["receipts"]["size"]) + fixed(given["receipts"]["root"])
@@ -254,12 +261,12 @@ def read_header(r: Reader) -> Header:
 
 
 def faults(count: int) -> int:
-    """How many faulty seats a committee of `count` bears."""
+    """Returns f, the number of faulty members that a committee of `count` tolerates."""
     return (count - 1) // 3
 
 
 def check_votes(header: Header, view: View, bits: bytes, signatures: list[bytes]) -> None:
-    """A quorum of `view` signed PERSIST over `header`."""
+    """Checks that a quorum of `view` signed a PERSIST vote for `header`."""
     need(not bits.endswith(b"\0"), "the signer bitmap has trailing zero bytes")
     count = len(view.keys)
     signers = int.from_bytes(bits, "little")
@@ -273,7 +280,7 @@ def check_votes(header: Header, view: View, bits: bytes, signatures: list[bytes]
 
 
 def follow(chain: bytes, number: int, ending: View, step: str) -> View:
-    """The view of that `number`, which `step` makes of the one before."""
+    """Verifies one step of the view chain, and returns the view that succeeds `ending`."""
     r = Reader(bytes.fromhex(step))
     header = read_header(r)
     makes, height, assemble, count = r.u(64), r.u(64), r.take(32), r.u(64)
@@ -315,13 +322,13 @@ def follow(chain: bytes, number: int, ending: View, step: str) -> View:
 
 
 def check_transaction(proof: Json, header: Header) -> Result:
-    """The receipt stands in the header's log, and says what became of the operation."""
+    """Checks that the receipt is in the header's log, and matches the operation and its result."""
     receipt = fixed(proof["receipt"], 125)
     r = Reader(receipt)
     need(r.u(8) == 1, "a receipt of another format")
     place, height, client, sequence = r.u(64), r.u(64), r.take(32), r.u(64)
     group, index, outcome = r.take(32), r.u(32), r.take(32)
-    # RFC 9162, 2.1.3.2.
+    # Verify the inclusion proof as in RFC 9162, section 2.1.3.2.
     node, at, last = hashlib.sha256(b"\0" + receipt).digest(), place, header.receipts[0] - 1
     need(place <= last and height <= header.height, "a receipt of a later block")
     for sibling in map(fixed, proof["path"]):
@@ -348,13 +355,13 @@ def check_transaction(proof: Json, header: Header) -> Result:
 
 
 def read_group(data: bytes) -> list[tuple[int, int, bytes]]:
-    """Sequence, expiry and operation of each transaction."""
+    """Returns the sequence, expiry and operation of each transaction in a group."""
     r = Reader(data)
     return [(r.u(64), r.u(64), r.part(64)) for _ in range(r.u(64))]
 
 
 def check_path(key: bytes, way: bytes, root: bytes | None) -> bytes | None:
-    """The value that `way` shows of `key` under the map's `root`; None where it is absent."""
+    """Verifies the Merkle path `way` to `root`. Returns the value of `key`, or None if absent."""
     r, path = Reader(way), digest("map", b"\4" + key)
     need(r.u(8) == 1, "a path of another format")
     kind, value = r.u(8), None
@@ -378,7 +385,7 @@ def check_path(key: bytes, way: bytes, root: bytes | None) -> bytes | None:
 
 
 def check_page(proof: Json, header: Header, data: bytes) -> Page[Item]:
-    """The query that the proof names, and what the header's state answers to it."""
+    """Verifies a proof of a query, and returns its results in the header's state."""
     r = Reader(data)
     version, named, asked, way, pages = r.u(8), r.take(32), r.part(), r.part(), []
     need(version == 2 and named == digest("map", b"\7" + asked), "a page of another format")

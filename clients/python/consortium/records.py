@@ -1,7 +1,8 @@
-"""Queries of the application `records`, and the reads that answer them on the pages of a proof.
+"""Encodes queries of the application `records`, and replays them on the pages of a proof.
 
-Source: docs/reference/records.md. A proof holds no answer: the reads that the member made are made
-again here, so nothing between two rows can be left out. Elsewhere: who certified the root (proofs).
+The proof of a query contains no results. It contains the pages of the Merkle tree that the member
+read, and the client runs the same query on them, so a member cannot omit a row between two others.
+proofs.py verifies the root of the tree. See docs/reference/records.md for the formats.
 """
 
 from collections.abc import Callable, Iterator
@@ -15,7 +16,7 @@ from .encoding import EPOCH, Reader, part, time_of, u
 from .errors import ProofError, need
 
 Moment = int | datetime
-"""After every block up to there: a height, or a time with its zone."""
+"""A block height or a timezone-aware time. It selects the state after all blocks up to then."""
 
 NAMES = ("record", "list", "history", "diff", "spaces")
 MODES = ("change", "grow", "once")
@@ -24,7 +25,7 @@ LEAF, INNER = 5, 6
 
 @dataclass(frozen=True)
 class Entry:
-    """One version of a key. Where `state` is `not_kept`, nothing else is known of it."""
+    """One version of a key. If `state` is `not_kept`, it has dropped out of the history."""
 
     key: bytes
     state: str
@@ -34,14 +35,14 @@ class Entry:
     height: int | None = None
     time: datetime | None = None
     client: str | None = None
-    """The key that signed, in hex."""
+    """The public key that signed this version, in hex."""
     signer: str | None = None
-    """What that key was called then: `alice`, `alice/billing`."""
+    """The name of that key at the time, for example `alice` or `alice/billing`."""
 
 
 @dataclass(frozen=True)
 class Difference:
-    """A key at two moments; None at one before which it had no version."""
+    """A key's versions at two moments. Each is None if the key had not been written by then."""
 
     key: bytes
     before: Entry | None
@@ -50,7 +51,7 @@ class Difference:
 
 @dataclass(frozen=True)
 class Space:
-    """All keys that begin with a prefix, and their rules; a bound of 0 is none."""
+    """The rules for all keys that start with a prefix. A retention limit of 0 means no limit."""
 
     prefix: bytes
     owner: str
@@ -67,17 +68,17 @@ Next = bytes | int | None
 
 @dataclass(frozen=True)
 class Query:
-    """A question about one state."""
+    """A request for one page of results from one state."""
 
     name: str
     """`record`, `list`, `history`, `diff` or `spaces`."""
     key: bytes
     """The key, or the prefix."""
     start: Next = None
-    """The lowest key or the highest version of the page; None for the first page."""
+    """The lowest key or the highest version of the page, or None for the first page."""
     limit: int = 100
     at: Moment | None = None
-    """None for the present; of a diff the second moment."""
+    """The moment to read, or None for the present. For a diff, this is the later moment."""
     since: Moment | None = None
 
     def to_bytes(self) -> bytes:
@@ -109,7 +110,7 @@ class Query:
         return cls(name, key, start, limit, at, since)
 
     def parameters(self) -> dict[str, object]:
-        """As the address of `GET /v1/NAME` has them."""
+        """Returns the URL parameters for `GET /v1/NAME`."""
         is_one = self.name in ("record", "history")
         given = {
             "key" if is_one else "prefix": self.key.hex(),
@@ -126,7 +127,7 @@ class Query:
         }
 
     def height(self) -> int | None:
-        """The highest height that it names."""
+        """Returns the greatest block height that the query refers to, if any."""
         return max((it for it in (self.at, self.since) if isinstance(it, int)), default=None)
 
 
@@ -149,16 +150,16 @@ def read_moment(r: Reader) -> Moment | None:
 
 
 def stand_in(key: bytes, salt: bytes, value: bytes) -> bytes:
-    """What the ledger holds in place of a forgettable value."""
+    """Returns the salted digest that the ledger stores in place of a forgettable value."""
     return b"forgettable:" + digest("map", b"\x08" + part(key) + salt + value).hex().encode()
 
 
 class Missing(ProofError):
-    """A read needs a page that the proof leaves out."""
+    """The query needs a page of the tree that the proof does not contain."""
 
 
 class Tree:
-    """As much of the ordered tree as a proof has."""
+    """The part of the ordered Merkle tree that a proof contains."""
 
     def __init__(self, root: bytes, pages: list[bytes]) -> None:
         self.root, self.pages = root, {digest("map", page): page for page in pages}
@@ -179,7 +180,7 @@ class Tree:
         return self.opened[name]
 
     def leaves(self, name: bytes, start: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
-        """The rows of each leaf below a page, from the one that may hold `start` on."""
+        """Yields the rows of each leaf below a page, from the leaf that may contain `start`."""
         kind, rows = self.open(name)
         if kind == LEAF:
             yield rows
@@ -202,7 +203,7 @@ class Version(NamedTuple):
 
 
 class Head(NamedTuple):
-    """The newest version of a key, the oldest that is kept, and up to which all are forgotten."""
+    """A key's newest version, and the numbers of its oldest retained and last forgotten ones."""
 
     oldest: int
     forgotten: int
@@ -231,22 +232,22 @@ def read_space(prefix: bytes, body: bytes) -> Space:
 
 
 def earlier(key: bytes, number: int) -> bytes:
-    """The row of a version that a later one replaced."""
+    """Returns the row key of a replaced version. The number is inverted to sort newest first."""
     return b"h" + len(key).to_bytes(2, "big") + key + (~number % 2**64).to_bytes(8, "big")
 
 
 class Reads:
-    """The reads that answer one query."""
+    """Runs one query on a partial tree."""
 
     def __init__(self, tree: Tree, query: Query) -> None:
         self.tree, self.query = tree, query
         self.items: list[Item] = []
-        # Versions before this time are a predecessor ledger's, so older than every height here.
+        # Versions before this time come from a predecessor ledger, so they precede every height.
         row = None if query.height() is None else tree.get(b"m")
         self.succeeded_us = Reader(row).u(64) if row else 0
 
     def answer(self) -> Next:
-        """Fills `items`, and says where the next page begins."""
+        """Fills `items`, and returns the start of the next page."""
         name, key = self.query.name, self.query.key
         if name in ("list", "diff"):
             return self.each_row(b"e", self.listed if name == "list" else self.difference)
@@ -276,7 +277,7 @@ class Reads:
                     self.items.append(found)
                 last = row[1:]
         except Missing:
-            # A page ends early where its proof would grow too long, after one row at least.
+            # A member ends a page early if its proof gets too long, but never before one row.
             if last is None:
                 raise
             return last + b"\0"
@@ -289,7 +290,7 @@ class Reads:
     def difference(self, key: bytes, body: bytes) -> Difference | None:
         head = read_head(key, body)
         before, after = self.entry(head, self.query.since), self.entry(head, self.query.at)
-        # Two versions that are kept no longer may have been different ones.
+        # If neither version is retained, they may have differed.
         is_unknown = before is not None and before.state == "not_kept"
         return Difference(key, before, after) if before != after or is_unknown else None
 
@@ -312,7 +313,7 @@ class Reads:
         return due if due >= head.oldest else None
 
     def entry(self, head: Head, moment: Moment | None) -> Entry | None:
-        """The newest version at `moment`; None where the key had none yet."""
+        """Returns the newest version at `moment`, or None if the key had none yet."""
 
         def was_there(version: Version) -> bool:
             if isinstance(moment, datetime):
