@@ -14,8 +14,9 @@ const DIGITS = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padSta
 /** The bytes of `data`. @param {Data} data @returns {Uint8Array} */
 export function bytes(data) {
   if (data instanceof Uint8Array) return data;
-  if (typeof data !== "string") throw new TypeError("give a string or a Uint8Array");
-  if (/\p{Surrogate}/u.test(data)) throw new TypeError("half a surrogate pair has no UTF-8");
+  if (typeof data !== "string") throw new TypeError("expected a string or a Uint8Array");
+  if (/\p{Surrogate}/u.test(data))
+    throw new TypeError("a lone surrogate cannot be encoded as UTF-8");
   return ENCODER.encode(data);
 }
 
@@ -38,8 +39,11 @@ export function hex(data) {
 /** The bytes of lower-case hex digits. @param {string} digits @param {number} [length] */
 export function unhex(digits, length) {
   const isHex = typeof digits === "string" && digits.length % 2 === 0 && !/[^0-9a-f]/.test(digits);
-  need(isHex, "something that is not lower-case hex");
-  need(length === undefined || digits.length === 2 * length, "a key or digest of another length");
+  need(isHex, "a field is not lower-case hex");
+  need(
+    length === undefined || digits.length === 2 * length,
+    "a key or digest has the wrong length",
+  );
   const digit = (/** @type {number} */ at) => (digits.charCodeAt(at) - 9) % 39;
   return new Uint8Array(digits.length / 2).map((_, i) => 16 * digit(2 * i) + digit(2 * i + 1));
 }
@@ -79,7 +83,7 @@ export const startsWith = (data, prefix) => same(data.subarray(0, prefix.length)
 export function uint(bits, number) {
   const isWhole = typeof number === "bigint" || Number.isSafeInteger(number);
   if (!isWhole || BigInt.asUintN(bits, BigInt(number)) !== BigInt(number)) {
-    throw new RangeError(`${number} is no whole number of ${bits} bits`);
+    throw new RangeError(`${number} is not an unsigned ${bits}-bit integer`);
   }
   return new Uint8Array(bits / 8).map((_, i) => Number((BigInt(number) >> BigInt(8 * i)) & 255n));
 }
@@ -103,7 +107,7 @@ export class Reader {
 
   /** @param {number} length */
   take(length) {
-    need(length <= this.rest.length, "bytes that are cut off");
+    need(length <= this.rest.length, "the data is truncated");
     const taken = this.rest.subarray(0, length);
     this.rest = this.rest.subarray(length);
     return taken;
@@ -117,13 +121,13 @@ export class Reader {
   /** @param {number} bits */
   uint(bits) {
     const number = this.take(bits / 8).reduceRight((sum, byte) => sum * 256 + byte, 0);
-    need(Number.isSafeInteger(number), "a number beyond 2^53");
+    need(Number.isSafeInteger(number), "a number exceeds 2^53");
     return number;
   }
 
   flag() {
     const byte = this.uint(8);
-    need(byte < 2, "a flag that is neither 0 nor 1");
+    need(byte < 2, "a flag is neither 0 nor 1");
     return byte === 1;
   }
 
@@ -138,7 +142,7 @@ export class Reader {
 
   text(bits = 32) {
     const found = text(this.part(bits));
-    need(found !== null, "a name that is no UTF-8");
+    need(found !== null, "a name is not valid UTF-8");
     return found;
   }
 
@@ -150,7 +154,7 @@ export class Reader {
   }
 
   end() {
-    need(this.rest.length === 0, "bytes that are left over");
+    need(this.rest.length === 0, "the data has trailing bytes");
   }
 }
 

@@ -83,7 +83,7 @@ export class Client {
     const members = new Members(addresses, timeoutMs);
     if (genesis !== undefined) return new Client(members, new Verifier(genesis, chain), key);
     if (!/^[0-9a-f]{64}$/.test(chain ?? "")) {
-      throw new TypeError("give the text of genesis.json as genesis, or its digest as chain");
+      throw new TypeError("pass the content of genesis.json as genesis, or the chain id as chain");
     }
     const verifier = await members.any(async (ask) => {
       return new Verifier((await ask("v1/genesis")).text, chain);
@@ -168,7 +168,7 @@ export class Client {
     await this.#present();
     const [space] = await this.#forgettable([bytes(key)]);
     if (!space) {
-      throw new LedgerError("no_space", "this key is in no forgettable space", "Take put.");
+      throw new LedgerError("no_space", "this key is not in a forgettable space", "Use put.");
     }
     // A repeated call must arrive at the same digest if the ledger will not accept a second one.
     const isOnce = space.mode === "once";
@@ -267,12 +267,12 @@ export class Client {
       return this.#transaction(ask, client, sequence);
     }, this.#convincing());
     if (!same(proved.operation, operation)) {
-      throw new LedgerError("conflict", "another operation has this id", "Take a new id.");
+      throw new LedgerError("conflict", "this id was used for another operation", "Use a new id.");
     }
     if (proved.code === 0) return proved;
     const hasWords = proved.code >= WORDS_FROM && proved.code <= WORDS_TO;
     const reason = (hasWords && text(proved.result)) || "nothing changed";
-    const help = "It stands in its block as refused; a further try needs a new id.";
+    const help = "The rejection is recorded in the ledger. To try again, use a new id.";
     throw Object.assign(new LedgerError(proved.codeName, `${proved.codeName}: ${reason}`, help), {
       proved,
     });
@@ -319,9 +319,14 @@ export class Client {
    */
   async reveal({ key, value, state }, ...surplus) {
     checkNoSurplus("reveal(entry)", surplus);
-    if (!value || !operations.digestIn(value)) throw new TypeError("this is no forgettable value");
+    if (!value || !operations.digestIn(value))
+      throw new TypeError("this entry does not have a forgettable value");
     if (state === "forgotten") {
-      throw new LedgerError("forgotten", "its owner had this value erased", "Its digest stays.");
+      throw new LedgerError(
+        "forgotten",
+        "the owner of the space has erased this value",
+        "Only its digest remains.",
+      );
     }
     return this.#members.any((ask) => fetchValue(ask, key, value));
   }
@@ -355,7 +360,7 @@ export class Client {
   diff(prefix, options, ...surplus) {
     checkCall("diff(prefix", ["since", "until", "from", "limit"], options, surplus);
     const [since, until] = [momentOf(options?.since), momentOf(options?.until)];
-    if (!since) throw new TypeError("a difference needs since: a height or a time");
+    if (!since) throw new TypeError("diff needs the option since, which is a height or a time");
     return this.#pages({ name: "diff", ...rangeOf(prefix, options), since, until });
   }
 
@@ -401,8 +406,8 @@ export class Client {
       });
       const entries = [...page.entries, ...page.differences.map(({ after }) => after)];
       if (page.certified.height > first.height && entries.some((it) => it?.state === "not_kept")) {
-        const message = `the state of height ${first.height} is kept no longer`;
-        throw new LedgerError("pruned", message, "Begin again at the first page.");
+        const message = `the state at height ${first.height} is no longer retained`;
+        throw new LedgerError("pruned", message, "Start again from the first page.");
       }
       yield page;
     }
@@ -414,7 +419,10 @@ export class Client {
     writeQuery(query);
     const prove = async (/** @type {Ask} */ ask) => {
       const page = this.verifier.page((await ask(pathOf(query, state))).json.proof, query);
-      need(state === undefined || page.certified.height === state, "a page of another state");
+      need(
+        state === undefined || page.certified.height === state,
+        "the page is from another state",
+      );
       return page;
     };
     // If the height is fixed, one valid proof is enough.
@@ -458,7 +466,7 @@ export class Client {
     }
     const tell = async (/** @type {Ask} */ ask) => {
       const { json } = await ask("v1/status");
-      need(json.chain === chain, "a member of another ledger");
+      need(json.chain === chain, "the member serves another ledger");
       if (!Number.isSafeInteger(json.height)) throw behind();
       return json.height;
     };
@@ -495,8 +503,8 @@ export class Client {
    */
   async #keepOutPlainValues(operation) {
     if ((await this.#forgettable(operations.plainKeys(operation))).length > 0) {
-      const message = "a plain value for a forgettable space; nothing was sent";
-      throw new LedgerError("forgettable", message, "Take putForgettable.");
+      const message = "a forgettable space does not accept plain values; nothing was sent";
+      throw new LedgerError("forgettable", message, "Use putForgettable.");
     }
   }
 
@@ -512,7 +520,7 @@ export class Client {
   }
 
   #ownKey() {
-    if (!this.#key) throw new TypeError("to sign, give Client.connect a key");
+    if (!this.#key) throw new TypeError("this client cannot sign: pass a key to Client.connect");
     return this.#key;
   }
 
@@ -547,12 +555,12 @@ function readSigned(signed) {
   const reader = new Reader(signed);
   const [client, group] = [reader.digest(), new Reader(reader.part(64))];
   const [count, sequence] = [group.uint(64), group.big(), group.big()];
-  if (count !== 1) throw new RangeError("send takes what sign gave: one transaction");
+  if (count !== 1) throw new RangeError("send takes one transaction, as sign returns it");
   return { client, sequence, operation: group.part(64) };
 }
 
 function behind() {
-  return new LedgerError("behind", "this member lacks blocks that others have", "Ask another one.");
+  return new LedgerError("behind", "the member is behind the others", "Ask another member.");
 }
 
 /**
@@ -563,6 +571,6 @@ function behind() {
 async function sequenceOf(client, id) {
   if (id === undefined) return littleEndian(await randomBytes(8));
   if (bytes(id).length > ID_BYTES_MAX)
-    throw new RangeError(`an id has at most ${ID_BYTES_MAX} bytes`);
+    throw new RangeError(`an id can have at most ${ID_BYTES_MAX} bytes`);
   return littleEndian(hash("operation", bytes("id\0"), client, bytes(id)).subarray(0, 8));
 }

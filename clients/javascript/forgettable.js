@@ -56,8 +56,9 @@ export async function handOver({ urls, timeoutMs }, needed, { key, salt, value }
   await Promise.all(urls.map(give));
   timers.forEach(clearTimeout);
   if (holders >= needed) return holders;
-  const message = `the digest is written, but the value is at ${holders} of ${needed} members`;
-  const help = "Put it again; with the same id and salt that makes no second version.";
+  const count = `${holders} of the ${needed} required members`;
+  const message = `the digest is in the ledger, but only ${count} have the value`;
+  const help = "Repeat the call. With the same id, that does not create a second version.";
   throw new LedgerError("not_held", message, help, { cause });
 }
 
@@ -68,8 +69,11 @@ export async function handOver({ urls, timeoutMs }, needed, { key, salt, value }
 export async function fetchValue(ask, key, standing) {
   const { json } = await ask(`${pathOf(key)}&digest=${digestIn(standing)}`);
   const isText = typeof json.value === "string" && !/\p{Surrogate}/u.test(json.value);
-  need(isText, "a forgettable value in another form");
+  need(isText, "the forgettable value is malformed");
   const value = json.encoding === "hex" ? unhex(json.value) : bytes(json.value);
-  need(same(standIn(key, unhex(json.salt, 32), value), standing), "bytes of another digest");
+  need(
+    same(standIn(key, unhex(json.salt, 32), value), standing),
+    "the value does not match its digest in the ledger",
+  );
   return value;
 }

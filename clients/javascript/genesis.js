@@ -55,7 +55,7 @@ export function statement(tag, chain, fields) {
 /** Reads the text of `genesis.json`. @param {string} json @returns {Genesis} */
 export function readGenesis(json) {
   const document = parseExactly(json.replace(/^\uFEFF/, ""));
-  need([1, 2].includes(document.version), "a genesis document of a version that is not known here");
+  need([1, 2].includes(document.version), "the genesis document has an unknown version");
   const parameters = { ...PARAMETERS, ...document.parameters };
   const chain = hex(hash("chain", statement("genesis", ZERO, fieldsOf(document, parameters))));
   const nothing = { height: 0, digest: ZERO };
@@ -102,7 +102,7 @@ function fieldsOf(document, given) {
   out.push(u32(risk.byzantine_ppm), u32(risk.crashed_ppm), u64(risk.one_in));
   if (given.clients === "open") out.push([0]);
   else out.push([1], u32(given.clients.listed.length), join(given.clients.listed.map(key)));
-  need(Array.isArray(document.founders), "a genesis document without founders");
+  need(Array.isArray(document.founders), "the genesis document has no founders");
   out.push(u32(document.founders.length));
   for (const { name, identity, address = "", consensus } of document.founders) {
     out.push(part(name), key(identity), part(address), [consensus ? 1 : 0]);

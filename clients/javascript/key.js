@@ -41,10 +41,12 @@ export class Key {
   static async fromText(file, ...surplus) {
     checkNoSurplus("Key.fromText(text)", surplus);
     const [, digits] = new RegExp(`^${HEAD}\\s+secret ([0-9a-f]{64})\\s*$`).exec(file) ?? [];
-    if (!digits) throw new TypeError(`the text of a key file begins with "${HEAD}"`);
+    if (!digits) throw new TypeError(`this is not a client key file, which starts with "${HEAD}"`);
     const { subtle } = await platform();
     if (!subtle)
-      throw new TypeError("in a browser, signing needs a page at https:// or on loopback");
+      throw new TypeError(
+        "a browser can sign only on a page that is served over HTTPS or from localhost",
+      );
     const seed = join([unhex(PKCS8), unhex(digits)]);
     const secret = await subtle.importKey("pkcs8", seed, "Ed25519", true, ["sign"]);
     const { x } = await subtle.exportKey("jwk", secret);

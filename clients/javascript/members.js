@@ -45,7 +45,7 @@ export function isRefusal(error) {
 
 /** @param {string | URL} url @param {unknown} cause */
 export function unreachable(url, cause) {
-  const help = "See that the member runs, and that this is the address of its HTTP.";
+  const help = "Check that the member is running, and that this is the address of its HTTP API.";
   return new LedgerError("unreachable", `${new URL(url).host} does not answer`, help, { cause });
 }
 
@@ -60,7 +60,7 @@ export async function textOf(response) {
     length += value.length;
     if (length > ANSWER_BYTES_MAX) {
       await reader.cancel();
-      throw new RangeError("an answer without an end");
+      throw new RangeError("the response is too long");
     }
   }
   return new TextDecoder().decode(join(pieces));
@@ -79,8 +79,12 @@ export function refusalOf(status, body) {
     // A proxy's own page.
   }
   if (typeof said?.code !== "string") {
-    const help = "See that the member runs, and that the proxy before it leads there.";
-    return new LedgerError("unreachable", `HTTP ${status}, and no member's answer`, help);
+    const help = "Check that the member is running, and that any proxy forwards requests to it.";
+    return new LedgerError(
+      "unreachable",
+      `the response (HTTP ${status}) is not a member's JSON`,
+      help,
+    );
   }
   const words = (/** @type {unknown} */ it) => (typeof it === "string" ? it : "");
   const error = new LedgerError(said.code, words(said.message) || said.code, words(said.help));
@@ -125,7 +129,7 @@ export class Members {
     );
     this.urls = [...all].map((address) => new URL(address));
     if (all.size === 0 || this.urls.some(({ protocol }) => !/^https?:$/.test(protocol))) {
-      throw new TypeError("name at least one member, each as http://HOST:PORT or https://…");
+      throw new TypeError("list at least one member, each as http://HOST:PORT or https://…");
     }
     this.timeoutMs = timeoutMs;
   }
@@ -202,9 +206,10 @@ export class Members {
       await pause(Math.min(backoffMs(round, Math.max(...wishes.flat())), leftMs()));
     }
     const said = failures.flatMap((error, place) => `${this.urls[place].host}: ${error.message}`);
-    const got = answers.size > 0 ? `${answers.size} of ${wanted} needed answers` : "no answer";
+    const got =
+      answers.size > 0 ? `${answers.size} of ${wanted} required responses` : "no response";
     const message = `${got} within ${this.timeoutMs} ms (${said.join("; ")})`;
-    const help = "A write may still execute: send it again with the same id, or the same bytes.";
+    const help = "A write may still execute. Retry it with the same id, or send the same bytes.";
     throw new LedgerError("timed_out", message, help, {
       cause: new AggregateError(failures.flat()),
     });

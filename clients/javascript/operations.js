@@ -55,7 +55,7 @@ export const codeName = (application, code) =>
 export function keyPart(key) {
   const { length } = bytes(key);
   if (length < 1 || length > KEY_BYTES_MAX) {
-    throw new RangeError(`a key has 1 to ${KEY_BYTES_MAX} bytes, not ${length}`);
+    throw new RangeError(`a key must have 1 to ${KEY_BYTES_MAX} bytes, not ${length}`);
   }
   return part(key);
 }
@@ -92,13 +92,13 @@ const optional = (value, write) => (value === undefined ? [0] : join([[1], write
 
 /** @param {Mode} mode */
 function modePart(mode) {
-  if (!MODES.includes(mode)) throw new RangeError(`a mode is one of ${MODES.join(", ")}`);
+  if (!MODES.includes(mode)) throw new RangeError(`mode must be one of ${MODES.join(", ")}`);
   return [MODES.indexOf(mode)];
 }
 
 /** @param {string[]} names */
 function writersPart(names) {
-  if (!Array.isArray(names)) throw new TypeError('writers are a list, such as ["alice"]');
+  if (!Array.isArray(names)) throw new TypeError('writers must be an array, such as ["alice"]');
   const sorted = [...new Set(names)].map(bytes).sort(compare);
   return join([uint(8, sorted.length), ...sorted.map((name) => part(name))]);
 }
@@ -194,8 +194,8 @@ export function changeSpace(prefix, change) {
  * @param {Data} value
  */
 export function standIn(key, salt, value) {
-  if (!(salt instanceof Uint8Array)) throw new TypeError("a salt is a Uint8Array");
-  if (salt.length !== 32) throw new RangeError("a salt has 32 bytes");
+  if (!(salt instanceof Uint8Array)) throw new TypeError("a salt must be a Uint8Array");
+  if (salt.length !== 32) throw new RangeError("a salt must have 32 bytes");
   return bytes(MARK + hex(hash("map", [8], keyPart(key), salt, bytes(value))));
 }
 
@@ -223,7 +223,7 @@ export function plainKeys(data) {
 /** @param {Reader} reader */
 function readMode(reader) {
   const mode = MODES[reader.uint(8)];
-  need(mode, "a mode of another kind");
+  need(mode, "a space has an unknown mode");
   return mode;
 }
 
@@ -248,7 +248,7 @@ export function readOperation(data) {
   const [field, names] = [() => reader.part(), () => reader.list(8, () => reader.text())];
   const condition = () => {
     const [key, kind] = [field(), reader.uint(8)];
-    need(kind <= 2, "a condition of another kind");
+    need(kind <= 2, "a condition is of an unknown kind");
     return kind === 2 ? { key, version: reader.big() } : { key, value: kind ? field() : null };
   };
   /** @type {Record<number, () => {name: string}>} */

@@ -70,9 +70,12 @@ export class Verifier {
     checkNoSurplus("new Verifier(genesis, chain)", surplus);
     const json = new TextDecoder().decode(bytes(genesis));
     /** What the document says. */
-    this.genesis = refusing("no genesis document", () => readGenesis(json));
+    this.genesis = refusing("the genesis document is malformed", () => readGenesis(json));
     const isThat = chain === undefined || chain === this.genesis.chain;
-    need(isThat, `the genesis document of another ledger, ${this.genesis.chain}`);
+    need(
+      isThat,
+      `the genesis document is that of another ledger, with chain id ${this.genesis.chain}`,
+    );
     this.#founding = foundingView(this.genesis);
   }
 
@@ -83,7 +86,7 @@ export class Verifier {
    */
   check(proof, ...surplus) {
     checkNoSurplus("check(proof)", surplus);
-    return refusing("no proof", () => {
+    return refusing("the proof is malformed", () => {
       const file = fileOf(proof);
       const { header, certificate, views = [], ...rest } = JSON.parse(file);
       const certified = this.certified(header, certificate, views);
@@ -97,9 +100,9 @@ export class Verifier {
   transaction(proof, client, clientSequence, ...surplus) {
     checkNoSurplus("transaction(proof, client, clientSequence)", surplus);
     const proved = this.check(proof);
-    need(proved.kind === "transaction", "a proof of something else than a transaction");
+    need(proved.kind === "transaction", "the proof is not about a transaction");
     const isThat = proved.client === client && proved.clientSequence === clientSequence;
-    need(isThat, "a proof of another transaction");
+    need(isThat, "the proof is for another transaction");
     return proved;
   }
 
@@ -107,7 +110,7 @@ export class Verifier {
   value(proof, key, ...surplus) {
     checkNoSurplus("value(proof, key)", surplus);
     const proved = this.check(proof);
-    need(proved.kind === "value" && same(proved.key, bytes(key)), "a proof of another key");
+    need(proved.kind === "value" && same(proved.key, bytes(key)), "the proof is for another key");
     return proved;
   }
 
@@ -115,8 +118,11 @@ export class Verifier {
   page(proof, query, ...surplus) {
     checkNoSurplus("page(proof, query)", surplus);
     const proved = this.check(proof);
-    need(proved.kind === "page", "a proof of something else than a page");
-    need(same(writeQuery(proved.query), writeQuery(query)), "the answer to another question");
+    need(proved.kind === "page", "the proof is not about a query");
+    need(
+      same(writeQuery(proved.query), writeQuery(query)),
+      "the proof is for another query",
+    );
     return proved;
   }
 
@@ -128,11 +134,11 @@ export class Verifier {
    * @returns {Certified}
    */
   certified(header, certificate, views) {
-    need(header.chain === this.genesis.chain, "a proof of another ledger");
-    need(views.length === header.view, "steps to another view");
+    need(header.chain === this.genesis.chain, "the proof is from another ledger");
+    need(views.length === header.view, "the view chain leads to another view than the block's");
     const view = this.walk(views);
     const end = this.#ends.at(view.number);
-    need(!end || header.height <= end.height, "a block above the end of its view");
+    need(!end || header.height <= end.height, "the block's height is above the end of its view");
     // Responses from the same block carry the same certificate, and signatures are slow to check.
     const name = JSON.stringify([headerDigest(header), view.opened, certificate]);
     const signers = this.#signers.get(name) ?? certifiers(view, header, certificate);
@@ -160,7 +166,7 @@ export class Verifier {
       if (known?.after === after) return known.view;
       const next = nextView(view, step);
       this.#ends[view.number] ??= next.opened;
-      need(this.#ends[view.number].digest === next.opened.digest, "a view that ended twice");
+      need(this.#ends[view.number].digest === next.opened.digest, "the view chain has forked");
       this.#steps.set(step, { after, view: next });
       return next;
     }, this.#founding);
@@ -185,9 +191,9 @@ function refusing(what, read) {
 /** The one form that a proof has as a file; a file in another is refused. @param {any} given */
 function fileOf(given) {
   const isFile = typeof given === "string";
-  need(!isFile || given.length <= PROOF_BYTES_MAX, "a file that is too long");
+  need(!isFile || given.length <= PROOF_BYTES_MAX, "the proof file is too long");
   const proof = isFile ? parseExactly(given) : given;
-  need([TRANSACTION, STATE].includes(proof.proof), "a proof of a kind that is not known here");
+  need([TRANSACTION, STATE].includes(proof.proof), "the proof is of an unknown kind");
   /** @type {(from: any, names: string) => any} */
   const pick = (from, names) => Object.fromEntries(names.split(" ").map((it) => [it, from[it]]));
   const { header, certificate } = proof;
@@ -220,7 +226,7 @@ function fileOf(given) {
     }),
   };
   const file = `${JSON.stringify(form, null, 2)}\n`;
-  need(!isFile || given === file, "a file that is not as the ledger writes it");
+  need(!isFile || given === file, "the formatting of the file is not as the ledger writes it");
   return file;
 }
 
@@ -228,24 +234,30 @@ function fileOf(given) {
 function transactionIn({ receipt: written, path, group, outcome }, header, application) {
   const receipt = unhex(written, 125);
   const reader = new Reader(receipt);
-  need(reader.uint(8) === 1, "a receipt of another format");
+  need(reader.uint(8) === 1, "the receipt has an unknown format");
   const [sequence, height] = [reader.uint(64), reader.uint(64)];
   const [client, clientSequence] = [reader.digest(), reader.big()];
   const [groupDigest, index, outcomeDigest] = [reader.take(32), reader.uint(32), reader.take(32)];
   const siblings = path.map((/** @type {string} */ digest) => unhex(digest, 32));
   const root = logRoot(receipt, sequence, header.receipts.size, siblings);
-  need(root === header.receipts.root, "a receipt that is not in the certified log");
-  need(height <= header.height, "a receipt of a later block");
+  need(root === header.receipts.root, "the receipt is not in the certified log");
+  need(height <= header.height, "the receipt is from a later block");
 
   const sent = new Reader(unhex(group.bytes));
-  need(group.client === client && same(hash("group", sent.rest), groupDigest), "another group");
+  need(
+    group.client === client && same(hash("group", sent.rest), groupDigest),
+    "the signed transactions do not match the receipt",
+  );
   const said = statement("group", header.chain, [unhex(client), groupDigest]);
-  need(isSigned(unhex(client), unhex(group.signature), said), "a client's signature that fails");
+  need(isSigned(unhex(client), unhex(group.signature), said), "the client's signature is invalid");
   const all = sent.list(64, () => ({ name: sent.big(), expiry: sent.big(), does: sent.part(64) }));
-  need(all[index]?.name === clientSequence, "a receipt of another transaction");
+  need(all[index]?.name === clientSequence, "the receipt is for another transaction");
 
   const [code, result] = [outcome.code, unhex(outcome.bytes)];
-  need(hex(hash("outcome", uint(16, code), result)) === hex(outcomeDigest), "another outcome");
+  need(
+    hex(hash("outcome", uint(16, code), result)) === hex(outcomeDigest),
+    "the result does not match the receipt",
+  );
   const told = { operation: all[index].does, code, codeName: codeName(application, code), result };
   return {
     kind: /** @type {const} */ ("transaction"),
@@ -259,17 +271,17 @@ function transactionIn({ receipt: written, path, group, outcome }, header, appli
 
 /** @param {any} proof @param {import("./genesis.js").Header} header @param {string} application */
 function stateIn(proof, { state, height }, application) {
-  need(state !== null && hasKeys(application), "a state that is not one of kv or records");
+  need(state !== null && hasKeys(application), "only states of kv and records can be verified");
   const [key, way] = [unhex(proof.key), unhex(proof.map)];
   if (key.length > 0) {
     return { kind: /** @type {const} */ ("value"), key, value: mapValue(state, key, way) };
   }
-  need(application === "records", "a page of a ledger that has none");
+  need(application === "records", "only a ledger that runs records supports queries");
   const answer = checkAnswer(state, way);
   // Nobody signs the query. A height that lies ahead would be answered with the present.
   for (const field of Object.values(answer.query)) {
     const isAhead = field instanceof Object && "height" in field && field.height > height;
-    need(!isAhead, "an answer from before the height that was asked for");
+    need(!isAhead, "the state is from before the height that was asked for");
   }
   return { kind: /** @type {const} */ ("page"), ...answer };
 }

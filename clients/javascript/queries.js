@@ -39,7 +39,9 @@ export function momentOf(when) {
   const milliseconds = Date.parse(`${day}T${minute}${second}${zone}`);
   // `Date` takes the 30th of February for a day in March.
   if (!(milliseconds >= 0) || !new Date(day).toISOString().startsWith(day)) {
-    throw new RangeError("give a height as a number, or a time such as 2026-12-25T18:30:00Z");
+    throw new RangeError(
+      "a moment must be a height as a number, or a time such as 2026-12-25T18:30:00Z",
+    );
   }
   return { microseconds: 1000 * milliseconds + Number(fraction.padEnd(6, "0").slice(0, 6)) };
 }
@@ -49,7 +51,7 @@ export function writeQuery(query) {
   const tag = [FIRST + NAMES.indexOf(query.name)];
   if (query.name === "record") return join([tag, keyPart(query.key), writeMoment(query.at)]);
   if (!(query.limit >= 1 && query.limit <= LIMIT_MAX)) {
-    throw new RangeError(`a page has 1 to ${LIMIT_MAX} items`);
+    throw new RangeError(`limit must be between 1 and ${LIMIT_MAX}`);
   }
   const limit = uint(16, query.limit);
   if (query.name === "history") {
@@ -66,7 +68,7 @@ export function writeQuery(query) {
 export function readQuery(data) {
   const reader = new Reader(data);
   const name = NAMES[reader.uint(8) - FIRST];
-  need(name, "a query of another kind");
+  need(name, "the query is of an unknown kind");
   const range = () => ({ prefix: reader.part(), from: reader.part(), limit: reader.uint(16) });
   const moment = () => readMoment(reader);
   const from = () => (reader.flag() ? reader.uint(64) : null);
@@ -81,7 +83,7 @@ export function readQuery(data) {
   reader.end();
   // Refuses what is out of its bounds.
   writeQuery(query);
-  need(query.name !== "diff" || query.since, "a difference since no moment");
+  need(query.name !== "diff" || query.since, "the diff query has no starting moment");
   return query;
 }
 
@@ -121,7 +123,7 @@ function writeMoment(moment) {
 /** @param {Reader} reader @returns {Moment} */
 function readMoment(reader) {
   const kind = reader.uint(8);
-  need(kind <= 2, "a moment of another kind");
+  need(kind <= 2, "the query has a moment of an unknown kind");
   if (kind === 0) return null;
   return kind === 1 ? { height: reader.uint(64) } : { microseconds: reader.uint(64) };
 }

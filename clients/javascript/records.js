@@ -48,9 +48,9 @@ const [ENTRY, EARLIER, SUCCEEDED, SPACE] = ["e", "h", "m", "s"].map(bytes);
 export function checkAnswer(root, proof) {
   const reader = new Reader(proof);
   const [version, digest, asked] = [reader.uint(8), reader.take(32), reader.part()];
-  need(version === 2 && same(digest, hash("map", [7], asked)), "an answer in another form");
+  need(version === 2 && same(digest, hash("map", [7], asked)), "the page has an unknown format");
   const [query, tree] = [readQuery(asked), mapValue(root, bytes(""), reader.part())];
-  need(tree?.length === 32, "a state that holds no records");
+  need(tree?.length === 32, "the state contains no records");
   const pages = [];
   while (reader.rest.length > 0) pages.push(reader.part());
   const walk = new Walk(hex(tree), pages);
@@ -142,14 +142,14 @@ function history(walk, { key, from, limit }, found) {
   if (next >= lowest) {
     try {
       for (const row of walk.scan(earlier(key, next))) {
-        need(same(row.key, earlier(key, next)), "a version that is missing");
+        need(same(row.key, earlier(key, next)), "the proof lacks a version");
         found.push(readVersion(key, new Reader(row.body), forgotten));
         if (--next < lowest) break;
       }
     } catch (error) {
       if (!(error instanceof ProofError)) throw error;
     }
-    need(found.length > 0, "a page that is needed is missing");
+    need(found.length > 0, "the proof lacks a page that is needed");
   }
   return next >= oldest ? next : null;
 }
@@ -178,7 +178,7 @@ function past(walk, moments) {
     for (let [low, high] = [oldest, newest.version]; low < high; ) {
       const middle = low + Math.floor((high - low) / 2);
       const body = walk.get(earlier(key, middle));
-      need(body, "a version that is missing");
+      need(body, "the proof lacks a version");
       const version = readVersion(key, new Reader(body), forgotten);
       if (wasThere(version)) [low, found] = [middle + 1, version];
       else high = middle;
@@ -198,7 +198,7 @@ function readHead(key, body) {
   const reader = new Reader(body);
   const [oldest, forgotten] = [reader.uint(64), reader.uint(64), reader.flag()];
   const newest = readVersion(key, reader, forgotten);
-  need(oldest >= 1 && oldest <= newest.version, "an oldest version that the key never had");
+  need(oldest >= 1 && oldest <= newest.version, "a key's oldest version is out of range");
   return { oldest, forgotten, newest };
 }
 

@@ -18,16 +18,16 @@ const LEVELS_MAX = 32;
  * @param {Uint8Array} receipt @param {number} place @param {number} size @param {Uint8Array[]} path
  */
 export function logRoot(receipt, place, size, path) {
-  need(place < size, "a receipt beyond the log");
+  need(place < size, "the receipt is beyond the end of the log");
   let [node, at, last] = [sha256(join([[0], receipt])), BigInt(place), BigInt(size - 1)];
   for (const sibling of path) {
-    need(last > 0n, "a path that is too long");
+    need(last > 0n, "the Merkle path is too long");
     const isRight = at % 2n === 1n || at === last;
     node = sha256(join(isRight ? [[1], sibling, node] : [[1], node, sibling]));
     while (isRight && at % 2n === 0n && at > 0n) [at, last] = [at / 2n, last / 2n];
     [at, last] = [at / 2n, last / 2n];
   }
-  need(last === 0n, "a path that is too short");
+  need(last === 0n, "the Merkle path is too short");
   return hex(node);
 }
 
@@ -38,13 +38,13 @@ export function logRoot(receipt, place, size, path) {
 export function mapValue(root, key, way) {
   const [reader, path] = [new Reader(way), hash("map", [4], key)];
   const [version, kind] = reader.take(2);
-  need(version === 1 && kind <= 2, "a path of another format");
+  need(version === 1 && kind <= 2, "the Merkle path has an unknown format");
   const value = kind === 1 ? reader.part() : null;
-  need(value || same(reader.take(32), path), "a path of another key");
+  need(value || same(reader.take(32), path), "the Merkle path is for another key");
   let node = value ? hash("map", [1], path, hash("map", [3], value)) : hash("map", [0]);
   if (kind === 2) {
     const other = reader.take(32);
-    need(!same(other, path), "a key that is there is said to be absent");
+    need(!same(other, path), "the proof claims that an existing key is absent");
     node = hash("map", [1], other, reader.take(32));
   }
   const step = () => ({ bit: reader.uint(8), sibling: reader.take(32) });
@@ -52,12 +52,12 @@ export function mapValue(root, key, way) {
   reader.end();
   let below = 256;
   for (const { bit, sibling } of steps.reverse()) {
-    need(bit < below, "a path whose bits do not increase");
+    need(bit < below, "the steps of the Merkle path are out of order");
     const isHigh = (path[bit >> 3] >> (7 - (bit & 7))) & 1;
     node = hash("map", [2, bit], ...(isHigh ? [sibling, node] : [node, sibling]));
     below = bit;
   }
-  need(hex(node) === root, "a path to another state");
+  need(hex(node) === root, "the Merkle path does not lead to the certified state");
   return value;
 }
 
@@ -96,12 +96,12 @@ export class Walk {
   /** Refuses pages that no read opened: every byte of a proof counts. */
   end() {
     const isExact = [...this.#opened].sort().join() === this.#given.join();
-    need(isExact, "a page that is not needed, or pages in another order");
+    need(isExact, "the proof has pages that are not needed or are out of order");
   }
 
   /** @param {Page | null | undefined} page */
   #open(page) {
-    if (!page) throw new ProofError("a page that is needed is missing");
+    if (!page) throw new ProofError("the proof lacks a page that is needed");
     this.#opened.add(page.digest);
     return page;
   }
@@ -112,7 +112,7 @@ function readPage(data) {
   const reader = new Reader(data);
   const rows = [];
   const kind = reader.uint(8);
-  need(kind === LEAF || kind === INNER, "a page of another kind");
+  need(kind === LEAF || kind === INNER, "a page of the proof is of an unknown kind");
   while (reader.rest.length > 0) rows.push({ key: reader.part(16), body: reader.part(32) });
   return { digest: hex(hash("map", data)), isLeaf: kind === LEAF, rows, below: [] };
 }

@@ -38,23 +38,35 @@ export function foundingView({ chain, founders, block }) {
  */
 export function certifiers(view, header, { ballot, signers, signatures }) {
   const { chain, number, seats } = view;
-  need(header.chain === chain && header.version === 1, "a block of another ledger");
-  need(header.view === number && header.height > view.opened.height, "a block of another view");
+  need(header.chain === chain && header.version === 1, "the block is from another ledger");
+  need(
+    header.view === number && header.height > view.opened.height,
+    "the block is from another view",
+  );
   const digest = headerDigest(header);
-  need(ballot.kind === "persist" && ballot.regency === 0, "a certificate of other votes");
+  need(
+    ballot.kind === "persist" && ballot.regency === 0,
+    "the certificate does not consist of PERSIST votes",
+  );
   const isOfHeader = ballot.view === number && ballot.height === header.height;
-  need(isOfHeader && ballot.digest === digest, "a certificate of another block");
+  need(isOfHeader && ballot.digest === digest, "the certificate is for another block");
   const bitmap = unhex(signers);
-  need(bitmap.length <= 32 && bitmap.at(-1) !== 0, "signers in another form");
+  need(bitmap.length <= 32 && bitmap.at(-1) !== 0, "the signer bitmap is malformed");
   const places = Array.from({ length: 8 * bitmap.length }, (_, place) => place);
   const signed = places.filter((place) => (bitmap[place >> 3] >> (place & 7)) & 1);
-  need(signed.length === signatures.length, "signatures that no seat gave");
-  need(2 * signed.length > seats.length + faultsOf(seats.length), "too few signatures");
+  need(signed.length === signatures.length, "signers and signatures do not match");
+  need(
+    2 * signed.length > seats.length + faultsOf(seats.length),
+    "the certificate has too few signatures",
+  );
   const numbers = [number, 0, header.height].map((field) => uint(64, field));
   const said = statement("persist", chain, [...numbers, unhex(digest)]);
   return signed.map((place, i) => {
     const key = seats[place]?.key;
-    need(key && isSigned(unhex(key), unhex(signatures[i]), said), "a signature that does not hold");
+    need(
+      key && isSigned(unhex(key), unhex(signatures[i]), said),
+      "a signature in the certificate is invalid",
+    );
     return seats[place].name;
   });
 }
@@ -72,9 +84,12 @@ export function nextView(view, step) {
   reader.end();
   const { chain, opened } = view;
   const last = header.reconfiguration;
-  need(body.makes === view.number + 1, "a view that is left out");
-  need(last.height === opened.height && last.digest === opened.digest, "a step of another view");
-  need(header.body === body.root, "a committee that its block does not name");
+  need(body.makes === view.number + 1, "a view is left out of the view chain");
+  need(
+    last.height === opened.height && last.digest === opened.digest,
+    "a view change does not follow the previous view",
+  );
+  need(header.body === body.root, "a view change does not match its header");
   certifiers(view, header, certificate);
 
   const faults = faultsOf(body.seats.length);
@@ -82,19 +97,19 @@ export function nextView(view, step) {
   const old = carried.filter(({ id }) => view.seats.some((seat) => seat.id === id));
   need(
     new Set(body.seats.map(({ id }) => id)).size === body.seats.length,
-    "a member with two seats",
+    "a member has two seats",
   );
-  need(carried.length <= faults, "a view with too few fresh keys");
-  need(old.length <= faultsOf(view.seats.length), "a view with too many old keys");
+  need(carried.length <= faults, "a view has too few fresh keys");
+  need(old.length <= faultsOf(view.seats.length), "a view has too many old keys");
   const seats = body.seats.map(({ id, fresh }) => {
     const member = body.members.get(id);
-    need(member, "a seat of nobody");
+    need(member, "a seat belongs to no member");
     if (!fresh) return { id, name: member.name, key: member.key };
     const [identity, key] = [unhex(member.identity), fresh.subarray(0, 32)];
     const about = [uint(64, body.makes), body.assemble, identity, key];
     const isHeld = isSigned(key, fresh.subarray(32, 96), statement("possess", chain, about));
     const isOwn = isSigned(identity, fresh.subarray(96), statement("certify", chain, about));
-    need(isHeld && isOwn, "a fresh key that is not its member's");
+    need(isHeld && isOwn, "a consensus key does not belong to its member");
     return { id, name: member.name, key: hex(key) };
   });
   const opening = { height: header.height, digest: certificate.ballot.digest };
@@ -129,7 +144,7 @@ function readBody(reader) {
     return { identity, name, key: hex(proof.subarray(0, 32)), hashed: join(hashed) };
   });
   const members = new Map(listed.map((member) => [memberId(member.identity), member]));
-  need(members.size === listed.length, "a member that is listed twice");
+  need(members.size === listed.length, "a view lists a member twice");
   const before = reader.rest;
   const seats = reader.list(64, () => {
     return { id: reader.digest(), fresh: reader.flag() ? reader.take(KEY_PROOF_BYTES) : null };

@@ -165,14 +165,14 @@ test("words beside a proof are not shown; a changed or other proof is refused", 
   assert.doesNotMatch(await visit(key, CHECKED), /void|eve\b/);
   front.meddle = changing((body) => body.replaceAll(hex(bytes("paid:")), hex(bytes("void:"))));
   for (const place of [key, "keys/invoices/", placeOf(paid)]) {
-    assert.doesNotMatch(await visit(place, /The proof does not hold/), /void|Checked/);
+    assert.doesNotMatch(await visit(place, /The proof is invalid/), /void|Checked/);
   }
   await browser.picture("lie");
   front.meddle = (path, forward) => forward(path.replace(/key=\w+/, "key=00"));
-  await visit(key, /the answer to another question/);
+  await visit(key, /for another query/);
   const other = `/v1/transactions/${refused.client}/${refused.clientSequence}?proof=true`;
   front.meddle = (path, forward) => forward(path.includes("proof=") ? other : path);
-  await visit(placeOf(paid), /a proof of another transaction/);
+  await visit(placeOf(paid), /for another transaction/);
 });
 
 test("who may write stands below the block of its own proof", async () => {
@@ -234,7 +234,7 @@ test("a forgettable value is shown until it is forgotten", async () => {
   await shown(await billing.putForgettable("people/1", "Ann Example"));
   await until("the bytes", async () => /Ann Example/.test(await visit("key/people/1", CHECKED)));
   front.meddle = changing((body) => body.replace("Ann", "Eve"));
-  await visit("key/people/1", /bytes of another digest/);
+  await visit("key/people/1", /does not match its digest/);
   await shown(await billing.forget("people/1"));
   assert.doesNotMatch(await visit("key/people/1", /forgotten/), /Example/);
 });
@@ -345,7 +345,7 @@ test("a member that starts, is down, or has pruned gets a helpful word", async (
     /blocks\/[0-4]\?/.test(path)
       ? { status: 410, body: JSON.stringify(gone) }
       : pruning(path, forward);
-  await visit("block/1", /Kept no longer.*5 is the lowest/s);
+  await visit("block/1", /No longer retained.*5 is the lowest/s);
   await visit("blocks?top=9", /has pruned the blocks below 5/);
   front.meddle = null;
   await ledger.kill(0);
@@ -360,7 +360,7 @@ test("a ledger that runs kv has values with proofs, and says what it lacks", asy
   t.after(() => kv.stop());
   await (await kv.client()).put("greeting", "hello");
   const url = `${kv.apis[0]}/`;
-  await visit("keys", /Only records has lists/, url);
+  await visit("keys", /need the application records/, url);
   await trust(kv.chain);
   await visit("key/greeting", /Checked.*hello.*keeps no history/s, url);
   await visit("search/greeting", /Keys.*greeting\s+hello/s, url);

@@ -213,7 +213,7 @@ test("a member that lies is found out, and another is asked", async () => {
   const skipping = await meddled((path, forward) =>
     forward(path.replace("from=&", "from=6c2f35&")),
   );
-  await assert.rejects(skipping.list("l/").next(), /another question/);
+  await assert.rejects(skipping.list("l/").next(), /another query/);
   const lagging = await meddled(
     (path, forward) => (path.includes("key=62") ? { status: 200, body: old } : forward()),
     [ledger.apis[0]],

@@ -161,8 +161,8 @@ test("a certificate needs a quorum of different seats, and a view each step to i
     (it) => Object.assign(it, { signers: "03", signatures: it.signatures.slice(0, 2) }),
     /too few/,
   );
-  certificate((it) => it.signatures.fill(it.signatures[0]), /does not hold/);
-  certificate((it) => Object.assign(it, { signers: "13" }), /does not hold/);
+  certificate((it) => it.signatures.fill(it.signatures[0]), /is invalid/);
+  certificate((it) => Object.assign(it, { signers: "13" }), /is invalid/);
   refused("transaction.proof.json", (it) => Object.assign(it.header, { height: "9" }), ProofError);
   refused("view-2.proof.json", (it) => it.views.pop(), /another view/);
   refused("view-2.proof.json", (it) => it.views.reverse(), /left out/);

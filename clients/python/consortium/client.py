@@ -61,11 +61,14 @@ class Client:
 
     def _fetch(self, chain: str) -> Genesis:
         if not re.fullmatch("[0-9a-fA-F]{64}", chain):
-            raise ValueError("genesis is Genesis.load(FILE), or a digest of 64 hex digits")
+            raise ValueError("genesis must be Genesis.load(FILE) or a chain id of 64 hex digits")
 
         def fetch(member: Member, seconds: float) -> Genesis:
             genesis = Genesis(member.ask("/v1/genesis", seconds))
-            need(genesis.chain.hex() == chain.lower(), f"it serves chain {genesis.chain.hex()}")
+            theirs = genesis.chain.hex()
+            need(
+                theirs == chain.lower(), f"the member serves another ledger, with chain id {theirs}"
+            )
             return genesis
 
         return self._members.ask(fetch)[0]
@@ -150,7 +153,7 @@ class Client:
         self._present()
         spaces = self._forgettable_spaces([key])
         if not spaces:
-            raise Error(f"{key!r} is in no forgettable space: put it")
+            raise Error(f"{key!r} is in no forgettable space, so write it with put")
         # A repeated call must arrive at the same stand-in if the ledger will not accept a second.
         is_once = spaces[0].mode == "once"
         salt_id, salt = "" if is_once else id, secrets.token_bytes(32)
@@ -212,7 +215,7 @@ class Client:
 
     def _own_key(self) -> Key:
         if self.key is None:
-            raise Error("this client has no key: pass Key.named(NAME)")
+            raise Error("this client cannot write without a key: pass key=Key.named(NAME)")
         return self.key
 
     def forget(self, key: Text, *, id: str | None = None) -> Result:
@@ -289,8 +292,8 @@ class Client:
             result = self.genesis.check(told["proof"])
             is_ours = isinstance(result, Result) and result.client == client
             result = cast(Result, result)
-            need(is_ours and result.sequence == sequence, "a proof of something else")
-            need(result.operation == operation, "a proof of another operation")
+            need(is_ours and result.sequence == sequence, "the proof is about something else")
+            need(result.operation == operation, "the proof is for another operation")
             return result
 
         try:
@@ -310,7 +313,7 @@ class Client:
         key = raw(key)
 
         def check(shown: object) -> Value:
-            need(isinstance(shown, Value) and shown.key == key, "a proof of something else")
+            need(isinstance(shown, Value) and shown.key == key, "the proof is about something else")
             return cast(Value, shown)
 
         return self._read(f"/v1/kv/{key.hex()}?certified=true&encoding=hex", check, None)
@@ -332,19 +335,19 @@ class Client:
         if entry.state == "forgotten":
             raise Forgotten(f"version {entry.version} of {entry.key!r} was forgotten")
         if entry.state == "not_kept":
-            raise Error(f"that version of {entry.key!r} is kept no longer")
+            raise Error(f"that version of {entry.key!r} is no longer retained")
         if entry.value is None:
             return None
         found = STAND_IN.fullmatch(entry.value)
         if not found:
-            raise Error(f"{entry.key!r} holds an ordinary value: get it")
+            raise Error(f"{entry.key!r} has an ordinary value, so read it with get")
         path = f"/v1/forgettable?encoding=hex&key={entry.key.hex()}&digest={found[1].decode()}"
 
         def fetch(member: Member, seconds: float) -> bytes:
             told = member.ask(path, seconds)
             value, salt = decode(told["value"], told["encoding"]), bytes.fromhex(told["salt"])
             is_it = len(salt) == 32 and stand_in(entry.key, salt, value) == entry.value
-            need(is_it, "another value than the ledger names")
+            need(is_it, "the member sent another value than the one that the ledger refers to")
             return value
 
         try:
@@ -379,8 +382,11 @@ class Client:
 
         def check(shown: object) -> Page[Item]:
             page = cast(Page[Item], shown)
-            need(isinstance(shown, Page) and page.query.to_bytes() == asked, "another query")
-            need(state in (None, page.height), "a page of another state")
+            need(
+                isinstance(shown, Page) and page.query.to_bytes() == asked,
+                "the proof is for another query",
+            )
+            need(state in (None, page.height), "the page is from another state")
             return page
 
         return self._read(f"/v1/{query.name}?certified=true&{urlencode(parameters)}", check, state)
@@ -450,5 +456,5 @@ def names(who: Iterable[str]) -> bytes:
 
 def mode_of(mode: str) -> bytes:
     if mode not in MODES:
-        raise ValueError(f"a mode is one of {', '.join(MODES)}")
+        raise ValueError(f"mode must be one of {', '.join(MODES)}")
     return u(8, MODES.index(mode))

@@ -19,7 +19,7 @@ LAST_US = 253_402_300_799_999_999
 
 def raw(data: Text) -> bytes:
     if not isinstance(data, str | bytes):
-        raise TypeError(f"keys and values are str or bytes, not {type(data).__name__}")
+        raise TypeError(f"keys and values must be str or bytes, not {type(data).__name__}")
     return data.encode() if isinstance(data, str) else data
 
 
@@ -56,7 +56,7 @@ def decode(text: str, encoding: str) -> bytes:
 def fixed(digits: str, size: int = 32) -> bytes:
     """Decodes a fixed-size field. The size check stops bytes from moving between hashed fields."""
     data = bytes.fromhex(digits)
-    need(len(data) == size, f"a field of {len(data)} bytes in place of {size}")
+    need(len(data) == size, f"a field has {len(data)} bytes instead of {size}")
     return data
 
 
@@ -81,7 +81,7 @@ class Reader:
         return len(self._data) - self._at
 
     def take(self, size: int) -> bytes:
-        need(size <= self.left, "bytes that are cut off")
+        need(size <= self.left, "the data is truncated")
         self._at += size
         return self._data[self._at - size : self._at]
 
@@ -90,11 +90,11 @@ class Reader:
 
     def flag(self) -> bool:
         flag = self.u(8)
-        need(flag < 2, "a flag that is neither 0 nor 1")
+        need(flag < 2, "a flag is neither 0 nor 1")
         return flag == 1
 
     def part(self, bits: int = 32) -> bytes:
         return self.take(self.u(bits))
 
     def end(self) -> None:
-        need(not self.left, "bytes behind the end")
+        need(not self.left, "the data has trailing bytes")

@@ -39,7 +39,7 @@ class Key:
     def named(cls, name: str = "default", home: str | os.PathLike[str] | None = None) -> Self:
         """Loads or creates the key of `--key NAME`, in $CONSORTIUM_HOME or ~/.consortium."""
         if not re.fullmatch(r"(?!\.)[A-Za-z0-9_.@-]{1,64}", name):
-            raise ValueError("a key's name is 1 to 64 letters, digits, - _ . @")
+            raise ValueError("a key name has 1 to 64 letters, digits or - _ . @ and no leading dot")
         path = private(home_of(home)) / f"{name}.key"
         if not path.exists():
             place(path, f"{HEADS[0]}\nsecret {secrets.token_hex(32)}\n")
@@ -50,10 +50,10 @@ class Key:
         """Loads a client's key file, or a member's `identity.key`."""
         with open(path, encoding="ascii", errors="replace") as file:
             if os.fstat(file.fileno()).st_mode & 0o177:
-                raise Error(f"others may read {path}; type: chmod 600 {path}")
+                raise Error(f"the permissions of {path} are too open; run: chmod 600 {path}")
             found = re.match("(.*)\nsecret ([0-9a-f]{64})$", file.read(256), re.MULTILINE)
         if not found or found[1] not in HEADS:
-            raise Error(f"{path} is no key file")
+            raise Error(f"{path} is not a key file")
         return cls(bytes.fromhex(found[2]), home)
 
     def sign(
@@ -63,7 +63,7 @@ class Key:
         if id is None:
             return self._group(chain, secrets.randbits(64), height + ahead, operation)
         if len(id.encode()) > 128:
-            raise ValueError("an id has at most 128 bytes")
+            raise ValueError("an id can have at most 128 bytes")
         name = digest("operation", b"id\0" + self._public + id.encode())
         folder = private(private(home_of(self._home)) / "ids" / chain.hex())
         path, what = folder / f"{name.hex()}.json", digest("operation", operation).hex()
@@ -77,7 +77,7 @@ class Key:
             place(path, json.dumps(fresh | {"group": group}, indent=2) + "\n")
         kept = parse_json(path.read_bytes())
         if kept["operation"] != what:
-            raise Refused(409, "conflict", f"the id {id!r} stands for another operation")
+            raise Refused(409, "conflict", f"the id {id!r} was already used for another operation")
         data, signature = (bytes.fromhex(kept["group"][it]) for it in ("bytes", "signature"))
         return self._public + part(data, 64) + signature
 
@@ -105,7 +105,7 @@ def private(folder: Path) -> Path:
     """Creates a directory that only its owner can access, or checks that it already is one."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     if folder.stat().st_mode & 0o077:
-        raise Error(f"others may enter {folder}; type: chmod 700 {folder}")
+        raise Error(f"other users can access {folder}; run: chmod 700 {folder}")
     return folder
 
 
@@ -135,4 +135,4 @@ def make_room(folder: Path, height: int) -> None:
             if parse_json(path.read_bytes())["expiry"] < height:
                 path.unlink()
     if len(os.listdir(folder)) >= IDS_MAX:
-        raise Error(f"{folder} holds {IDS_MAX} ids that have not expired; use another home")
+        raise Error(f"{folder} already has {IDS_MAX} unexpired ids; use another home directory")

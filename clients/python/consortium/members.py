@@ -37,7 +37,7 @@ class Member:
     def __init__(self, url: str, tls: ssl.SSLContext | None) -> None:
         parts = urlsplit(url)
         if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise ValueError("a member's address is http://HOST:PORT or https://HOST/PATH")
+            raise ValueError("a member's address must be http://HOST:PORT or https://HOST/PATH")
         self.host, self.path = parts.netloc.rpartition("@")[2], parts.path.rstrip("/")
         self.tls = (tls or ssl.create_default_context()) if parts.scheme == "https" else None
         self.headers = {"content-type": "application/octet-stream"}
@@ -84,11 +84,11 @@ def read(response: HTTPResponse, seconds: float) -> Json:
     while piece := response.read1(1 << 16):
         data += piece
         if len(data) > ANSWER_BYTES_MAX or time.monotonic() > until:
-            raise Unreachable("an answer without end")
+            raise Unreachable("the response is too long or too slow")
     try:
         return dict(parse_json(data))
     except ValueError:
-        raise Unreachable(f"status {response.status} without the usual JSON") from None
+        raise Unreachable(f"the response (HTTP {response.status}) is not valid JSON") from None
 
 
 def refusal(problem: Json) -> Refused:
@@ -96,7 +96,7 @@ def refusal(problem: Json) -> Refused:
         problem.get(it) for it in ("status", "code", "message", "help")
     )
     if not (isinstance(status, int) and isinstance(code, str) and isinstance(message, str)):
-        raise Unreachable("a refusal in another form")
+        raise Unreachable("the error response is malformed")
     refused = Refused(status, code, f"{message}. {advice}" if isinstance(advice, str) else message)
     if isinstance(ms := problem.get("retry_after_ms"), int):
         refused.retry_after = min(max(ms, 0), 5000) / 1000
@@ -119,7 +119,7 @@ class Members:
         distinct = dict.fromkeys(url.rstrip("/") for url in urls)
         self.order, self.timeout = [Member(url, tls) for url in distinct], timeout
         if not self.order:
-            raise ValueError("no member's address is given")
+            raise ValueError("give the address of at least one member")
         self.one_correct = faults(len(self.order)) + 1
 
     def faults(self, seats: int) -> int:
@@ -187,4 +187,4 @@ class Members:
             raise lies[0]
         if is_late:
             each = "; ".join(f"{member.host}: {error}" for member, error in errors.items())
-            raise Unreachable(f"too few answers within {self.timeout} s ({each})")
+            raise Unreachable(f"too few members responded within {self.timeout} s ({each})")

@@ -120,7 +120,7 @@ class Genesis:
             header = b"\1" + self.chain + bytes(48) + body + bytes(8) + receipts + bytes(33)
             header += u(64, document["founded_us"]) + bytes(80)
         except MALFORMED as error:
-            raise ProofError(f"no genesis document: {error!r}") from error
+            raise ProofError(f"the genesis document is malformed: {error!r}") from error
         self._views = [View(keys, members, (0, digest("header", header)), "")]
         self._lock = threading.Lock()
 
@@ -152,7 +152,7 @@ class Genesis:
             value = check_path(key, path, header.state)
             return Value(key, value, header.height, time_of(header.time_us), proof)
         except MALFORMED as error:
-            raise ProofError(f"no proof: {error!r}") from error
+            raise ProofError(f"the proof is malformed: {error!r}") from error
 
     def walk(self, steps: list[str]) -> None:
         """Verifies a view chain that starts at the founders, and remembers its views."""
@@ -164,20 +164,24 @@ class Genesis:
                 elif step != views[number].step:
                     # Two members may have certificates with different signers for the same block.
                     other = follow(self.chain, number, views[number - 1], step)
-                    need(other.opened == views[number].opened, "a view that ended twice")
+                    need(other.opened == views[number].opened, "the view chain has forked")
 
     def certified(self, proof: Json) -> Header:
         """Returns the `header` of a proof after verifying its `certificate` and `views`."""
         header, steps = header_of(proof["header"]), proof.get("views", [])
-        need(header.chain == self.chain, "a proof of another ledger")
-        need(len(steps) == header.view, "steps of other views")
+        need(header.chain == self.chain, "the proof is from another ledger")
+        need(len(steps) == header.view, "the view chain leads to another view than the block's")
         self.walk(steps)
         view, *later = self._views[header.view : header.view + 2]
-        need(header.height > view.opened[0], "a block below its view")
-        need(not later or header.height <= later[0].opened[0], "a block above its view")
+        need(header.height > view.opened[0], "the block is from before the start of its view")
+        need(
+            not later or header.height <= later[0].opened[0],
+            "the block is from after the end of its view",
+        )
         certificate = proof["certificate"]
         ballot = {"kind": "persist", "view": header.view, "regency": 0, "height": header.height}
-        need(certificate["ballot"] == ballot | {"digest": header.digest.hex()}, "other votes")
+        ballot["digest"] = header.digest.hex()
+        need(certificate["ballot"] == ballot, "the certificate is not for this block")
         signatures = [fixed(text, 64) for text in certificate["signatures"]]
         check_votes(header, view, bytes.fromhex(certificate["signers"]), signatures)
         return header
@@ -204,7 +208,7 @@ CHECKPOINTS = {"every_blocks": 100000, "every_bytes": 1 << 30, "segment_bytes": 
 
 def chain_of(genesis: Json) -> bytes:
     """Returns the chain id, which is the digest of the document's fields including defaults."""
-    need(genesis["version"] in (1, 2), "a genesis document of a later version")
+    need(genesis["version"] in (1, 2), "the genesis document has an unknown version")
     p = PARAMETERS | genesis.get("parameters", {})
     views, due = VIEWS | p.get("views", {}), CHECKPOINTS | p.get("checkpoints", {})
     risk = RISK | views.get("risk", {})
@@ -250,7 +254,7 @@ def header_of(given: Json) -> Header:
 
 
 def read_header(r: Reader) -> Header:
-    need(r.u(8) == 1, "a header of another format")
+    need(r.u(8) == 1, "the block header has an unknown format")
     chain, height, view, previous, body = r.take(32), r.u(64), r.u(64), r.take(32), r.take(32)
     size, root, state = r.u(64), r.take(32), r.take(32) if r.flag() else None
     time_us, checkpoint, opened = r.u(64), r.take(40), (r.u(64), r.take(32))
@@ -271,12 +275,15 @@ def check_votes(header: Header, view: View, bits: bytes, signatures: list[bytes]
     count = len(view.keys)
     signers = int.from_bytes(bits, "little")
     seats = [seat for seat in range(count) if signers >> seat & 1]
-    need(signers >> count == 0 and len(seats) == len(signatures), "signatures that no seat gave")
-    need(2 * len(seats) >= count + faults(count) + 1, "no quorum")
+    need(
+        signers >> count == 0 and len(seats) == len(signatures),
+        "signers and signatures do not match",
+    )
+    need(2 * len(seats) >= count + faults(count) + 1, "the certificate has too few signatures")
     said = statement("persist", header.chain, u(64, header.view, 0, header.height), header.digest)
     for seat, signature in zip(seats, signatures, strict=True):
         key = view.keys[seat]
-        need(key and is_signed(key, signature, said), f"the signature of seat {seat}")
+        need(key and is_signed(key, signature, said), f"the signature of seat {seat} is invalid")
 
 
 def follow(chain: bytes, number: int, ending: View, step: str) -> View:
@@ -295,28 +302,34 @@ def follow(chain: bytes, number: int, ending: View, step: str) -> View:
     body += [u(64, len(seats)), *(member + u(8, bool(fresh)) + fresh for member, fresh in seats)]
     body += [b"\1" + part(r.part(64), 64) if r.flag() else bytes(9)]
     ballot = u(32, 3) + u(64, header.view, 0, header.height) + header.digest
-    need(r.take(len(ballot)) == ballot, "a step with other votes")
+    need(r.take(len(ballot)) == ballot, "the certificate of a view change is not for its block")
     bits, signatures = r.part(64), [r.take(64) for _ in range(r.u(64))]
     r.end()
 
-    need(header.chain == chain, "a step of another chain")
-    need((header.view, makes) == (number - 1, number), "a step that is missing")
-    need(header.reconfiguration == ending.opened, "a step of another view")
-    need(header.height > ending.opened[0], "a step below the one before")
-    need(header.body == digest("body", b"".join(body)), "a body that its header does not bind")
+    need(header.chain == chain, "a view change is from another ledger")
+    need((header.view, makes) == (number - 1, number), "a view is left out of the view chain")
+    need(header.reconfiguration == ending.opened, "a view change does not follow the previous view")
+    need(header.height > ending.opened[0], "a view change is older than the previous one")
+    need(header.body == digest("body", b"".join(body)), "a view change does not match its header")
     check_votes(header, ending, bits, signatures)
     members, old = [member for member, _ in seats], [member for member, new in seats if not new]
-    need(len(listed) == count and len(set(members)) == len(seats), "a member that stands twice")
-    need(seats and all(member in listed for member in members), "a seat of nobody")
-    need(len(old) <= faults(len(seats)), "a view with too few fresh keys")
+    need(len(listed) == count and len(set(members)) == len(seats), "a view lists a member twice")
+    need(seats and all(member in listed for member in members), "a seat belongs to no member")
+    need(len(old) <= faults(len(seats)), "a view has too few fresh keys")
     carried = sum(member in ending.members for member in old)
-    need(carried <= faults(len(ending.members)), "a view with too many old keys")
+    need(carried <= faults(len(ending.members)), "a view has too many old keys")
     for member, fresh in seats:
         if fresh:
             identity, key = listed[member][0], fresh[:32]
             about = chain, u(64, number), assemble, identity, key
-            need(is_signed(key, fresh[32:96], statement("possess", *about)), "a key proof")
-            need(is_signed(identity, fresh[96:], statement("certify", *about)), "a key proof")
+            need(
+                is_signed(key, fresh[32:96], statement("possess", *about)),
+                "a consensus key lacks its proof of possession",
+            )
+            need(
+                is_signed(identity, fresh[96:], statement("certify", *about)),
+                "a consensus key is not signed by its member",
+            )
     keys: list[bytes | None] = [fresh[:32] or listed[member][1] for member, fresh in seats]
     return View(keys, members, (header.height, header.digest), step)
 
@@ -325,14 +338,14 @@ def check_transaction(proof: Json, header: Header) -> Result:
     """Checks that the receipt is in the header's log, and matches the operation and its result."""
     receipt = fixed(proof["receipt"], 125)
     r = Reader(receipt)
-    need(r.u(8) == 1, "a receipt of another format")
+    need(r.u(8) == 1, "the receipt has an unknown format")
     place, height, client, sequence = r.u(64), r.u(64), r.take(32), r.u(64)
     group, index, outcome = r.take(32), r.u(32), r.take(32)
     # Verify the inclusion proof as in RFC 9162, section 2.1.3.2.
     node, at, last = hashlib.sha256(b"\0" + receipt).digest(), place, header.receipts[0] - 1
-    need(place <= last and height <= header.height, "a receipt of a later block")
+    need(place <= last and height <= header.height, "the receipt is from a later block")
     for sibling in map(fixed, proof["path"]):
-        need(last > 0, "a path that is too long")
+        need(last > 0, "the Merkle path is too long")
         if at & 1 or at == last:
             node = hashlib.sha256(b"\1" + sibling + node).digest()
             while not at & 1 and at:
@@ -340,16 +353,16 @@ def check_transaction(proof: Json, header: Header) -> Result:
         else:
             node = hashlib.sha256(b"\1" + node + sibling).digest()
         at, last = at >> 1, last >> 1
-    need(last == 0 and node == header.receipts[1], "a receipt that is not in the log")
+    need(last == 0 and node == header.receipts[1], "the receipt is not in the certified log")
     sent, signature = bytes.fromhex(proof["group"]["bytes"]), fixed(proof["group"]["signature"], 64)
-    need(fixed(proof["group"]["client"]) == client, "a group of another client")
-    need(digest("group", sent) == group, "another group")
+    need(fixed(proof["group"]["client"]) == client, "the transaction is from another client")
+    need(digest("group", sent) == group, "the signed transactions do not match the receipt")
     said = statement("group", header.chain, client, group)
-    need(is_signed(client, signature, said), "the client's signature")
+    need(is_signed(client, signature, said), "the client's signature is invalid")
     named, _, operation = read_group(sent)[index]
-    need(named == sequence, "another transaction")
+    need(named == sequence, "the receipt is for another transaction")
     code, value = proof["outcome"]["code"], bytes.fromhex(proof["outcome"]["bytes"])
-    need(digest("outcome", u(16, code) + value) == outcome, "another outcome")
+    need(digest("outcome", u(16, code) + value) == outcome, "the result does not match the receipt")
     by = time_of(header.time_us)
     return Result(client.hex(), sequence, operation, height, place, code, value, by, proof)
 
@@ -363,24 +376,24 @@ def read_group(data: bytes) -> list[tuple[int, int, bytes]]:
 def check_path(key: bytes, way: bytes, root: bytes | None) -> bytes | None:
     """Verifies the Merkle path `way` to `root`. Returns the value of `key`, or None if absent."""
     r, path = Reader(way), digest("map", b"\4" + key)
-    need(r.u(8) == 1, "a path of another format")
+    need(r.u(8) == 1, "the Merkle path has an unknown format")
     kind, value = r.u(8), None
     if kind == 1:
         value = r.part()
         node = digest("map", b"\1" + path + digest("map", b"\3" + value))
     else:
-        need(kind in (0, 2) and r.take(32) == path, "a path of another key")
+        need(kind in (0, 2) and r.take(32) == path, "the Merkle path is for another key")
         other = r.take(64) if kind else b""
-        need(other[:32] != path, "a key that is there")
+        need(other[:32] != path, "the proof claims that an existing key is absent")
         node = digest("map", b"\1" + other if kind else b"\0")
     steps = [(r.u(8), r.take(32)) for _ in range(r.u(16))] if kind else []
     r.end()
     bits = [bit for bit, _ in steps]
-    need(bits == sorted(set(bits)), "a path of another form")
+    need(bits == sorted(set(bits)), "the steps of the Merkle path are out of order")
     for bit, sibling in reversed(steps):
         is_high = path[bit // 8] >> 7 - bit % 8 & 1
         node = digest("map", b"\2" + u(8, bit) + (sibling + node if is_high else node + sibling))
-    need(node == root, "a path to another root")
+    need(node == root, "the Merkle path does not lead to the certified state")
     return value
 
 
@@ -388,13 +401,13 @@ def check_page(proof: Json, header: Header, data: bytes) -> Page[Item]:
     """Verifies a proof of a query, and returns its results in the header's state."""
     r = Reader(data)
     version, named, asked, way, pages = r.u(8), r.take(32), r.part(), r.part(), []
-    need(version == 2 and named == digest("map", b"\7" + asked), "a page of another format")
+    need(version == 2 and named == digest("map", b"\7" + asked), "the page has an unknown format")
     while r.left:
         pages.append(r.part())
     query, tree = Query.from_bytes(asked), Tree(check_path(b"", way, header.state) or b"", pages)
-    need((query.height() or 0) <= header.height, "a query about a later height")
+    need((query.height() or 0) <= header.height, "the state is older than the requested height")
     reads = Reads(tree, query)
     start = reads.answer()
-    need(len(tree.opened) == len(pages), "a page that it does not need")
+    need(len(tree.opened) == len(pages), "the proof contains a page that is not needed")
     state = header.height, time_of(header.time_us), header.receipts[0]
     return Page(query, tuple(reads.items), start, *state, proof)

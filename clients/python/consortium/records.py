@@ -95,7 +95,7 @@ class Query:
     def from_bytes(cls, data: bytes) -> Self:
         r = Reader(data)
         kind = r.u(8) - 0x20
-        need(0 <= kind < len(NAMES), "a query of an unknown kind")
+        need(0 <= kind < len(NAMES), "the query is of an unknown kind")
         name, key = NAMES[kind], r.part()
         start: Next = None
         if name == "history":
@@ -106,7 +106,7 @@ class Query:
         since = read_moment(r) if name == "diff" else None
         at = None if name in ("history", "spaces") else read_moment(r)
         r.end()
-        need(1 <= limit <= 1000 and (since is not None) == (name == "diff"), "no query")
+        need(1 <= limit <= 1000 and (since is not None) == (name == "diff"), "the query is invalid")
         return cls(name, key, start, limit, at, since)
 
     def parameters(self) -> dict[str, object]:
@@ -133,7 +133,9 @@ class Query:
 
 def microseconds(time: datetime) -> int:
     if time.tzinfo is None or time < EPOCH:
-        raise ValueError(f"{time}: a time has a zone, as tzinfo=UTC, and is not before 1970")
+        raise ValueError(
+            f"{time}: a time needs a zone, such as tzinfo=UTC, and cannot precede 1970"
+        )
     return (time - EPOCH) // timedelta(microseconds=1)
 
 
@@ -145,7 +147,7 @@ def write_moment(moment: Moment | None) -> bytes:
 
 def read_moment(r: Reader) -> Moment | None:
     kind = r.u(8)
-    need(kind <= 2, "a moment of an unknown kind")
+    need(kind <= 2, "the query has a moment of an unknown kind")
     return None if kind == 0 else r.u(64) if kind == 1 else time_of(r.u(64))
 
 
@@ -163,17 +165,17 @@ class Tree:
 
     def __init__(self, root: bytes, pages: list[bytes]) -> None:
         self.root, self.pages = root, {digest("map", page): page for page in pages}
-        need(list(self.pages) == sorted(self.pages), "pages in another order")
-        need(len(self.pages) == len(pages), "a page that stands twice")
+        need(list(self.pages) == sorted(self.pages), "the pages of the proof are out of order")
+        need(len(self.pages) == len(pages), "the proof contains a page twice")
         self.opened: dict[bytes, tuple[int, list[tuple[bytes, bytes]]]] = {}
 
     def open(self, name: bytes) -> tuple[int, list[tuple[bytes, bytes]]]:
         if name not in self.pages:
-            raise Missing("a page that it needs is missing")
+            raise Missing("the proof lacks a page that is needed")
         if name not in self.opened:
             r = Reader(self.pages[name])
             kind, rows = r.u(8), []
-            need(kind in (LEAF, INNER), "a page of an unknown kind")
+            need(kind in (LEAF, INNER), "a page of the proof is of an unknown kind")
             while r.left:
                 rows.append((r.part(16), r.part()))
             self.opened[name] = kind, rows
@@ -304,12 +306,12 @@ class Reads:
         if due >= lowest:
             with suppress(Missing):
                 for row, body in self.tree.scan(earlier(key, due)):
-                    need(row == earlier(key, due), "a version is missing")
+                    need(row == earlier(key, due), "the proof lacks a version")
                     self.items.append(read_version(key, Reader(body), head.forgotten).entry)
                     due -= 1
                     if due < lowest:
                         break
-            need(self.items, "a page that it needs is missing")
+            need(self.items, "the proof lacks a page that is needed")
         return due if due >= head.oldest else None
 
     def entry(self, head: Head, moment: Moment | None) -> Entry | None:

@@ -31,7 +31,7 @@ const AGAIN_MS = 3000;
 
 const menu = Object.entries(MENU).map(([name, view]) => link(to(view), name));
 const [bar, shown] = [
-  el("section", { id: "trust", "aria-label": "What you trust" }),
+  el("section", { id: "trust", "aria-label": "Trusted chain id" }),
   el("div", { id: "view" }),
 ];
 const main = el("main", {}, bar, shown);
@@ -51,7 +51,7 @@ export function start() {
   const skip = button("Skip to the content", () => shown.querySelector("h1")?.focus());
   skip.className = "skip";
   const brand = el("a", { href: to(""), class: "brand" }, "consortium");
-  const origin = "This page comes from one member, and asks no other. ";
+  const origin = "This page is served by one member and contacts no others. ";
   document.body.append(
     skip,
     el("header", {}, el("div", {}, brand, el("nav", {}, menu), form)),
@@ -132,14 +132,14 @@ function renew(fresh) {
 async function look(place, signal) {
   if (place.view === "about") return { content: about() };
   const view = VIEWS.get(place.view);
-  if (!view) return { content: [heading("", "No such page"), link(to(""), "To the overview")] };
+  if (!view) return { content: [heading("", "No such page"), link(to(""), "Go to the overview")] };
   const { status, member } = await Member.meet(signal);
   if (!member) {
     const { stage, seconds_left: left } = status.bootstrap;
-    const how = [words(status.name), " is at the stage ", el("code", {}, words(stage))];
-    const wait = `${left ? `, with about ${left} s left of it` : ""}. This page goes on by itself.`;
+    const how = [words(status.name), " is in the stage ", el("code", {}, words(stage))];
+    const wait = `${left ? `, with about ${left} s left` : ""}. This page updates automatically.`;
     return {
-      content: [heading("", "This member is starting"), note("open", "Not yet:", how, wait)],
+      content: [heading("", "This member is starting"), note("open", "Please wait:", how, wait)],
       goesOn: true,
     };
   }
@@ -147,11 +147,14 @@ async function look(place, signal) {
   if (trusted && trusted !== chain) {
     const why =
       "Either your chain id is mistyped or outdated, or this member serves another ledger.";
-    const both = facts({ "Your chain id": digest(trusted), "This member's": digest(chain) });
+    const both = facts({
+      "Your chain id": digest(trusted),
+      "This member's chain id": digest(chain),
+    });
     return {
       content: [
         heading("", "This is another ledger"),
-        note("bad", "Nothing of it is shown.", why),
+        note("bad", "Its data is not shown.", why),
         both,
       ],
     };
@@ -168,17 +171,17 @@ function trouble(error) {
   const told = (title, tone, lead, ...rest) => [heading("", title), note(tone, lead, ...rest)];
   const said = words(error.message);
   if (error instanceof ProofError) {
-    const rest = ". Nothing of it is shown. Ask another member, and tell its operator.";
-    return { content: told("The proof does not hold", "bad", "The check found", said, rest) };
+    const rest = ". The data is not shown. Try another member, and tell this member's operator.";
+    return { content: told("The proof is invalid", "bad", "Verification failed:", said, rest) };
   }
   if (!(error instanceof LedgerError))
-    return { content: told("This cannot be shown", "bad", "Why:", said) };
+    return { content: told("This cannot be shown", "bad", "Error:", said) };
   if (error.code === "pruned") {
     const rest =
-      ". Another member or an archive may have it; keys keep their history apart from blocks.";
-    return { content: told("Kept no longer", "plain", "This member says:", said, rest) };
+      ". Another member or an archive may still have it. The history of keys is not affected.";
+    return { content: told("No longer retained", "plain", "This member reports:", said, rest) };
   }
-  const again = ". This page keeps asking; each other member has the same page.";
+  const again = ". This page keeps retrying. You can also open the same page on any other member.";
   if (error.code === "unreachable") {
     return {
       content: told("The member does not answer", "open", "It may be down:", said, again),
@@ -186,6 +189,8 @@ function trouble(error) {
     };
   }
   const goesOn = error.retryAfterMs > 0 || Number(error.status) >= 500;
-  const title = goesOn ? "The member cannot answer now" : "The member refuses this";
-  return { content: told(title, "open", "It says:", said, goesOn ? again : "."), goesOn };
+  const title = goesOn
+    ? "The member is temporarily unavailable"
+    : "The member rejected the request";
+  return { content: told(title, "open", "It reports:", said, goesOn ? again : "."), goesOn };
 }

@@ -11,12 +11,12 @@ import { hearsay } from "./trust.js";
 const [PAGE_BLOCKS, PAGE_TRANSACTIONS] = [25, 50];
 /** @type {Record<string, string>} */
 const KINDS = {
-  genesis: "the founding",
-  freeze: "the list for the next committee",
-  assemble: "the next committee is named",
+  genesis: "genesis block",
+  freeze: "candidates for the next committee are fixed",
+  assemble: "the next committee is selected",
   reconfiguration: "a new committee takes over",
-  checkpoint: "a checkpoint",
-  transactions: "no transaction",
+  checkpoint: "checkpoint",
+  transactions: "no transactions",
 };
 
 /** @param {any} transaction */
@@ -25,7 +25,7 @@ const transactionLink = ({ client, sequence_text: sequence, operation }) =>
 
 /** @param {any} transaction */
 const outcomeOf = ({ result }) =>
-  result ? outcome(result.code, result.code_name) : soft("not executed here");
+  result ? outcome(result.code, result.code_name) : soft("not executed by this member");
 
 /** Blocks, each with its first transaction. @param {any[]} blocks */
 export function blocksTable(blocks) {
@@ -39,7 +39,11 @@ export function blocksTable(blocks) {
       return [blockLink(height), time(timestamp_us), content, first ? signer(first) : soft("–")];
     },
   );
-  return table(["Height", "Time", "Content", "Signer"], rows, "This member keeps no such blocks.");
+  return table(
+    ["Height", "Time", "Content", "Signer"],
+    rows,
+    "This member does not have these blocks.",
+  );
 }
 
 /**
@@ -80,7 +84,7 @@ export async function blocks(member, { options }) {
 /** @param {import("./member.js").Member} member */
 export function pruned(member) {
   const lowest = number(member.lowest());
-  return `This member has pruned the blocks below ${lowest}. Keys keep their history.`;
+  return `This member has pruned the blocks below ${lowest}. The history of keys is not affected.`;
 }
 
 /** @type {View} */
@@ -90,7 +94,7 @@ export async function block(member, { subject, options }) {
   if (height === undefined || height > newest) {
     return [
       heading("", "No such block"),
-      note("plain", "The newest one here is", blockLink(newest), "."),
+      note("plain", "This member's newest block is", blockLink(newest), "."),
     ];
   }
   const [it, membership] = await Promise.all([
@@ -119,8 +123,8 @@ export async function block(member, { subject, options }) {
     table(["Operation", "Signer", "Outcome"], rows),
     pager({
       "More transactions": next < it.transactions_count && to("block", height, { first: next }),
-      "Block before": height > member.lowest() && to("block", height - 1),
-      "Block after": height < newest && to("block", height + 1),
+      "Previous block": height > member.lowest() && to("block", height - 1),
+      "Next block": height < newest && to("block", height + 1),
     }),
     hearsay("This block"),
   ];

@@ -25,7 +25,7 @@ function lacking({ genesis: { application } }, title) {
   const runs = ["This ledger runs ", el("code", {}, show.words(application)), ". "];
   return [
     heading("", title),
-    note("plain", "Only records has lists, history and spaces.", runs, instead),
+    note("plain", "Lists, history and spaces need the application records.", runs, instead),
   ];
 }
 
@@ -44,7 +44,7 @@ export async function key(member, { subject, options }) {
     const proved = await provedValue(member, subject);
     const value = proved.value
       ? show.whole(proved.value, "card")
-      : note("plain", "Absent.", "Nothing is under this key.");
+      : note("plain", "Absent.", "This key has no value.");
     return [
       title,
       verdict(member, proved, "value"),
@@ -74,8 +74,8 @@ export async function key(member, { subject, options }) {
   const [newest, oldest] = [values[0], versions.at(-1)?.version ?? 1];
   const none =
     from === null
-      ? "Nothing is under this key, and no earlier version of it is kept."
-      : "These versions are kept no longer.";
+      ? "This key has no value, and no earlier version of it is retained."
+      : "These versions are no longer retained.";
   return [
     title,
     verdict(member, page, "history"),
@@ -86,7 +86,7 @@ export async function key(member, { subject, options }) {
         : el("p", { class: "note" }, newest)),
     el("h2", {}, "History"),
     table(["Version", "Value", "Signer", "Time", "Block"], rows, none),
-    page.next === null && oldest > 1 && remark(`Versions before ${oldest} are kept no longer.`),
+    page.next === null && oldest > 1 && remark(`Versions before ${oldest} are no longer retained.`),
     pager({
       Newest: from !== null && to("key", subject),
       Older: typeof page.next === "number" && to("key", subject, { from: page.next }),
@@ -95,7 +95,7 @@ export async function key(member, { subject, options }) {
     verdict(member, spaces, "space"),
     space
       ? spaceFacts(space)
-      : el("p", { class: "note" }, "Every client: this key is in no space."),
+      : el("p", { class: "note" }, "Any client may write this key, because it is in no space."),
   ];
 }
 
@@ -112,7 +112,7 @@ async function revealed(member, version, space) {
   const ask = async (/** @type {string} */ path) => ({ text: "", json: await member.said(path) });
   return fetchValue(ask, key, value).catch((error) => {
     if (!error.status) throw error;
-    return soft("forgettable; this member does not have the bytes");
+    return soft("forgettable value that this member does not have");
   });
 }
 
@@ -125,14 +125,14 @@ function spaceFacts(space) {
     Writers: show.listed(space.writers),
     Entries: entries,
     History: history,
-    Values: space.forgettable ? "its owner can have them erased" : "cannot be erased",
+    Values: space.forgettable ? "can be erased by the owner" : "cannot be erased",
   });
 }
 
 /** @param {Entry[]} entries @param {string} [none] */
 export function entriesTable(entries, none) {
   const rows = entries.map((it) => {
-    if (it.state === "not_kept") return [show.keyLink(it.key), soft("kept no longer"), "", ""];
+    if (it.state === "not_kept") return [show.keyLink(it.key), soft("no longer retained"), "", ""];
     const isPlain = it.state === "present" && it.value;
     return [
       show.keyLink(it.key),
@@ -178,10 +178,10 @@ export async function keys(member, { subject, options }) {
     asking(field, "List", (prefix) => location.assign(to("keys", meant(prefix)))),
     verdict(member, page, "list"),
     at !== undefined &&
-      remark("As they stood after block ", show.blockLink(at), ", like the first page."),
+      remark("Like the first page, this shows the state after block ", show.blockLink(at), "."),
     entriesTable(
       page.entries,
-      page.next === null ? "There are no such keys." : "None on this page.",
+      page.next === null ? "There are no such keys." : "There are no keys on this page.",
     ),
     pager({
       "First page": from.length > 0 && to("keys", subject),
@@ -205,11 +205,12 @@ export async function spaces(member, { options }) {
     ];
     return [prefix, show.words(space.owner), show.listed(space.writers), rule, history];
   });
-  const none = "There are none yet. A member makes one with: consortium space create PREFIX";
+  const none =
+    "There are no spaces yet. A member can create one with: consortium space create PREFIX";
   return [
     heading("", "Spaces"),
     remark(
-      "A space is a prefix with an owner and rules. Outside of spaces every client may write.",
+      "A space is a key prefix with an owner and rules. Any client may write keys outside spaces.",
     ),
     verdict(member, page, "spaces"),
     table(["Prefix", "Owner", "Writers", "Entries", "History"], rows, none),

@@ -48,7 +48,7 @@ export class Member {
   /** The proof in its answer. @param {string} path @returns {Promise<object>} */
   async proof(path) {
     const { proof } = await this.said(path);
-    if (!(proof instanceof Object)) throw new ProofError("an answer without a proof");
+    if (!(proof instanceof Object)) throw new ProofError("the response contains no proof");
     // A long chain of views takes seconds the first time: the page stays awake meanwhile.
     const steps = Array.isArray(proof.views) ? proof.views : [];
     for (let walked = 1, awake = performance.now(); walked < steps.length; walked++) {
@@ -65,7 +65,7 @@ export class Member {
   async page(query, state) {
     const page = this.verifier.page(await this.proof(pathOf(query, state)), query);
     if (state === undefined || page.certified.height === state) return page;
-    throw new ProofError("a page of another state");
+    throw new ProofError("the page is from another state");
   }
 
   /**

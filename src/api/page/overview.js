@@ -20,7 +20,7 @@ export async function overview(member) {
   const { condition, reason, reachable, committee } = status.views;
   const figures = Object.entries({
     Ordering: condition === "live" && reachable < status.quorum ? "no quorum" : condition,
-    "Seats in reach": `${reachable} of ${committee.length}`,
+    "Committee reachable": `${reachable} of ${committee.length}`,
     Height: number(status.height),
     Transactions: number(status.sequence),
   }).map(([name, it]) => el("div", { class: "card" }, el("dt", {}, name), el("dd", {}, words(it))));
@@ -47,13 +47,13 @@ export async function overview(member) {
     pager({ "All blocks": to("blocks") }),
     el("h2", {}, "Members"),
     table(
-      ["Name", "Standing", "Address", "Identity key"],
+      ["Name", "Status", "Address", "Identity key"],
       members.map((it) => memberRow(status, it)),
     ),
     remark(
-      `${status.quorum} signatures decide in view ${status.view}; `,
+      `${status.quorum} signatures form a quorum in view ${status.view}, and `,
       `${count(status.faults_tolerated, "member")} may fail. `,
-      membership.ballots.length > 0 && `Open: ${count(membership.ballots.length, "ballot")}.`,
+      membership.ballots.length > 0 && `Open ballots: ${membership.ballots.length}.`,
     ),
     facts({
       Application: words(genesis.application),
@@ -71,7 +71,7 @@ function memberRow(status, { id, name, identity, addresses, status: standing }) 
   const tags = [
     tag(tone, words(standing.replaceAll("_", " "))),
     isLost && tag("bad", "key lost"),
-    id === status.leader && tag("plain", "leads"),
+    id === status.leader && tag("plain", "leader"),
     id === status.id && tag("plain", "serves this page"),
   ];
   const address = el("code", {}, words(addresses.join(", ")));
@@ -91,28 +91,27 @@ export function about() {
     el(
       "p",
       {},
-      "You trust one thing: the digest of the genesis document, also called the chain id. ",
-      "A member prints it at every start, and so does ",
+      "You need to trust only the chain id, which is the digest of the genesis document. ",
+      "A member prints it whenever it starts, and so does ",
       code("consortium config check"),
-      ". ",
-      "Compare it with people of several organisations. Copied from this page, it shows only that ",
-      "this member agrees with itself.",
+      ". Compare it with people from several organisations. If you copy it from this page, the ",
+      "checks show only that this member is consistent with itself.",
     ),
     facts({
       Checked:
-        "What stands below a green “Checked”: transactions with their outcome, values, " +
-        "histories with names and times, lists, spaces. Your browser goes from the founders " +
-        "through every change of committee to a quorum's signatures, and shows what it reads out " +
-        "of the proof. No entry can be left out of a checked list.",
+        "Everything below a green “Checked” banner: transactions and their results, values, " +
+        "histories with names and times, lists and spaces. Your browser starts at the founders' " +
+        "keys, follows every change of the committee, verifies a quorum's signatures, and shows " +
+        "the data from the Merkle proof. A member cannot omit an entry from a checked list.",
       "Not checked":
-        "The overview, blocks, a client's transactions and the results of a search. " +
-        "They are this member's word; follow a link from there to the proof.",
+        "The overview, blocks, a client's transactions and search results are shown as this " +
+        "member reports them. Follow a link to a key or a transaction to see its proof.",
       "Not provable":
-        "That nothing newer exists. Look at the time of the certified block, and ask " +
-        "another member.",
+        "A proof cannot show that nothing newer exists. The page warns you if the member reports " +
+        "that it has lost contact with a quorum. To be sure, compare with another member.",
       "This page itself": [
-        "It comes from the member, which could send one that lies. Where it matters, save the " +
-          "proof and check it with a program of your own: ",
+        "It comes from the member, and a faulty member could serve a page that lies. If that " +
+          "matters, save the proof and verify it with your own copy of the program: ",
         code("consortium verify --genesis genesis.json --proof FILE"),
       ],
     }),

@@ -50,8 +50,8 @@ export async function search(member, place) {
     section("Transactions", look && transactionsTable(look.found)),
   ];
   const hint =
-    "Try a key or its beginning (hex:00ff for any bytes), a name such as alice/billing, " +
-    "a height, or at least 8 digits of a client's key or a digest.";
+    "Try a key or a prefix (hex:00ff for binary keys), a name such as alice/billing, " +
+    "a block height, or at least 8 digits of a client's key or a digest.";
   return [
     heading("Search", show.words(typed)),
     ...(found.some(Boolean) ? found : [note("plain", "Nothing was found.", hint)]),
@@ -120,7 +120,7 @@ async function keysOf(member, key) {
   // A key that was deleted is in no list, and still has a history.
   const entries = [...own.entries.filter(({ state }) => state === "deleted"), ...list.entries];
   if (entries.length === 0 && list.next === null) return null;
-  return [entriesTable(entries), pager({ "All that begin so": to("keys", key) })];
+  return [entriesTable(entries), pager({ "All keys with this prefix": to("keys", key) })];
 }
 
 /**
@@ -146,8 +146,8 @@ async function recent(member, { view, subject, options }, wanted) {
   const hasOlder = blocks.length > 0 && lowest > member.lowest();
   const extent = [
     remark(
-      blocks.length > 0 && `Looked through blocks ${show.number(lowest)} to ${show.number(top)}: `,
-      blocks.length > 0 && "members keep no index by client or digest. ",
+      blocks.length > 0 && `Looked through blocks ${show.number(lowest)} to ${show.number(top)}, `,
+      blocks.length > 0 && "because members have no index by client or digest. ",
       !hasOlder && member.lowest() > 0 && pruned(member),
     ),
     pager({ "Look further back": hasOlder && to(view, subject, { top: lowest - 1 }) }),
@@ -178,13 +178,13 @@ export async function client(member, place) {
     ),
     facts({
       Key: key && show.digest(key),
-      Name: !known && "No member lists it now.",
+      Name: !known && "No member currently lists this key.",
       Clients:
         clients.length > 0 &&
         clients.map(({ name }, i) => [i > 0 && ", ", link(to("client", name), show.words(name))]),
     }),
     el("h2", {}, "Newest transactions"),
-    transactionsTable(found, "None in these blocks."),
+    transactionsTable(found, "There are none in these blocks."),
     extent,
     hearsay("This list"),
   ];

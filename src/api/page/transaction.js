@@ -18,7 +18,11 @@ export function transactionIn(written) {
 /** @type {View} */
 export async function transaction(member, { subject }) {
   const name = transactionIn(text(subject));
-  if (!name) return [heading("", "No such transaction"), remark("Its name is CLIENT/SEQUENCE.")];
+  if (!name)
+    return [
+      heading("", "No such transaction"),
+      remark("A transaction is identified by CLIENT/SEQUENCE."),
+    ];
   const { client, sequence } = name;
   const proof = await member
     .proof(`v1/transactions/${client}/${sequence}?proof=true`)
@@ -27,13 +31,16 @@ export async function transaction(member, { subject }) {
     });
   if (!proof) {
     const why =
-      "It is not certified here yet, never executed, or has expired: members prove a " +
-      "transaction for some thousand blocks. The history of its key still proves what it wrote.";
-    return [heading("", "Transaction"), note("plain", "This member has no proof of it.", why)];
+      "It is not certified yet, was never executed, or has expired. Members prove a " +
+      "transaction for a few thousand blocks. After that, use the history of its key.";
+    return [
+      heading("", "Transaction"),
+      note("plain", "This member has no proof of this transaction.", why),
+    ];
   }
   const proved = member.verifier.transaction(proof, client, sequence);
   const operation = hasKeys(member.genesis.application) ? readOperation(proved.operation) : null;
-  const other = proved.operation[0] === 0 ? "operation of the ledger" : "operation";
+  const other = proved.operation[0] === 0 ? "ledger operation" : "operation";
   const isOwnBlock = proved.height === proved.certified.height;
   // A put says in one byte whether it replaced something.
   const result = operation?.name === "put" && proved.code === 0 ? null : proved.result;
@@ -46,20 +53,23 @@ export async function transaction(member, { subject }) {
     heading("Transaction", operation ? operation.name.replaceAll("_", " ") : other),
     verdict(member, proved, "transaction"),
     facts({
-      Outcome: [show.outcome(proved.code, proved.codeName), proved.code > 0 && " nothing changed"],
+      Outcome: [
+        show.outcome(proved.code, proved.codeName),
+        proved.code > 0 && " (nothing changed)",
+      ],
       [proved.code > 0 ? "Reason" : "Result"]: Boolean(result?.length) && show.whole(proved.result),
       ...(operation ? fields(operation) : { Bytes: show.whole(proved.operation) }),
       Block: show.blockLink(proved.height),
       Time: isOwnBlock && show.time(proved.certified.time),
-      "Signed by the key": link(to("client", client), show.digest(client)),
-      "Client's sequence": String(sequence),
-      "Place in the ledger": show.number(proved.sequence),
+      "Signing key": link(to("client", client), show.digest(client)),
+      "Client sequence": String(sequence),
+      "Position in the ledger": show.number(proved.sequence),
     }),
     operation?.name === "transact" && steps(operation),
     Object.values(besidesFacts).some(Boolean) && [
-      el("h2", {}, "Beside the proof"),
+      el("h2", {}, "Not covered by the proof"),
       facts(besidesFacts),
-      hearsay("From its block"),
+      hearsay("These details"),
     ],
   ].flat();
 }
@@ -81,11 +91,11 @@ function fields(operation) {
   const names = (/** @type {string[] | undefined} */ all) =>
     Boolean(all?.length) && show.listed(all ?? []);
   const bound = (/** @type {number | null} */ most) =>
-    typeof most === "number" && (most ? show.number(most) : "no bound");
+    typeof most === "number" && (most ? show.number(most) : "no limit");
   return {
     Key: key && show.keyLink(key, Infinity),
     Prefix: prefix && link(to("keys", prefix), show.data(prefix)),
-    "Only if it held": name === "cas" && (old ? show.whole(old) : soft("nothing")),
+    "Expected value": name === "cas" && (old ? show.whole(old) : soft("nothing")),
     Value: value && show.whole(value),
     "New owner": owner && show.words(owner),
     Writers: names(operation.writers),

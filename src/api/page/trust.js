@@ -59,14 +59,14 @@ export function trustBar(changed) {
     if (/^[0-9a-f]{64}$/.test(digest)) {
       trust(digest, pin.checked);
       changed();
-    } else wrong.textContent = "A chain id has 64 digits, 0 to 9 and a to f.";
+    } else wrong.textContent = "A chain id has 64 digits (0 to 9 and a to f).";
   });
   form.lastChild?.before(el("label", {}, pin, " Pin in this browser"));
   const how = [
     "To check proofs in your browser, enter the chain id from a source that you trust. ",
     link(to("about"), "How it works"),
   ];
-  return note("open", "You see this member's word.", how, form, wrong);
+  return note("open", "This member's data is not checked yet.", how, form, wrong);
 }
 
 /**
@@ -82,7 +82,13 @@ export function verdict({ genesis, status }, { certified, proof }, file) {
   const isChecked = trusted === genesis.chain;
   const said = isChecked
     ? el("span", {}, el("strong", {}, "✓ Checked in your browser."), " ", ...how, when)
-    : el("span", {}, el("strong", {}, "Not checked."), " It has a proof, as of block ", when);
+    : el(
+        "span",
+        {},
+        el("strong", {}, "Not checked."),
+        " Enter the chain id to check this proof from block ",
+        when,
+      );
   const save = button("Save proof", () => {
     const href = URL.createObjectURL(new Blob([proof], { type: "application/json" }));
     // At `http://` Chromium holds a file back unless it ends as JSON or text does.
@@ -98,4 +104,4 @@ export function verdict({ genesis, status }, { certified, proof }, file) {
 }
 
 /** Stands below what has no proof. @param {string} what */
-export const hearsay = (what) => remark(`${what}: this member's word, without a proof.`);
+export const hearsay = (what) => remark(`${what}: reported by this member, without a proof.`);
