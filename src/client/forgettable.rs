@@ -12,10 +12,11 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::salting::Salted;
+use super::salting::{Salted, needs_salt};
 use super::{Api, AskError, Client, ClientError, Keystore, Members, Rules};
 use crate::api::{ForgettableValue, Problem, Refusal, Submitted, Wait};
 use crate::application::kv;
+use crate::application::records::wanted::plain_keys;
 use crate::application::records::{
     self, LIMIT_MAX, Operation, Query, Range, Space, Version, digest_in, stand_in,
 };
@@ -187,6 +188,28 @@ impl Client {
         let (members, known) = (self.members()?, self.shared.present());
         let spaces = members.forgettable_spaces((prefix, known), &self.shared.rules);
         spaces.await.map_err(|heard| self.failed(heard))
+    }
+
+    /// Fails if `operation` contains a plain value for a forgettable space. The ledger would reject
+    /// it too, but only after storing it in a block.
+    pub(super) async fn keep_out_plain_values(&self, operation: &[u8]) -> Result<(), ClientError> {
+        let keys = plain_keys(operation);
+        let (Some(first), Some(last)) = (keys.iter().min(), keys.iter().max()) else {
+            return Ok(());
+        };
+        // A custom transport without HTTP addresses cannot look up spaces.
+        if self.shared.transport.doors().is_empty() {
+            return Ok(());
+        }
+        let shared = first.iter().zip(last.iter()).take_while(|(a, b)| a == b);
+        let prefix = first.slice(..shared.count());
+        if needs_salt(&self.forgettable_spaces(prefix).await?, operation) {
+            return Err(invalid(
+                "the transaction has a plain value for a forgettable space, so nothing was sent; \
+                 write the value with put_forgettable",
+            ));
+        }
+        Ok(())
     }
 
     async fn put_salted(

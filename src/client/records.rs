@@ -213,13 +213,15 @@ impl Client {
     /// Makes all changes of `transaction` or none, and waits until that is durable; the code of the
     /// result says which.
     ///
-    /// Errors: as [`Client::submit`].
+    /// Fails like [`Client::submit`]. It also fails with [`ClientError::Refused`], before anything
+    /// is signed, if the transaction contains a plain value for a forgettable space.
     pub async fn transact(&self, transaction: Transaction) -> Result<Submitted, ClientError> {
         let bytes = Operation::Transact(transaction).to_bytes().map_err(|why| {
             let reason = why.to_string();
             let problem = Refusal::Invalid { reason }.into();
             ClientError::Refused { problem }
         })?;
+        self.keep_out_plain_values(&bytes).await?;
         self.submit(bytes.into(), Wait::Durable).await
     }
 
