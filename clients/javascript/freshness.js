@@ -82,10 +82,11 @@ async function askRound(members, seen, prove, limitMs, failures) {
   let [faults, isHedging, firstMs] = [faultsOf(Math.max(seen.seats, listed)), false, 0];
   try {
     while (waiting.size > 0 || unasked.length > 0) {
-      const missing = Math.min(faults + 1, listed) - answers.length;
+      // Even a committee that tolerates no fault can have a member that lags.
+      const missing = Math.min(Math.max(faults + 1, 2), listed) - answers.length;
       const isFresh = answers.some(({ proved }) => proved.certified.height >= seen.height);
       if (isFresh && missing <= 0) break;
-      if (isFresh && answers.length >= listed - faults) {
+      if (isFresh && answers.length >= Math.min(faults + 1, listed - faults)) {
         ends.push(pause(Math.max(GRACE_MS, 4 * firstMs), signal).then(() => "end"));
       }
       const count = isHedging ? listed : Math.max(missing, 1) - waiting.size;
@@ -141,8 +142,18 @@ async function doubt(listed, answered, faults, url) {
   if (listed > faults) {
     return `only ${answered} of the ${faults + 1} members needed to confirm it responded`;
   }
-  const asked = request(new URL("v1/status", url), { signal: AbortSignal.timeout(STATUS_MS) });
-  return hasQuorum((await asked.catch(() => null))?.json) ? null : NO_QUORUM;
+  const signal = AbortSignal.timeout(STATUS_MS);
+  const [status, isCatchingUp] = await Promise.all([
+    request(new URL("v1/status", url), { signal }).catch(() => null),
+    fetch(new URL("readyz", url), { signal, redirect: "error" }).then(
+      (response) => {
+        response.body?.cancel().catch(() => {});
+        return response.status === 503;
+      },
+      () => false,
+    ),
+  ]);
+  return hasQuorum(status?.json) && !isCatchingUp ? null : NO_QUORUM;
 }
 
 export const NO_QUORUM = "the member has lost contact with a quorum";

@@ -119,10 +119,7 @@ export class Verifier {
     checkNoSurplus("page(proof, query)", surplus);
     const proved = this.check(proof);
     need(proved.kind === "page", "the proof is not about a query");
-    need(
-      same(writeQuery(proved.query), writeQuery(query)),
-      "the proof is for another query",
-    );
+    need(same(writeQuery(proved.query), writeQuery(query)), "the proof is for another query");
     return proved;
   }
 

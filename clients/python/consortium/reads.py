@@ -85,11 +85,12 @@ class Read(Generic[T]):
         start, first_took = time.monotonic(), 0.0
         while True:
             now, count, faults = time.monotonic(), len(self._answers), self._faults()
-            wanted, is_fresh = min(faults + 1, listed), self._has_fresh_answer()
+            # Even a committee that tolerates no fault can have a member that lags.
+            wanted, is_fresh = min(max(faults + 1, 2), listed), self._has_fresh_answer()
             end = start + seconds
             if is_fresh and count >= wanted:
                 return
-            if is_fresh and count >= listed - faults:
+            if is_fresh and count >= min(faults + 1, listed - faults):
                 end = min(end, start + first_took + max(GRACE, 4 * first_took))
             if now >= end or not (waiting or unasked):
                 break
@@ -135,8 +136,11 @@ class Read(Generic[T]):
 
 
 def has_quorum(member: Member) -> bool:
-    """Returns whether a member reports that it is in contact with a quorum."""
+    """Returns whether a member reports that it is in contact with a quorum and has caught up."""
     with suppress(*FAILURES):
+        with member.open("/readyz", PATIENCE) as response:
+            if response.status == 503:
+                return False
         status = member.ask("/v1/status", PATIENCE)
         views = status["views"]
         return bool(views["condition"] == "live" and views["reachable"] >= status["quorum"])
