@@ -17,6 +17,17 @@ use consortium::crypto::SecretKey;
 use serde_json::Value;
 use support::{Dev, Place, signal};
 
+#[path = "client/behaviours.rs"]
+mod behaviours;
+#[path = "client/drivers.rs"]
+mod drivers;
+#[path = "client/liar.rs"]
+mod liar;
+#[expect(dead_code, reason = "each test file uses a part")]
+#[path = "support/node.rs"]
+mod node;
+#[path = "client/scene.rs"]
+mod scene;
 #[expect(dead_code, reason = "each test file uses a part")]
 mod support;
 

@@ -192,6 +192,18 @@ test("who may write stands below the block of its own proof", async () => {
   assert.equal(Number(space), height);
 });
 
+test("a member without a quorum says how old its data is", async () => {
+  const key = "key/invoices/2026-0417";
+  front.meddle = changing((body) => body.replace(/"reachable":\d+/, '"reachable":1'));
+  await visit(key, /may be out of date: it is from block \d+, made [\dms ]+ ago.*lost contact/);
+  await browser.picture("stale");
+});
+
+test("a member's own text cannot reorder the page", async () => {
+  front.meddle = changing((body) => body.replace(/"quorum":\d+/, '"quorum":"3\u202E"'));
+  assert.doesNotMatch(await visit("", /3\uFFFD signatures/), /\u202E/);
+});
+
 test("the search takes keys, prefixes, clients, heights and digests", async () => {
   const block = await (await fetch(`${ledger.apis[0]}/v1/blocks/${paid.height}`)).json();
   await search("invoices/", /invoices\/2026-0417\s+paid/);

@@ -222,6 +222,76 @@ test("a member that lies is found out, and another is asked", async () => {
   assert.equal(await textAt("b", lagging), "true");
 });
 
+test("a read that too few members confirm says how old it is", async () => {
+  await reaches(ledger.apis[0]);
+  const age = /block \d+, made [\dms ]+ ago, and /.source;
+  const stalled = changing((body) => body.replace('"live"', '"stalled"'));
+  assert.match((await (await meddled(stalled)).get("b")).stale, RegExp(`${age}.*lost contact`));
+  assert.equal((await (await meddled(stalled, ledger.apis.slice(1))).get("b")).stale, undefined);
+  const two = await meddled(() => null, [ledger.apis[0]]);
+  assert.match((await two.record("b")).stale, RegExp(`${age}only 1 of the 2`));
+});
+
+test("a member's text cannot control a terminal", async () => {
+  const body = JSON.stringify({ code: "no\n", message: "zürich\x1b[2J\x9b", help: "\u202e" });
+  await assert.rejects((await meddled(() => ({ status: 400, body }))).get("b"), {
+    code: "no\\u{a}",
+    message: "zürich\\u{1b}[2J\\u{9b}",
+    help: "\\u{202e}",
+  });
+});
+
+test("a misplaced argument or an unknown option is an error, and nothing is sent", async () => {
+  const watched = await meddled(null);
+  const changes = [{ key: "k", value: "v" }];
+  const calls = [
+    () => watched.put("k", "v", "pay-1"),
+    () => watched.put("k", "v", { ID: "pay-1" }),
+    () => watched.put("k", "v", {}, { id: "pay-1" }),
+    () => watched.delete("k", "v"),
+    () => watched.compareAndSet("k", "a", "b", ["id"]),
+    () => watched.putForgettable("k", "v", { Salt: randomBytes(32) }),
+    () => watched.transact({ do: changes, id: "pay-1" }),
+    () => watched.transact({ do: [{ key: "k", value: "v", version: 1 }] }),
+    () => watched.transact({ if: [{ key: "k", value: "v", versoin: 1 }], do: changes }),
+    () => watched.changeSpace("k/", 5),
+    () => watched.send(new Uint8Array(200), { id: "pay-1" }),
+    () => watched.get("k", { at: 1 }),
+    () => watched.record("k", 1),
+    () => watched.record("k", new Date()),
+    () => watched.list("k", { since: 1 }),
+    () => watched.history("k", { at: 1 }),
+    () => watched.diff("k", { since: 1, to: 2 }),
+    () => watched.spaces("k", 10),
+    () => watched.events(5),
+    () => watched.events({ start: 5 }),
+    () => watched.events({ prefix: 5 }),
+    () => watched.verifier.check("{}", "k"),
+    () => ledger.client({ timeout: 5 }),
+    () => ledger.client({ key: "secret" }),
+    () => Key.generate(randomBytes(32)),
+  ];
+  for (const call of calls) await assert.rejects(async () => call(), TypeError, String(call));
+  assert.deepEqual(front.seen, []);
+});
+
+test("a condition with a value and a version checks both", async () => {
+  await client.put("door", "open");
+  const { sequence: from } = await client.put("door", "shut");
+  const enter = (condition) => client.transact({ if: [condition], do: [{ key: "in", value: "" }] });
+  await assert.rejects(enter({ key: "door", value: "open", version: 2 }), { code: "unmet" });
+  await assert.rejects(enter({ key: "door", value: "shut", version: 2n ** 60n }), {
+    code: "unmet",
+  });
+  const { sequence: last } = await enter((await client.record("door")).entry);
+  const versions = [];
+  for await (const { sequence, operation } of client.events({ from: from + 1 })) {
+    versions.push(operation.transact.if[0].version.version);
+    if (sequence === last) break;
+  }
+  assert.deepEqual(versions, [2, String(2n ** 60n), 2]);
+});
+
 test("one member's refusal of a write does not stand", async () => {
   const no = { status: 409, body: '{"code": "conflict", "message": "", "help": ""}' };
   const writer = await meddled(
@@ -238,12 +308,13 @@ test("old proofs of one member bring no plain value into a forgettable space", a
     if (!old.has(path)) old.set(path, forward());
     return old.get(path);
   };
-  await (await meddled(replay)).sign(put("late/1", "Ann"));
+  const early = await (await meddled(replay)).sign(put("late/1", "Ann"));
   await billing.createSpace("late/", { writers: ["alice"], forgettable: true });
   const others = ledger.apis.slice(1);
   for (const members of others) await reaches(members);
   const writer = await meddled(replay, others);
   await assert.rejects(writer.put("late/1", "Ann"), { code: "forgettable", proved: undefined });
+  await assert.rejects(writer.send(early), { code: "forgettable", proved: undefined });
   // Nor where it is the only one that answers.
   const members = [front.url, `${front.url}/nothing`];
   const alone = await ledger.client({ members, timeoutMs: 1000 });
@@ -373,6 +444,13 @@ test("events are chosen by prefix and by signer, and lead to proofs", async () =
   assert.ok(event.operation.transact && Date.parse(event.time) > 0);
   assert.equal((await client.transaction(event)).sequence, event.sequence);
   assert.equal((await first({ signer: "alice/billing" })).operation.create_space.prefix, "in/");
+  const names = new Set();
+  const { sequence: end } = (await client.get("b")).certified;
+  for await (const { sequence, operation } of client.events()) {
+    names.add(Object.keys(operation)[0]);
+    if (sequence === end - 1) break;
+  }
+  for (const name of ["cas", "del", "change_space", "forget"]) assert.ok(names.has(name), name);
   await assert.rejects(first({ signer: "" }), { code: "malformed" });
   assert.deepEqual(
     await all(client.events({ prefix: "none", signal: AbortSignal.timeout(200) })),

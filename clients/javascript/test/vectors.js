@@ -180,6 +180,23 @@ test("JSON keeps every digit, and strings as they are", () => {
   assert.equal(parseExactly(`"${"ab".repeat(4 << 20)}"`).length, 8 << 20);
 });
 
+test("JSON that repeats a field is rejected", () => {
+  for (const json of ['{"a":1,"a":1}', '{"a":1,"\\u0061" :2}', '[{"b":{"a":{},"a":[]}}]']) {
+    assert.throws(() => parseExactly(json), /repeats the field/, json);
+  }
+  const fine = '{"a":{"a":"a"},"b":[{"a":"}"},{"a":"\\"a\\":"}],"__proto__":1}';
+  assert.deepEqual(parseExactly(fine), JSON.parse(fine));
+  const twice = golden("genesis.json").replace("{", '{"name": "other",');
+  assert.throws(() => new Verifier(twice), ProofError);
+});
+
+test("times are accepted as psql and date print them", () => {
+  const times = ["01:00:01+01", "01:00:01 +0100", "00:00:01 UTC", "00:00:01,000000999+00:00"];
+  for (const time of times) {
+    assert.deepEqual(momentOf(`1970-01-01 ${time}`), { microseconds: 1000000 }, time);
+  }
+});
+
 test("operations and queries read back, and damaged ones are read or refused", () => {
   const draw = chance(3);
   const some = () => Uint8Array.from({ length: 1 + draw(20) }, () => draw(256));

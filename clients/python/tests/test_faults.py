@@ -1,9 +1,11 @@
 """Members that lie, lose answers, hang, die and come back."""
 
 import json
+import pickle
 import signal
+import warnings
 
-from consortium import Client, Error, Genesis, Key, Unreachable
+from consortium import Client, Error, Genesis, Key, Refused, StaleWarning, Unreachable
 from consortium.proofs import read_group
 
 from .ledger import Ledger
@@ -87,8 +89,53 @@ class Lies(Ledger):
         for name in (*usual, "retry_after_ms"):
             for odd in ({"toString": 1}, float("nan")):
                 liar = self.saying(json.dumps(usual | {name: odd}).encode(), "/v1/nothing")
-                self.assertIsNone(self.client([liar, self.urls[1]]).get("absent").value)
+                self.assertIsNone(self.client([liar, *self.urls[1:]]).get("absent").value)
                 self.assertRaises(Unreachable, self.client([liar], timeout=0.3).get, "absent")
+
+    def test_a_read_that_too_few_members_confirm_says_how_old_it_is(self) -> None:
+        self.everywhere(self.client().put("aged", "1").height)
+        cut_off = self.liar(tell=lambda _, told: told.replace(b'"live"', b'"stalled"'))
+        for urls, why in (([cut_off], "lost contact"), ([self.urls[0], self.saying(b"")], "1 of")):
+            with self.assertWarnsRegex(StaleWarning, rf"block \d+, made [\dms ]+ ago, .*{why}"):
+                self.assertEqual(self.client(urls).get("aged").value, b"1")
+        with warnings.catch_warnings(action="error", category=StaleWarning):
+            self.client([cut_off, *self.urls[1:]]).get("aged")
+
+    def test_json_that_repeats_a_field_is_rejected(self) -> None:
+        twice = self.liar(tell=lambda _, told: told.replace(b'{"', b'{"x":1,"\\u0078":2,"', 1))
+        self.assertRaisesRegex(Unreachable, "not valid JSON", self.client([twice], 1).get, "any")
+        document = (self.folder / "ledger/genesis.json").read_text()
+        (self.folder / "twice.json").write_text(document.replace("{", '{"name": "other",', 1))
+        with self.assertRaisesRegex(ValueError, "repeats the field 'name'"):
+            Genesis.load(self.folder / "twice.json")
+
+    def test_a_members_text_cannot_control_a_terminal(self) -> None:
+        problem = {"status": 400, "code": "no\n", "message": "zürich\x1b[2J\x9b\u202e"}
+        with self.assertRaises(Refused) as caught:
+            self.client([self.saying(json.dumps(problem).encode(), "/v1/nothing")]).get("any")
+        self.assertEqual(str(caught.exception), r"no\n: zürich\x1b[2J\x9b\u202e")
+
+    def test_exceptions_survive_pickling(self) -> None:
+        ledger, mute = self.client(), self.client([self.saying(b"")], timeout=0.1)
+        signed = ledger.sign(b"\1\1\0\0\0k\0\0\0\0")
+        for call in (
+            lambda: ledger.delete("never written"),
+            lambda: ledger.list(limit=1001),
+            lambda: ledger.genesis.check("{}"),
+            lambda: mute.send(signed),
+        ):
+            with self.assertRaises(Error) as caught:
+                call()
+            error, copy = caught.exception, pickle.loads(pickle.dumps(caught.exception))
+            self.assertIs(type(copy), type(error))
+            self.assertEqual((str(copy), vars(copy)), (str(error), vars(error)))
+        self.assertEqual(copy.signed, signed)
+
+    def test_signed_bytes_stay_out_of_a_space_that_was_created_since(self) -> None:
+        ledger = self.client()
+        signed = ledger.sign(b"\1\6\0\0\0late/1\3\0\0\0Ann")
+        self.everywhere(self.member(0).create_space("late/", ["alice"], forgettable=True).height)
+        self.assertRaisesRegex(Error, "nothing was sent", ledger.send, signed)
 
     def test_no_message_moves_a_reader_beyond_what_a_block_can_hold(self) -> None:
         due = self.client().put("chosen", "1").event

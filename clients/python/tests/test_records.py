@@ -52,6 +52,7 @@ class Records(Ledger):
             lambda: ledger.list(limit=1001),
             lambda: ledger.list(at=1 << 40),
             lambda: next(ledger.events(signer="a" * 200)),
+            lambda: next(ledger.events(signer="")),
         ]
         for call in calls:
             self.assertRaises(Refused, call)
@@ -162,6 +163,18 @@ class Records(Ledger):
             (self.folder / "proof").write_text(json.dumps(shown.proof, indent=2) + "\n")
             report = self.verb("verify", "--genesis", "ledger/genesis.json", "--proof", "proof")
             self.assertTrue(report["ok"])
+
+    def test_events_show_conditions_and_changes_of_rules(self) -> None:
+        alice = self.member(0)
+        first = alice.create_space("ev/", ["everybody", "bob"], forgettable=True)
+        alice.put_forgettable("ev/1", "x")
+        alice.forget("ev/1")
+        alice.change_space("ev/", remove_writers=["everybody"], owner="bob")
+        last = alice.transact(
+            {b"ev\xff": None}, if_value={"ev-a": None}, if_version={"ev-b": 0, "ev-c": 0}
+        )
+        names = [name for it in alice.events(first.event, last.event + 1) for name in it.operation]
+        self.assertEqual(names, ["create_space", "put", "forget", "change_space", "transact"])
 
     def test_a_key_that_others_may_read_is_refused(self) -> None:
         public = Key.named("open", self.folder / "home").public

@@ -1,0 +1,129 @@
+//! An HTTP proxy on loopback that turns a correct member into a lying or stale one.
+
+use std::collections::BTreeMap;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::thread;
+
+/// Changes a request's path before the member sees it.
+type Ask = dyn Fn(&str) -> String + Send + Sync;
+/// Changes one line of a response's body, given the request's path.
+type Tell = dyn Fn(&str, &str) -> String + Send + Sync;
+
+pub(crate) struct Liar {
+    address: SocketAddr,
+    is_over: Arc<AtomicBool>,
+}
+
+impl Liar {
+    pub(crate) fn new(
+        member: &str,
+        ask: impl Fn(&str) -> String + Send + Sync + 'static,
+        tell: impl Fn(&str, &str) -> String + Send + Sync + 'static,
+    ) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = listener.local_addr().expect("it is bound");
+        let is_over = Arc::new(AtomicBool::new(false));
+        let (ends, lies) = (Arc::clone(&is_over), Arc::new((ask, tell)));
+        let member = member.to_owned();
+        thread::spawn(move || {
+            let incoming = listener.incoming().flatten();
+            for client in incoming.take_while(|_| !ends.load(Ordering::Relaxed)) {
+                let (member, lies) = (member.clone(), Arc::clone(&lies));
+                // A client may hang up at any time.
+                thread::spawn(move || relay(client, &member, &lies.0, &lies.1).ok());
+            }
+        });
+        Self { address, is_over }
+    }
+
+    /// A member that only changes what it is asked.
+    pub(crate) fn asking(member: &str, from: &'static str, to: &'static str) -> Self {
+        let ask = move |path: &str| path.replace(from, to);
+        Self::new(member, ask, |_, line| line.to_owned())
+    }
+
+    /// A member that replaces `from` with `to` in all its responses.
+    pub(crate) fn replacing(member: &str, from: String, to: String) -> Self {
+        Self::new(member, str::to_owned, move |_, line| {
+            line.replace(&from, &to)
+        })
+    }
+
+    /// A member that repeats its first response to each certified read.
+    pub(crate) fn stale(member: &str) -> Self {
+        let first = Mutex::new(BTreeMap::new());
+        Self::new(member, str::to_owned, move |path, line| {
+            if !path.contains("certified=") {
+                return line.to_owned();
+            }
+            let mut first = first.lock().expect("no thread panics");
+            String::clone(first.entry(path.to_owned()).or_insert(line.to_owned()))
+        })
+    }
+
+    pub(crate) fn url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+}
+
+impl Drop for Liar {
+    fn drop(&mut self) {
+        self.is_over.store(true, Ordering::Relaxed);
+        // The listener sees the flag with its next connection.
+        TcpStream::connect(self.address).ok();
+    }
+}
+
+/// Returns the JSON that `member` responds with at `path`.
+pub(crate) fn fetch(member: &str, path: &str) -> serde_json::Value {
+    let mut response = send(member, "GET", path, &[]).expect("the member runs");
+    read_head(&mut response).expect("a head");
+    serde_json::from_reader(response).expect("JSON")
+}
+
+/// Uses HTTP/1.0, so that the body of the response is not chunked and ends with the connection.
+fn send(member: &str, method: &str, path: &str, body: &[u8]) -> io::Result<BufReader<TcpStream>> {
+    let host = member.trim_start_matches("http://");
+    let mut stream = TcpStream::connect(host)?;
+    let head = format!(
+        "{method} {path} HTTP/1.0\r\nhost: {host}\r\ncontent-length: {}\r\n\
+         content-type: application/octet-stream\r\n\r\n",
+        body.len()
+    );
+    stream.write_all(&[head.as_bytes(), body].concat())?;
+    Ok(BufReader::new(stream))
+}
+
+fn read_head(stream: &mut impl BufRead) -> io::Result<Vec<String>> {
+    let is_in_head = |line: &io::Result<String>| !line.as_ref().is_ok_and(String::is_empty);
+    stream.lines().take_while(is_in_head).collect()
+}
+
+fn relay(mut client: TcpStream, member: &str, ask: &Ask, tell: &Tell) -> io::Result<()> {
+    client.set_nodelay(true)?;
+    let mut request = BufReader::new(client.try_clone()?);
+    let head = read_head(&mut request)?;
+    let mut words = head.iter().flat_map(|line| line.split(' '));
+    let (Some(method), Some(path)) = (words.next(), words.next()) else {
+        return Ok(());
+    };
+    let length = head.iter().find_map(|line| {
+        let line = line.to_lowercase();
+        line.strip_prefix("content-length: ")?.parse().ok()
+    });
+    let mut body = vec![0; length.unwrap_or(0)];
+    request.read_exact(&mut body)?;
+
+    let mut response = send(member, method, &ask(path), &body)?;
+    let mut head = read_head(&mut response)?;
+    head.retain(|line| !line.starts_with("content-length") && !line.starts_with("connection"));
+    let head = head.join("\r\n") + "\r\nconnection: close\r\n\r\n";
+    client.write_all(head.as_bytes())?;
+    for line in response.lines() {
+        client.write_all((tell(path, &line?) + "\n").as_bytes())?;
+    }
+    Ok(())
+}
