@@ -283,7 +283,7 @@ fn a_test_ledger_has_folders_that_check_out() {
         &["config", "check", "--dir", "ledger/member-0"],
     );
     assert_eq!(code(&refused), 1);
-    assert!(err(&refused).contains("consensus.key is no key file"));
+    assert!(err(&refused).contains("consensus.key is not a valid key file"));
     fs::write(&key, secret).expect("ours");
     let printed = run(home.path(), &["config", "print"]);
     assert!(out(&printed).contains("listen_api"));

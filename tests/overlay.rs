@@ -158,7 +158,7 @@ async fn events(place: &Place, apis: &[Api; 4]) {
     refused(
         place,
         "event send deploy --dir l/dave",
-        "carries no user events",
+        "does not support user events",
     );
     let order = place.json(&words("event send deploy v2 --dir l/alice"));
     let order: UserEventOrder = serde_json::from_value(order).expect("an order");

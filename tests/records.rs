@@ -103,7 +103,7 @@ fn a_space_refuses_others_and_its_history_is_proved_offline() {
     assert_eq!(sides, ["due", "deleted"]);
     for (line, exit, want) in [
         ("get invoices/17 --at 2020-01-01", 1, "was absent"),
-        ("get invoices/17 --at 99999", 1, "lies ahead"),
+        ("get invoices/17 --at 99999", 1, "newest certified height"),
         ("get invoices/17 --at noon", 2, "2026-12-25T18:30:00Z"),
         ("history nothing", 1, "no such version"),
         ("space remove invoices/", 1, "needs_vote"),

@@ -79,7 +79,7 @@ fn an_older_copy_of_a_member_is_found_out_and_the_others_go_on() {
     for said in [
         "rolled back",
         "of ours",
-        "our log lacks",
+        "missing from our log",
         "rejoin with a fresh key",
     ] {
         assert!(note.contains(said), "'{said}' is not in: {note}");
@@ -138,14 +138,17 @@ fn a_copy_that_runs_beside_its_member_is_warned_of_and_keeps_nobody_from_voting(
         let told = delta["warnings"][0].as_str().map(str::to_owned);
         told.inspect(|_| assert!(delta["note"].is_null(), "it takes part: {delta}"))
     });
-    assert!(told.contains("another machine runs"), "{told}");
+    assert!(told.contains("another machine is running"), "{told}");
     assert!(
         told.contains("consortium rejoin --dir delta --api URL"),
         "{told}"
     );
     for verb in ["faults", "status"] {
         let table = place.done(&[verb, "--dir", "delta"]);
-        assert!(table.contains("\ndelta: another machine runs"), "{table}");
+        assert!(
+            table.contains("\ndelta: another machine is running"),
+            "{table}"
+        );
     }
 }
 

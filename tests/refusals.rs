@@ -63,7 +63,7 @@ fn a_folder_that_does_not_fit_is_refused_and_keeps_what_it_has() {
     let file = |name: &str| place.path(&format!("{MEMBER}/{name}"));
     for (name, wide, right) in [("identity.key", 0o644, 0o600), ("", 0o757, 0o700)] {
         mode(&file(name), wide);
-        refused(&place, &["others may read", "chmod"]);
+        refused(&place, &["other users could read", "chmod"]);
         mode(&file(name), right);
     }
     let text = |text: &'static str| move |bytes: &mut Vec<u8>| *bytes = text.into();
@@ -296,7 +296,7 @@ fn another_ledgers_documents_are_called_that_and_cost_nobody_his_data() {
     let (what, _) = told(&["verify", "--genesis", own, "--proof", &proof], 4);
     assert!(what.contains("a proof of another ledger"), "{what}");
     let (what, next) = told(&["verify", "--genesis", &other, "--dir", MEMBER], 4);
-    assert!(what.contains("the genesis document makes"), "{what}");
+    assert!(what.contains("the genesis file defines"), "{what}");
     assert!(next.contains("another ledger"), "{next}");
     let (what, _) = told(&["verify", "--genesis", own, "--proof", own], 4);
     assert!(

@@ -60,7 +60,7 @@ fn a_view_whose_keys_are_gone_is_dead_and_one_that_is_out_of_reach_has_stalled()
     let status = condition(&ledger, "dead");
     let reason = status["reason"].as_str().expect("a reason");
     assert!(
-        reason.contains("2 of 4 seats have no key any more"),
+        reason.contains("2 of 4 seats have lost their keys"),
         "{reason}"
     );
     assert!(reason.contains("consortium restore"), "{reason}");
@@ -155,7 +155,7 @@ fn verified(ledger: &Ledger, door: &str, old: &Value) {
                 ledger,
                 &["verify", "--genesis", "next.json", "--dir", "new-3"],
                 1,
-                "genesis.json names",
+                "the genesis file requires",
             );
         },
     );

@@ -172,7 +172,11 @@ fn a_changed_byte_in_the_tables_is_named_once_and_costs_no_event() {
     let events = place.done(&["tail", "--from", "0", "-o", "json", "--dir", MEMBERS[0]]);
     assert_eq!(events.lines().count(), WRITES + 1);
     let said = fs::read_to_string(place.talk(MEMBERS[0])).expect("its talk");
-    assert_eq!(said.matches("the tables are damaged").count(), 1, "{said}");
+    assert_eq!(
+        said.matches("local database is damaged").count(),
+        1,
+        "{said}"
+    );
     assert!(said.contains("tables.redb, byte "), "{said}");
     assert_eq!(member.end("TERM"), Some(0));
 }

@@ -334,7 +334,7 @@ fn a_pin_settles_which_chain_a_newcomer_follows() {
     let running = start_fetching(&ledger, name, &["--pin", &other]);
     ledger.place.until("what is held is forgotten", || {
         let talk = fs::read_to_string(ledger.place.talk(name)).ok()?;
-        let is_told = talk.contains("another block than the pinned one");
+        let is_told = talk.contains("because it does not match the pin");
         (is_told && steps(&ledger, name) < held).then_some(())
     });
     ledger.place.until("members that are not believed", || {
@@ -358,7 +358,7 @@ fn a_pin_settles_which_chain_a_newcomer_follows() {
         .place
         .ends(&["start", "--dir", name, "--pin", &other]);
     assert_eq!(code, Some(1), "{words}");
-    for said in ["this member's own log follows", "rejoin"] {
+    for said in ["this member's log starts view", "rejoin"] {
         assert!(words.contains(said), "'{said}' is not in: {words}");
     }
     assert!(steps(&ledger, name) >= view, "nothing is forgotten");

@@ -232,7 +232,7 @@ impl Ledger {
             }
         }
         let talk = fs::read_to_string(wiped.dir.join("talk")).expect("the member's log output");
-        if !talk.contains("the checkpoint is here") {
+        if !talk.contains("fetched the checkpoint") {
             violations.push("the wiped member fetched no checkpoint".into());
         }
         let failed = self

@@ -19,8 +19,8 @@ use crate::net::NetError;
 use crate::storage::{LogError, PackError, SealedError, StoreError, StoreId, TableError};
 
 /// The error of a build without threshold cryptography on a ledger that needs it.
-pub(crate) const UNFIT: &str = "this ledger draws its committees by lot, \
-     and this program was built without the feature `threshold`; start one that has it";
+pub(crate) const UNFIT: &str = "this ledger samples its committees at random, which needs the \
+    `threshold` feature. Use a build that has that feature";
 
 /// The reason why a member did not start or has stopped.
 #[derive(Debug, thiserror::Error)]
@@ -76,7 +76,7 @@ pub enum NodeError {
         reason: String,
     },
     /// The member was asked to stop while it was still starting. This is not a fault.
-    #[error("ended before it took part")]
+    #[error("the member was stopped while it was starting")]
     Ended,
     /// There are two conflicting chains, and the operator must choose one.
     #[error(transparent)]
@@ -95,9 +95,9 @@ pub enum RootError {
     /// A quorum of one view certified two different blocks that start the next view. Either more
     /// than f members are faulty, or someone has obtained old keys.
     #[error(
-        "two blocks are certified that make view {view}, {ours} and {theirs}: more members are \
-         faulty than the ledger bears, or old keys are in wrong hands. People must tell which one \
-         is true: pin = \"{view}:{ours}\" or pin = \"{view}:{theirs}\" in member.toml"
+        "two different blocks are certified to start view {view}: {ours} and {theirs}. Either too \
+         many members are faulty, or old keys were stolen. Ask the other operators which one is \
+         right, then set pin = \"{view}:{ours}\" or pin = \"{view}:{theirs}\" in member.toml"
     )]
     Forked {
         /// The view that both blocks start.
@@ -109,9 +109,7 @@ pub enum RootError {
     },
     /// This member's log follows a different chain than the pin. Either the pin is wrong, or the
     /// member has followed a forged chain.
-    #[error(
-        "pin names another block for view {view} than the one that this member's own log follows"
-    )]
+    #[error("this member's log starts view {view} with a block that does not match the pin")]
     OwnLog {
         /// The pinned view.
         view: ViewId,
@@ -145,8 +143,8 @@ pub enum Unusable {
     /// The identity key is not a founder's, and `observer` is not set. The directory may belong to
     /// another chain.
     #[error(
-        "{dir} is of member {member}, who is not a founder of chain {chain}; a member without a \
-         seat says 'observer = true'"
+        "{dir} belongs to member {member}, which is not a founder of chain {chain}. A member that \
+         is not a founder must set 'observer = true'"
     )]
     Stranger {
         /// The member's directory.
@@ -157,9 +155,7 @@ pub enum Unusable {
         chain: Digest,
     },
     /// `observer` is set, but the identity key is a founder's.
-    #[error(
-        "{dir} is of founder {member}, who has a seat; 'observer = true' is for members without one"
-    )]
+    #[error("{dir} belongs to founder {member}, so it must not set 'observer = true'")]
     Seated {
         /// The member's directory.
         dir: PathBuf,
@@ -167,7 +163,7 @@ pub enum Unusable {
         member: MemberId,
     },
     /// The log belongs to another chain.
-    #[error("{dir} holds chain {found}; the genesis document is of chain {expected}")]
+    #[error("{dir} contains chain {found}, but the genesis file defines chain {expected}")]
     OtherChain {
         /// The data directory.
         dir: PathBuf,
@@ -178,8 +174,8 @@ pub enum Unusable {
     },
     /// The consensus key was created for another data directory.
     #[error(
-        "{dir} is store {found}, but the consensus key belongs to store {expected}; it must not \
-         vote here"
+        "{dir} has the store id {found}, but the consensus key belongs to store {expected}, so it \
+         must not vote with this data"
     )]
     OtherStore {
         /// The data directory.
@@ -190,7 +186,7 @@ pub enum Unusable {
         expected: StoreId,
     },
     /// The consensus key may have voted, but the log of its votes is missing.
-    #[error("{dir} lost the log of its votes; its consensus key must not vote again")]
+    #[error("{dir} has lost the log of its votes, so its consensus key must not vote again")]
     Wiped {
         /// The data directory.
         dir: PathBuf,
@@ -207,7 +203,7 @@ pub enum ReplayError {
         reason: String,
     },
     /// A block in the log refers to a batch that is missing.
-    #[error("block {height} names batch {batch}, which the log does not hold")]
+    #[error("block {height} refers to batch {batch}, which is missing from the log")]
     Batch {
         /// The height of the block.
         height: Height,
@@ -223,8 +219,9 @@ pub enum ReplayError {
     /// Re-executing a block produced a different header, so the disk, the memory or the program is
     /// faulty.
     #[error(
-        "height {height} gives header {got} with state {state:?}, the log has {want}; this member \
-         must not vote. Look for a failing disk or memory, or another version of the application"
+        "re-executing block {height} gives header {got} with state {state:?}, but the log has \
+         {want}, so this member must not vote. Check for a failing disk or memory, or a different \
+         version of the application"
     )]
     Differs {
         /// The height of the block.
@@ -237,7 +234,10 @@ pub enum ReplayError {
         want: Digest,
     },
     /// The log has been pruned, and the local database does not reach its first block.
-    #[error("the log begins at height {} and the tables do not reach there", .first.height)]
+    #[error(
+        "the log starts at height {}, and the local database does not reach that height",
+        .first.height
+    )]
     Gap {
         /// The first block in the log.
         first: Link,
@@ -317,7 +317,7 @@ impl From<IndexError> for ReplayError {
 
 impl NodeError {
     pub(crate) fn no_entropy(source: io::Error) -> Self {
-        let what = "the system gives no random bytes".into();
+        let what = "cannot get random bytes from the operating system".into();
         Self::System { what, source }
     }
 }

@@ -72,7 +72,7 @@ impl MemberFiles {
         let held = keys::held(dir)?;
         let me = MemberId::of(&identity.public());
         let view = genesis.view();
-        let view = view.expect("a document that was read makes a view");
+        let view = view.expect("a validated genesis file defines a view");
         let is_founder = view.seat_of(&me).is_some();
         if is_founder == options.config.observer {
             let (dir, chain, member) = (dir.clone(), genesis.chain(), me);
@@ -85,7 +85,9 @@ impl MemberFiles {
         // Check permissions first, because unreadable data would look like lost data.
         folder_access::check_data(dir, &options.config, Purpose::Run)?;
         if let Err(error) = folder_access::check_keys(dir) {
-            tracing::warn!("this member can make no key for the next view: {error}");
+            tracing::warn!(
+                "this member will not be able to create a key for the next view: {error}"
+            );
         }
         let data = dir.join(&options.config.data);
         let has_voted = held.iter().flatten().any(|key| key.is_bound);

@@ -55,13 +55,13 @@ pub(crate) fn make_room(members: usize) -> Result<(), NodeError> {
             tracing::warn!(
                 limit,
                 wanted,
-                "few files may be open at a time, and many clients could use them up: raise the \
-                 limit (ulimit -n, or LimitNOFILE of a service)"
+                "the limit on open files is low, and many clients could exhaust it. Raise it with \
+                 ulimit -n, or with LimitNOFILE in a systemd service"
             );
             Ok(())
         }
         Room::TooLittle(least) => Err(NodeError::System {
-            what: format!("{limit} files may be open at a time, and this member needs {least}"),
+            what: format!("the limit on open files is {limit}, but this member needs {least}"),
             source: io::Error::from(Errno::MFILE),
         }),
     }

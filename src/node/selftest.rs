@@ -145,8 +145,9 @@ impl Measured {
         let ms = |us: u64| format!("{}.{:03} ms", us / 1_000, us % 1_000);
         let samples = |s: &Samples| format!("{} to {}", ms(s.fastest_us), ms(s.p99_us));
         format!(
-            "progress_timeout_least_ms = {least}: a batch gathers {}, a round trip with {} takes \
-             {}, a sync in {} {}; at least {works_ms} works, {calm} leaves room",
+            "progress_timeout_least_ms = {least}: collecting a batch takes {}, a round trip with \
+             {} takes {}, and a sync in {} takes {}. Use at least {works_ms}, or {calm} for a safe \
+             margin",
             ms(self.batch_us),
             self.with(),
             samples(&self.round_trip),
@@ -286,7 +287,8 @@ fn round_trips(peers: &[String], needed: usize) -> io::Result<(Samples, usize)> 
 fn loopback() -> io::Result<Samples> {
     let door = TcpListener::bind(("127.0.0.1", 0))?;
     let times = time_connects(&door.local_addr()?.to_string());
-    Samples::of(times).ok_or_else(|| io::Error::other("this machine does not reach itself"))
+    Samples::of(times)
+        .ok_or_else(|| io::Error::other("cannot connect to this machine over loopback"))
 }
 
 /// Times TCP connections to the first address of `name` that responds.

@@ -66,7 +66,7 @@ impl Spawner {
 fn step_back(name: &str) {
     let is_of_a_thread = cfg!(target_os = "linux");
     if is_of_a_thread && let Err(error) = rustix::process::setpriority_process(None, NICE) {
-        tracing::warn!(%error, name, "the thread does not step back behind consensus");
+        tracing::warn!(%error, name, "cannot lower the thread's priority");
     }
 }
 
@@ -87,6 +87,6 @@ impl Drop for Alarm {
 
 /// Converts the error from starting a thread.
 pub(crate) fn no_thread(source: std::io::Error) -> NodeError {
-    let what = "the system gives no thread".into();
+    let what = "cannot start a thread".into();
     NodeError::System { what, source }
 }

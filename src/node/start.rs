@@ -225,7 +225,7 @@ fn catch_up(
     }
     let listen = match &options.p2p {
         Some(socket) => {
-            let what = || "cannot share the socket for members".into();
+            let what = || "cannot duplicate the socket for connections from members".into();
             let shared = socket.try_clone();
             net::Listen::Bound(shared.map_err(|source| NodeError::System {
                 what: what(),

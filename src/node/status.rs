@@ -276,7 +276,9 @@ impl SharedStatus {
     pub(crate) fn changed(&self, change: &Change) {
         match change {
             Change::State(name) => tracing::info!(target: LOG_TARGET, state = name, "ordering"),
-            Change::View(view) => tracing::info!(target: LOG_TARGET, %view, "the next view begins"),
+            Change::View(view) => {
+                tracing::info!(target: LOG_TARGET, %view, "a new view has started")
+            }
             Change::Regency(regency, leader) => {
                 tracing::info!(target: LOG_TARGET, regency, %leader, "new leader")
             }
@@ -285,7 +287,7 @@ impl SharedStatus {
                 let kind = fault.kind.name();
                 tracing::warn!(
                     target: LOG_TARGET,
-                    who = %fault.who, kind, is_proved, "a member misbehaves"
+                    who = %fault.who, kind, is_proved, "a member violated the protocol"
                 );
                 if fault.evidence.is_some() {
                     let mut state = self.state();
@@ -298,7 +300,7 @@ impl SharedStatus {
                     target: LOG_TARGET,
                     ?ours,
                     ?certified,
-                    "our snapshot is another than the certified one; voting has stopped"
+                    "our snapshot differs from the certified one; voting has stopped"
                 );
                 self.state().halted = Some(of_snapshot(ours, certified));
             }
@@ -308,24 +310,27 @@ impl SharedStatus {
                 self.halt(why);
             }
             Change::EngineRefused(why) => {
-                tracing::error!(target: LOG_TARGET, %why, "no group engine runs here in this view");
+                tracing::error!(
+                    target: LOG_TARGET, %why,
+                    "cannot run the group engine in this view"
+                );
             }
             Change::Reached(member, true) => {
-                tracing::info!(target: LOG_TARGET, %member, "reached again")
+                tracing::info!(target: LOG_TARGET, %member, "member is reachable again")
             }
             Change::Reached(member, false) => {
-                tracing::warn!(target: LOG_TARGET, %member, "not reached")
+                tracing::warn!(target: LOG_TARGET, %member, "member is unreachable")
             }
             Change::Lapsed(holder, promise) => {
                 let why = format!(
-                    "the log was rolled back: member {holder} holds {promise} that our log lacks; \
-                     rejoin with a fresh key: consortium rejoin --dir MEMBER_DIR --api URL \
-                     --replace-key --start"
+                    "the log was rolled back: member {holder} has {promise} that is missing from \
+                     our log. Stop this member and rejoin with a fresh key: consortium rejoin \
+                     --dir MEMBER_DIR --api URL --replace-key --start"
                 );
                 let typed = self.typed(&why);
                 tracing::error!(
                     target: LOG_TARGET,
-                    why = %typed, "this member signs nothing any more"
+                    why = %typed, "this member has stopped signing"
                 );
                 self.state().lapsed = Some(why);
             }
@@ -365,8 +370,8 @@ impl SharedStatus {
             tracing::warn!(
                 target: LOG_TARGET,
                 %leader, seconds,
-                "what it proposes is refused here: its clock is too far ahead of ours; consortium \
-                 status says whose clock is to be set"
+                "rejecting the leader's proposals, because its clock is too far ahead of ours. Run \
+                 consortium status to see whose clock is wrong"
             );
         }
     }
@@ -374,7 +379,7 @@ impl SharedStatus {
     /// Stops the member because of a fatal error. Only the first error is kept.
     pub(crate) fn fail(&self, what: impl ToString) {
         let what = what.to_string();
-        tracing::error!(target: LOG_TARGET, %what, "this member ends");
+        tracing::error!(target: LOG_TARGET, %what, "this member is stopping because of an error");
         self.state().failure.get_or_insert(what);
         self.end();
     }
@@ -487,9 +492,8 @@ impl SharedStatus {
 }
 
 /// The advice for a member whose state has diverged.
-const REPAIR: &str = "nothing is signed any more. Stop this member, and: consortium rejoin \
-                      --dir MEMBER_DIR --api URL --replace-data --start fetches the state from \
-                      the others";
+const REPAIR: &str = "this member has stopped signing. Stop it, then fetch the state from the \
+    others with: consortium rejoin --dir MEMBER_DIR --api URL --replace-data --start";
 
 /// Explains this member's removal to its operator.
 pub(crate) fn of_removal(removal: &Removal) -> String {
@@ -503,19 +507,19 @@ pub(crate) fn of_removal(removal: &Removal) -> String {
 fn of_fork(height: Height, culprits: &[crate::committee::MemberId]) -> String {
     let culprits: Vec<String> = culprits.iter().map(ToString::to_string).collect();
     format!(
-        "the committee certified two blocks at height {height}, and {} signed both; the view is \
-         dead: found a successor without them",
+        "the committee certified two blocks at height {height}, and {} signed both. The view is \
+         dead, so create a successor ledger without those members",
         culprits.join(", ")
     )
 }
 
 /// Explains to the operator that one of our blocks differs from the certified one.
 fn of_block(height: Height, ours: &Header, certified: &Digest) -> String {
-    let mut what = format!("our state is not the ledger's at height {height}");
+    let mut what = format!("our state diverged from the ledger at height {height}");
     // `ours` may be a later block by now, and the certified digest is not always known.
     if ours.height == height && *certified != Digest::ZERO {
         what += &format!(
-            ": our block is {}, the certified one {certified}",
+            ": our block is {}, but the certified one is {certified}",
             ours.digest()
         );
     }
@@ -529,7 +533,8 @@ fn of_block(height: Height, ours: &Header, certified: &Digest) -> String {
 fn of_snapshot(ours: &Taken, certified: &Taken) -> String {
     let what = differing(ours, certified);
     format!(
-        "{what}; consortium checkpoint verify --api, of all members, names the segment; {REPAIR}"
+        "{what}; to find the segment, run consortium checkpoint verify --api with the URLs of all \
+         members; {REPAIR}"
     )
 }
 
@@ -538,12 +543,15 @@ pub(crate) fn differing(ours: &Taken, certified: &Taken) -> String {
     let is_cut = ours.state == certified.state;
     let (what, first) = match ours.header == certified.header {
         false => ("chain", ""),
-        true if is_cut => ("cut", "; first install the program that the others run"),
+        true if is_cut => (
+            "cut",
+            "; first install the same version that the other members run",
+        ),
         true => ("state", ""),
     };
     format!(
-        "the {what} of our snapshot of height {} is not the certified one (manifest {}, certified \
-         {}){first}",
+        "the {what} of our snapshot at height {} differs from the certified one (manifest {}, \
+         certified {}){first}",
         certified.height, ours.manifest, certified.manifest
     )
 }

@@ -23,18 +23,18 @@ const PASSING: [&str; 8] = [
 const NEXT: [(&str, &str); 5] = [
     (
         "28",
-        "check user and password in the address, and the server's pg_hba.conf",
+        "check the user and password in the connection string, and the server's pg_hba.conf",
     ),
     (
         "3D000",
-        "name a database that is there, or make it: createdb NAME",
+        "use an existing database, or create it: createdb NAME",
     ),
     (
         "42501",
-        "give the role the rights that docs/use/postgres.md names under 'Rights'",
+        "grant the role the privileges that docs/use/postgres.md lists under 'Privileges'",
     ),
-    ("25006", "name the primary server, not a standby"),
-    ("", "the database's own log says more"),
+    ("25006", "connect to the primary server, not to a standby"),
+    ("", "see the PostgreSQL server's log for details"),
 ];
 /// The initial delay between retries. It doubles up to `PAUSE_MOST`.
 const PAUSE_LEAST: Duration = Duration::from_millis(100);
@@ -68,7 +68,7 @@ impl Halt {
 
     /// Classifies a server error by its SQLSTATE `code`.
     pub(super) fn of_server(code: &str, message: &str) -> Self {
-        let what = format!("the database says: {}", plain(message));
+        let what = format!("the database reports: {}", plain(message));
         if PASSING.iter().any(|start| code.starts_with(start)) && code != "08P01" {
             return Self::Passing(what);
         }
@@ -100,7 +100,8 @@ impl From<tokio_postgres::Error> for Halt {
             true => Self::passing(format!("the database: {what}")),
             false => Self::stop(
                 format!("the database: {what}"),
-                "check the address; a password stands in it, in PGPASSWORD or in ~/.pgpass",
+                "check the connection string. A password can be given there, in PGPASSWORD or in \
+                 ~/.pgpass",
             ),
         }
     }
@@ -120,7 +121,7 @@ impl From<ClientError> for Halt {
             }
             ClientError::OtherChain { .. } | ClientError::Unproved { .. } => Self::stop(
                 error,
-                "check --genesis, --api and --dir: they must be of one ledger",
+                "check that --genesis, --api and --dir all refer to the same ledger",
             ),
             ClientError::Refused { .. }
             | ClientError::TimedOut { .. }

@@ -146,6 +146,7 @@ pub(crate) fn fetch(
         Err(ObjectsError::TooLong { .. }) => None,
         Err(error) => return Err(error),
     };
-    let damaged = "its bytes are not those of the digest in its name: remove it, and archive again";
+    let damaged =
+        "its contents do not match the digest in its name. Remove it, and run archive again";
     Ok(found.map(Some).ok_or(damaged))
 }

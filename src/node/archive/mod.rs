@@ -47,13 +47,15 @@ pub enum ArchiveError {
     #[error(transparent)]
     Log(#[from] LogError),
     /// A record in the log cannot be decoded.
-    #[error("a record of the log: {what}")]
+    #[error("invalid log record: {what}")]
     Record {
         /// The record's position and what is wrong with it.
         what: String,
     },
     /// The log belongs to a different chain than the genesis file.
-    #[error("block {height} in the log is of chain {chain}, not of the genesis document's")]
+    #[error(
+        "block {height} in the log belongs to chain {chain}, not to the chain of the genesis file"
+    )]
     OtherChain {
         /// The height of the block.
         height: Height,
@@ -69,7 +71,7 @@ pub enum ArchiveError {
         last: Height,
     },
     /// The archive and the member have different blocks at the same height.
-    #[error("the archive has another block at height {height} than this member")]
+    #[error("the archive has a different block at height {height} than this member")]
     Differs {
         /// The height of the differing block.
         height: Height,
@@ -81,7 +83,7 @@ pub enum ArchiveError {
         height: Height,
     },
     /// A certificate in the log does not match the member's block at that height.
-    #[error("the log's certificate of height {height} is of another block than its own")]
+    #[error("the log's certificate at height {height} does not match the log's block")]
     Diverges {
         /// The height of the certificate.
         height: Height,
@@ -95,7 +97,7 @@ pub enum ArchiveError {
         view: ViewId,
     },
     /// A batch is missing from the log, or does not match its digest.
-    #[error("batch {digest}, which block {height} names, is not in the log before it")]
+    #[error("block {height} refers to batch {digest}, which is not in the log before it")]
     Batch {
         /// The height of the block that refers to the batch.
         height: Height,
@@ -103,7 +105,10 @@ pub enum ArchiveError {
         digest: Digest,
     },
     /// An existing object differs from what this member would write.
-    #[error("{name} is there, and is not what this member has: {what} (heights {first} to {last})")]
+    #[error(
+        "{name} already exists and differs from this member's data: {what} (heights {first} to \
+         {last})"
+    )]
     Object {
         /// The name of the object.
         name: String,

@@ -54,7 +54,7 @@ impl Proof {
 
     /// Decodes a proof. The caller must still check [`Proof::covers`] and the signatures.
     pub(crate) fn decode(bytes: &Bytes) -> Result<Self, String> {
-        let cut = || "it is cut short".to_owned();
+        let cut = || "it is truncated".to_owned();
         let wrong = |error: codec::DecodeError| error.to_string();
         let (content, is_whole) = sealed(bytes).ok_or_else(cut)?;
         let mut reader = Reader {
@@ -77,7 +77,7 @@ impl Proof {
                 certificate,
                 headers,
             }),
-            false => Err("its bytes are not those that its digest is of".into()),
+            false => Err("its contents do not match its checksum".into()),
         }
     }
 
@@ -89,19 +89,22 @@ impl Proof {
             let linked = header.follows(tip, &named);
             linked.map_err(|error| error.to_string())?;
             if header.view != last.view {
-                return Err(format!("block {} is of another view", header.height));
+                return Err(format!(
+                    "block {} belongs to a different view",
+                    header.height
+                ));
             }
             (tip, named) = (header, header.digest());
         }
         let ballot = &self.certificate.ballot;
         if ballot.kind != Kind::Persist || ballot.view != last.view {
             let view = last.view;
-            return Err(format!("it is no block certificate of view {view}"));
+            return Err(format!("it is not a block certificate of view {view}"));
         }
         match (ballot.height, ballot.digest) == (tip.height, named) {
             true => Ok(()),
             false => Err(format!(
-                "it certifies header {} of height {}, the extent leads to {named} of {}",
+                "it certifies header {} at height {}, but the extent leads to {named} at height {}",
                 ballot.digest, ballot.height, tip.height
             )),
         }
@@ -134,7 +137,7 @@ pub(crate) fn tail_opening(bytes: &Bytes) -> Option<Opening> {
 /// Decodes a tail.
 pub(crate) fn decode_tail(bytes: &Bytes) -> Result<(Extent, Proof), ExtentError> {
     let wrong = |what: String| ExtentError { height: None, what };
-    let cut = || wrong("it is cut short".into());
+    let cut = || wrong("it is truncated".into());
     let mut reader = Reader {
         rest: bytes,
         whole: bytes,

@@ -560,7 +560,7 @@ fn an_archive_of_another_history_is_refused_and_left_alone() {
     let height = read.opening.last;
     assert_eq!(
         told,
-        format!("the archive has another block at height {height} than this member")
+        format!("the archive has a different block at height {height} than this member")
     );
     assert_eq!(objects(&look), before);
 }

@@ -206,7 +206,10 @@ impl Archiver {
         let mut others = self.listing.extents.range(same_start);
         if let Some((_, other)) = others.find(|(_, it)| it.last != last && it.extent.is_some()) {
             let name = names::name(&self.chain, Kind::Extent, first, other.last);
-            return Err(differs(&name, format!("an extent ends at {last}")));
+            return Err(differs(
+                &name,
+                format!("this member's extent ends at {last}"),
+            ));
         }
         let known = self.listing.extents.get(&(first, last));
         let held = known.and_then(|known| known.extent);
@@ -249,7 +252,10 @@ impl Archiver {
         match self.create(name, bytes.clone(), most, round)? {
             None => Ok(true),
             Some(held) if held == bytes => Ok(false),
-            Some(held) => Err(Err(format!("{} bytes, and other ones", held.len()))),
+            Some(held) => Err(Err(format!(
+                "its {} bytes have different contents",
+                held.len()
+            ))),
         }
     }
 
@@ -445,7 +451,7 @@ fn newest(
     let extent = extent.map_err(|error| wrong(error.what))?;
     let opening = extent.opening;
     if (opening.chain, opening.first, opening.last) != (*chain, first, last) {
-        return Err(wrong("it is of other heights than its name".into()));
+        return Err(wrong("its heights do not match its name".into()));
     }
     Ok(extent.last().1)
 }

@@ -108,7 +108,10 @@ impl Fetcher {
             && let Some((at, digest)) = self.due.first().copied().filter(|(at, _)| *at <= now)
         {
             self.due.remove(&(at, digest));
-            let sought = self.sought.get_mut(&digest).expect("what is due is sought");
+            let sought = self
+                .sought
+                .get_mut(&digest)
+                .expect("every due value has an entry");
             if !is_lacking(&sought.lacking) {
                 self.sought.remove(&digest);
             } else if sought.asked < peers.len() {

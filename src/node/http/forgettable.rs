@@ -37,7 +37,10 @@ fn holdings(parts: &Parts) -> Result<&Holdings, Refusal> {
     refuse_if_removed(parts)?;
     let application = &parts.who.genesis.parameters.application;
     let none = || Refusal::Invalid {
-        reason: format!("this ledger runs {application}: only records has forgettable values"),
+        reason: format!(
+            "this ledger runs the application {application}, but only the records application has \
+             forgettable values"
+        ),
     };
     parts.forgettable.as_deref().ok_or_else(none)
 }
@@ -52,7 +55,7 @@ fn told<T, U>(
         Ok(Found::Forgotten) => Ok(Holding::Forgotten),
         Ok(Found::Absent) => Ok(Holding::Absent),
         Err(error) => {
-            tracing::error!(%error, "data/forgettable cannot be used");
+            tracing::error!(%error, "cannot read or write data/forgettable");
             let reason = "its forgettable values cannot be read or written".into();
             Err(Refusal::Failed { reason })
         }

@@ -51,31 +51,35 @@ pub(crate) fn of_start(told: &Bootstrap) -> String {
             .get_or_create(&labels)
             .set((stage == told.stage).into());
     }
-    registry.register("bootstrap_stage", "what the start does now", stages);
+    registry.register(
+        "bootstrap_stage",
+        "1 for the current stage of the start",
+        stages,
+    );
     let gauges = [
         (
             "bootstrap_segments",
-            "segments of the snapshot, 0 before they are known",
+            "number of segments in the snapshot, or 0 if it is not known yet",
             told.segments.into(),
         ),
         (
             "bootstrap_segments_held",
-            "segments of the snapshot that are here",
+            "number of snapshot segments fetched so far",
             told.segments_held.into(),
         ),
         (
             "bootstrap_bytes",
-            "bytes of the snapshot, 0 before one is settled on",
+            "size of the snapshot in bytes, or 0 if none has been chosen yet",
             told.bytes,
         ),
         (
             "bootstrap_bytes_held",
-            "bytes of the snapshot that are here",
+            "bytes of the snapshot fetched or restored so far",
             told.bytes_held,
         ),
         (
             "bootstrap_bytes_per_second",
-            "how fast bytes of the snapshot come",
+            "transfer rate of the snapshot in bytes per second",
             told.bytes_per_second.unwrap_or_default(),
         ),
     ];
@@ -86,7 +90,7 @@ pub(crate) fn of_start(told: &Bootstrap) -> String {
 }
 
 fn bootstrapping(registry: &mut Registry, is: bool) {
-    let help = "whether this member starts and does not serve yet";
+    let help = "1 while this member is starting and cannot serve requests yet";
     gauge(registry, "bootstrapping", help, is.into());
 }
 
@@ -94,7 +98,7 @@ fn written(registry: &Registry) -> String {
     let mut text = String::new();
     // Writing to a string fails only if a metric's encoder fails, which ours never do.
     if let Err(error) = encode(&mut text, registry) {
-        tracing::warn!(target: LOG_TARGET, %error, "metrics cannot be written");
+        tracing::warn!(target: LOG_TARGET, %error, "cannot encode the metrics");
     }
     text
 }
@@ -111,17 +115,21 @@ fn chain(handle: &Handle, registry: &mut Registry) {
     let tip = parts.shared_status.tip();
     let count = |number: usize| number as u64;
     let gauges = [
-        ("height", "the newest applied height", overview.height.0),
+        ("height", "the newest executed height", overview.height.0),
         (
             "certified_height",
             "the newest certified height",
             overview.certified.0,
         ),
-        ("view", "the present view", overview.view),
-        ("regency", "the installed regency", overview.regency.0),
+        ("view", "the current view", overview.view),
+        (
+            "regency",
+            "number of leader changes in the current view",
+            overview.regency.0,
+        ),
         (
             "leading",
-            "whether this member leads",
+            "1 if this member is the leader",
             (overview.role == "leader").into(),
         ),
         (
@@ -129,30 +137,34 @@ fn chain(handle: &Handle, registry: &mut Registry) {
             "executed transactions since genesis",
             tip.header.receipts.size,
         ),
-        ("outputs_held", "outputs that wait for the log", count(held)),
+        (
+            "outputs_held",
+            "messages and notifications that are waiting for the log to be synced",
+            count(held),
+        ),
         (
             "submissions_waiting",
-            "submissions that wait for their answer",
+            "submissions that are waiting for a response",
             count(parts.pending_replies.count()),
         ),
         (
             "pool_transactions",
-            "transactions that wait to be ordered",
+            "transactions that are waiting to be ordered",
             count(overview.pool.transactions),
         ),
         (
             "pool_bytes",
-            "bytes of the batches that wait to be ordered",
+            "bytes of the batches that are waiting to be ordered",
             count(overview.pool.bytes),
         ),
         (
             "halted",
-            "whether voting has stopped for good",
+            "1 if this member has permanently stopped voting",
             parts.shared_status.halted().is_some().into(),
         ),
         (
             "table_bytes",
-            "bytes of the tables",
+            "size of the local database in bytes",
             parts.index.tables().size_on_disk().unwrap_or_default(),
         ),
     ];
@@ -170,29 +182,29 @@ fn kept(handle: &Handle, registry: &mut Registry) {
     registry.register("snapshot_seconds", help, seconds);
     let held = parts.index.snapshot_store().held();
     let bytes = held.last().map_or(0, |held| held.taken.bytes);
-    let help = "bytes of all segments of the last snapshot";
+    let help = "size of the last snapshot in bytes";
     gauge(registry, "snapshot_bytes", help, bytes);
     let retained = match retention::retained(parts) {
         Ok(retained) => retained,
         Err(error) => {
-            tracing::warn!(target: LOG_TARGET, %error, "what is kept cannot be measured");
+            tracing::warn!(target: LOG_TARGET, %error, "cannot measure the retained data");
             return;
         }
     };
     let gauges = [
         (
             "checkpoint_height",
-            "the height of the newest certified snapshot that is here",
+            "height of this member's newest certified snapshot",
             retained.checkpoint_height.0,
         ),
         (
             "retained_bytes",
-            "bytes of log, snapshots and tables on the disk",
+            "total size of the log, the snapshots and the local database in bytes",
             retained.retained_bytes,
         ),
         (
             "first_block",
-            "the lowest block that is here",
+            "height of the oldest retained block",
             retained.first_block.0,
         ),
     ];
@@ -212,12 +224,12 @@ fn counted(handle: &Handle, registry: &mut Registry) {
         ),
         (
             "hashed_bytes",
-            "bytes that went into digests",
+            "bytes hashed",
             crate::crypto::hashed_bytes(),
         ),
         (
             "transaction_copies",
-            "transactions that stood in a block again after they had executed",
+            "transactions that appeared in a block again after they had executed",
             handle.parts.pending_replies.copies(),
         ),
     ];
@@ -232,7 +244,7 @@ fn counted(handle: &Handle, registry: &mut Registry) {
         let counter = requests.get_or_create(&labels);
         counter.inc_by(count.load(Ordering::Relaxed));
     }
-    let help = "HTTP requests, by the kind of their answer";
+    let help = "HTTP requests, by class of status code";
     registry.register("api_requests", help, requests);
     desks(&counts.missed, registry);
 }
@@ -248,7 +260,8 @@ fn desks(missed: &Missed, registry: &mut Registry) {
         let counter = dropped.get_or_create(&labels);
         counter.inc_by(count.load(Ordering::Relaxed));
     }
-    let help = "what members and newcomers asked of the disk and found no room for, by desk";
+    let help =
+        "peers' requests for stored data that were dropped because a queue was full, by queue";
     registry.register("servings_dropped", help, dropped);
 }
 
@@ -264,13 +277,17 @@ fn misbehaviour(handle: &Handle, registry: &mut Registry) {
         let labels = vec![("kind", kind.name().to_owned())];
         faults.get_or_create(&labels).inc_by(count);
     }
-    registry.register("faults", "misbehaviour seen, by kind", faults);
+    registry.register(
+        "faults",
+        "observed faults of other members, by kind",
+        faults,
+    );
     let dropped = Counters::default();
     for (member, count) in parts.dropped.read() {
         let labels = vec![("member", member.to_string())];
         dropped.get_or_create(&labels).inc_by(count);
     }
-    let help = "frames that were not in the format or not signed, by sender";
+    let help = "frames that were malformed or had an invalid signature, by sender";
     registry.register("frames_dropped", help, dropped);
 }
 
@@ -289,7 +306,7 @@ fn clocks(handle: &Handle, registry: &mut Registry) {
     let apart = Gauge::<f64, AtomicU64>::default();
     let apart_ms = peer_warnings::clocks(&net).map_or(0, |clocks| clocks.apart_ms);
     apart.set(apart_ms as f64 / 1e3);
-    let help = "how far the first and the last clock of all members are apart, in seconds";
+    let help = "difference between the earliest and the latest clock of all members, in seconds";
     registry.register("clocks_apart_seconds", help, apart);
 }
 
@@ -323,7 +340,7 @@ fn network(handle: &Handle, registry: &mut Registry) {
             }
         }
     }
-    registry.register("peer_up", "whether the member is connected", up);
+    registry.register("peer_up", "1 while the member is connected", up);
     for (name, counter) in names.into_iter().zip(counters) {
         let help = format!("{} by member and lane", name.replace('_', " "));
         registry.register(name, help, counter);
@@ -333,7 +350,7 @@ fn network(handle: &Handle, registry: &mut Registry) {
         let labels = vec![("reason", format!("{reason:?}").to_lowercase())];
         refused.get_or_create(&labels).inc_by(*count);
     }
-    let help = "connections from outside that came to nothing, by reason";
+    let help = "failed incoming peer connections, by reason";
     registry.register("connections_refused", help, refused);
 }
 
@@ -354,17 +371,17 @@ fn overlay(handle: &Handle, registry: &mut Registry) {
         (state.name(), so.count() as u64)
     };
     let states: Vec<_> = Liveness::ALL.iter().map(count).collect();
-    let help = "members and observers by what the overlay takes them for";
+    let help = "members and observers, by their state in the overlay";
     registry.register("overlay_members", help, gauges("state", &states));
-    let help = "messages of the overlay, by what became of them";
+    let help = "overlay messages, by outcome";
     registry.register("overlay_messages", help, counters("what", &look.messages()));
-    let help = "what the overlay counts of its own";
+    let help = "counters that are specific to the overlay";
     registry.register(
         "overlay_counts",
         help,
         counters("name", &look.report.counters),
     );
-    let help = "what the overlay measures of its own";
+    let help = "gauges that are specific to the overlay";
     registry.register("overlay_values", help, gauges("name", &look.report.gauges));
 }
 
@@ -378,7 +395,7 @@ fn datagrams(handle: &Handle, registry: &mut Registry) {
         .fates
         .iter()
         .map(|(fate, count)| (fate.name(), *count));
-    let help = "datagrams, by what became of them";
+    let help = "datagrams, by outcome";
     registry.register(
         "datagrams",
         help,
@@ -391,7 +408,7 @@ fn datagrams(handle: &Handle, registry: &mut Registry) {
             operations.get_or_create(&labels).inc_by(count);
         }
     }
-    let help = "datagrams by the key of the keyring that they were under";
+    let help = "datagrams encrypted and decrypted with each key of the keyring";
     registry.register("keyring_operations", help, operations);
 }
 

@@ -132,7 +132,7 @@ pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal>
     // fault.
     if look.offers.is_plain() {
         return Err(invalid(format!(
-            "the overlay {} carries no user events: set overlay = \"swim\" in member.toml",
+            "the overlay {} does not support user events: set overlay = \"swim\" in member.toml",
             look.name
         )));
     }
@@ -142,7 +142,8 @@ pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal>
         .any(|(id, member)| *id == who.me && member.is_met())
     {
         return Err(invalid(
-            "only a member of the list sends events, no observer".into(),
+            "only members can send events, and this node is not an active member of the ledger"
+                .into(),
         ));
     }
     let send = || {
@@ -158,7 +159,8 @@ pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal>
             retry_after_ms: 1_000,
         }),
         Order::Untimely => Err(invalid(format!(
-            "the order is older than this member's start, or more than {} seconds from its clock",
+            "the event was signed before this member started, or its timestamp differs from the \
+             member's clock by more than {} seconds",
             ORDER_LASTS.as_ms() / 1_000
         ))),
     }

@@ -38,21 +38,26 @@ impl std::fmt::Display for Remark {
         match self {
             Remark::Twin(members) => write!(
                 f,
-                "another machine runs with this member's identity (told by {members} of the \
-                 others), as after a copy of its disk: what both sign convicts this member. Stop \
-                 one of the two for good; if the other then signs nothing any more: consortium \
-                 rejoin --dir MEMBER_DIR --api URL --replace-key --start"
+                "another machine is running with this member's identity (reported by {members} of \
+                 the other members), for example because its disk was cloned. Conflicting votes \
+                 from the two machines will convict this member, so stop one of them permanently. \
+                 If the remaining one has stopped voting, stop it and run: consortium rejoin --dir \
+                 MEMBER_DIR --api URL --replace-key --start"
             ),
             Remark::Clock(ahead_ms) => {
                 let (seconds, limit) = (ahead_ms.unsigned_abs() / 1_000, SKEW_MAX.as_ms() / 1_000);
                 let (side, whose) = match *ahead_ms > 0 {
-                    true => ("ahead of", "the others refuse what it proposes"),
-                    false => ("behind", "it refuses what the others propose"),
+                    true => (
+                        "ahead of",
+                        "the other members reject this member's proposals",
+                    ),
+                    false => ("behind", "this member rejects the other members' proposals"),
                 };
                 write!(
                     f,
-                    "the clock of this machine is {seconds} s {side} those of the other members; \
-                     from {limit} s on {whose}: set it (timedatectl), and let NTP keep it"
+                    "the clock of this machine is {seconds} s {side} those of the other members. \
+                     At a difference of {limit} s or more, {whose}. Correct the clock (for example \
+                     with timedatectl) and enable NTP"
                 )
             }
         }
@@ -114,7 +119,10 @@ pub(crate) async fn tell(net: &Net, shared_status: &SharedStatus) {
             }
         }
         if kinds.is_empty() && !told.is_empty() {
-            tracing::info!(target: LOG_TARGET, "this machine's clock and identity are well again");
+            tracing::info!(
+                target: LOG_TARGET,
+                "the other members no longer report a problem with this machine's clock or identity"
+            );
         }
         told = kinds;
         let unknown = net.unknown_names();
@@ -123,8 +131,8 @@ pub(crate) async fn tell(net: &Net, shared_status: &SharedStatus) {
                 tracing::warn!(
                     target: LOG_TARGET,
                     %address, %error,
-                    "a member's name leads nowhere: is it right, and does this machine reach its \
-                     name servers? `peers` in member.toml gives another one"
+                    "cannot resolve a member's host name. Check the name and this machine's DNS \
+                     settings, or set another address in `peers` in member.toml"
                 );
             }
         }

@@ -138,12 +138,13 @@ pub(crate) fn ready(handle: &Handle) -> Vec<api::ReadyCheck> {
         check(
             "log",
             lapsed.is_none(),
-            lapsed.unwrap_or_else(|| format!("{held} outputs wait for it")),
+            lapsed
+                .unwrap_or_else(|| format!("{held} outputs are waiting for the log to be synced")),
         ),
         check(
             "tables",
             damage.is_none(),
-            damage.unwrap_or_else(|| "whole, as far as they were read".into()),
+            damage.unwrap_or_else(|| "no damage found".into()),
         ),
         check(
             "level",

@@ -69,7 +69,10 @@ impl HeldStates {
         if let Some(height) = height.filter(|height| *height != newest) {
             return Err(Refusal::Pruned {
                 what: format!("the state of height {height}"),
-                lowest: format!("that of height {newest}, which at={height} looks back from,"),
+                lowest: format!(
+                    "the state of height {newest} (query it with at={height} for the earlier \
+                     values)"
+                ),
             });
         }
         let reader = parts.latest.get().sealed(&root);
@@ -114,7 +117,10 @@ async fn let_go(parts: Weak<Parts>, height: Height) {
 pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Records, Refusal> {
     let application = &handle.genesis().parameters.application;
     if application != records::PLUGIN.name {
-        let reason = format!("this ledger runs {application}: only records has lists and history");
+        let reason = format!(
+            "this ledger runs the application {application}, but only the records application has \
+             lists and history"
+        );
         return Err(Refusal::Invalid { reason });
     }
     let query = Query::from_parameters(asked.name, asked.parameters).map_err(unanswered)?;
@@ -123,7 +129,8 @@ pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Re
         let state = parts.held_states.choose(parts, wanted)?;
         let height = state.certified.header.height;
         if let Some(named) = query.height().filter(|named| *named > height.0) {
-            let reason = format!("height {named} lies ahead: this member has certified {height}");
+            let reason =
+                format!("height {named} is above this member's newest certified height, {height}");
             return Err(Refusal::Invalid { reason });
         }
         let (page, has_next) = read(parts, &state, &query, is_certified)?;

@@ -58,7 +58,9 @@ impl HttpSettings {
             1..=IDLE_SECONDS_MAX => Ok(door),
             seconds => Err(ConfigError::Refused {
                 place: place.into(),
-                reason: format!("api_idle_seconds = {seconds}: 1 to {IDLE_SECONDS_MAX} works"),
+                reason: format!(
+                    "api_idle_seconds = {seconds}: it must be between 1 and {IDLE_SECONDS_MAX}"
+                ),
             }),
         }
     }
@@ -66,8 +68,8 @@ impl HttpSettings {
     /// Returns the text of a settings file that contains these settings, followed by `others`.
     pub fn and(&self, others: &str) -> String {
         format!(
-            "# seconds that a client's connection may be idle: more than a proxy before this \
-             member keeps one\napi_idle_seconds = {}\n{others}",
+            "# Seconds until an idle client connection is closed. Set it above a proxy's idle \
+             timeout.\napi_idle_seconds = {}\n{others}",
             self.api_idle_seconds
         )
     }

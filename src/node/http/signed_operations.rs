@@ -23,7 +23,9 @@ const EXPIRY_STEPS: u64 = 5;
 /// Signs `operation` with the member's client key.
 pub(crate) fn sign(parts: &Parts, operation: &api::Operation) -> Result<SignedGroup, Refusal> {
     let secret = parts.who.client.as_ref().ok_or_else(|| Refusal::Invalid {
-        reason: "this member signs for nobody".into(),
+        reason:
+            "this member does not sign operations for callers; submit a signed transaction instead"
+                .into(),
     })?;
     let application = &parts.application;
     let bytes = application.operation_from_json(&operation.operation);
@@ -55,8 +57,8 @@ fn check_forgettable(parts: &Parts, operation: &[u8]) -> Result<(), Refusal> {
     };
     let (prefix, _) = api::Encoding::write(prefix);
     let reason = format!(
-        "space {prefix} is forgettable, so its values must not be signed: use consortium submit, \
-         or put a stand-in and send the bytes with PUT /v1/forgettable"
+        "space {prefix} is forgettable, so its values must not appear in a transaction. Use \
+         consortium submit, or put a stand-in and upload the value with PUT /v1/forgettable"
     );
     Err(Refusal::Invalid { reason })
 }

@@ -135,7 +135,7 @@ pub(super) fn unanswered(error: QueryError) -> Refusal {
 fn proved_keys(parts: &Parts, keys: &[Bytes]) -> Result<api::StateProofs, Refusal> {
     let ((newest, root), reader) = (provable(parts)?, parts.latest.get());
     let (first, later) = keys.split_first().ok_or_else(|| Refusal::Malformed {
-        reason: "no key".into(),
+        reason: "no key was given".into(),
     })?;
     let path = reader.prove(first, &root).map_err(unanswered)?;
     let (mut bytes, mut paths) = (path.len(), Vec::new());

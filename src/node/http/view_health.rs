@@ -71,17 +71,18 @@ impl ViewHealth {
         if losses.is_dead(&view.sizes()) {
             let (count, who) = (losses.lost.len(), names(&losses.lost));
             let why = format!(
-                "{count} of {n} seats have no key any more ({who}), {q} must vote: this view \
-                 never orders again; make a successor: consortium restore --help"
+                "{count} of {n} seats have lost their keys ({who}), but a quorum needs {q}, so \
+                 this view can never order another block. Create a successor ledger: see \
+                 consortium restore --help"
             );
             return (Condition::Dead, Some(why));
         }
         if self.convicted > f {
             let count = self.convicted;
             let why = format!(
-                "evidence convicts {count} of {n} seats, the view bears {f}: its certificates \
-                 prove nothing any more (consortium faults); make a successor: consortium \
-                 restore --help"
+                "evidence convicts {count} of {n} seats, but the view tolerates only {f}, so its \
+                 certificates can no longer be trusted (see consortium faults). Create a successor \
+                 ledger: see consortium restore --help"
             );
             return (Condition::Dead, Some(why));
         }
@@ -91,9 +92,9 @@ impl ViewHealth {
             Some(long) => {
                 let (k, seconds) = (losses.reachable, long.as_secs());
                 let why = format!(
-                    "no quorum: {k} of {n} seats reachable, {q} needed, for {seconds} s; start \
-                     those that are down, or mend this member's network: consortium status, asked \
-                     of all members, tells which"
+                    "no quorum: {k} of {n} seats reachable, {q} needed, for {seconds} s. Start the \
+                     members that are down, or fix this member's network connection. To find out \
+                     which is needed, run consortium status against all members"
                 );
                 (Condition::Stalled, Some(why))
             }
@@ -151,12 +152,13 @@ pub(crate) fn vacancy(overview: &Overview, register: &Register, me: &MemberId) -
     let waits = certified.is_some() && seat.is_some_and(|seat| seat.key != certified);
     Some(match waits {
         true => format!(
-            "seated without a key: nothing is signed here in view {view}; its fresh key waits \
-             for the next view"
+            "seated without a key: this member does not vote in view {view}; its new key takes \
+             effect in the next view"
         ),
         false => format!(
-            "seated without a key: nothing is signed here in view {view}. Stop this member, and: \
-             consortium rejoin --dir MEMBER_DIR --api URL --start asks for a seat with a fresh one"
+            "seated without a key: this member does not vote in view {view}. To request a seat \
+             with a new key, stop the member and run: consortium rejoin --dir MEMBER_DIR --api URL \
+             --start"
         ),
     })
 }

@@ -46,13 +46,13 @@ pub enum Refused {
         reason: String,
     },
     /// The client's signature is invalid.
-    #[error("the client's signature does not hold")]
+    #[error("the client's signature is invalid")]
     BadSignature,
     /// The replica did not admit the group to its pool.
     #[error(transparent)]
     Denied(#[from] Denied),
     /// The member is shutting down. The group may or may not have been accepted.
-    #[error("this member is ending")]
+    #[error("this member is shutting down")]
     Ending,
 }
 

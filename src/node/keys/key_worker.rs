@@ -116,9 +116,9 @@ impl KeyWorker {
         }
         let answered = self.keys.answer(&self.chain, &self.identity, call);
         answered
-            .inspect_err(
-                |error| tracing::warn!(target: LOG_TARGET, %error, "no key for the next view"),
-            )
+            .inspect_err(|error| {
+                tracing::warn!(target: LOG_TARGET, %error, "cannot create a key for the next view")
+            })
             .ok()
     }
 }

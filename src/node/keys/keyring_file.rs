@@ -19,10 +19,10 @@ pub(crate) fn read(dir: &Path) -> Result<Keyring, KeyError> {
     };
     Keyring::parse(&text).map_err(|error| {
         let what = match error {
-            KeyringError::Empty => "it has no key; delete it to do without a keyring",
-            KeyringError::Full => "it has more than 8 keys; take the oldest out",
+            KeyringError::Empty => "it has no key. Delete the file to run without a keyring",
+            KeyringError::Full => "it has more than 8 keys. Remove the oldest ones",
             KeyringError::NoKey | KeyringError::Absent { .. } | KeyringError::InUse { .. } => {
-                "each line is a key of 32 bytes in base64; copy it from another member"
+                "each line must be a key of 32 bytes in base64. Copy the file from another member"
             }
         };
         KeyError::Damaged { path, what }

@@ -60,15 +60,15 @@ pub enum KeyError {
         path: PathBuf,
     },
     /// The file already exists, and was not changed.
-    #[error("{path} exists; a member's keys are made once")]
+    #[error("{path} already exists, and a member's keys are never overwritten")]
     Exists {
         /// The path of the file.
         path: PathBuf,
     },
     /// Other users could read or replace the key, so it was not loaded.
     #[error(
-        "{path} has permissions {mode:04o}: others may read or replace it; type: chmod {want:o} \
-         {}{}",
+        "{path} has permissions {mode:04o}, so other users could read or replace it. Run: chmod \
+         {want:o} {}{}",
         word(path),
         way_for_groups(*mode)
     )]
@@ -81,7 +81,7 @@ pub enum KeyError {
         want: u32,
     },
     /// The file is malformed.
-    #[error("{path} is no key file: {what}")]
+    #[error("{path} is not a valid key file: {what}")]
     Damaged {
         /// The path of the file.
         path: PathBuf,
@@ -317,7 +317,7 @@ fn read_consensus(path: PathBuf) -> Result<Consensus, KeyError> {
     hex::decode_to_slice(fields.get("store")?.trim(), &mut store).map_err(|_| {
         KeyError::Damaged {
             path: path.clone(),
-            what: "its store is not 32 hex digits",
+            what: "'store' is not 32 hex digits",
         }
     })?;
     let is_bound = match fields.get("bound")? {
@@ -325,7 +325,7 @@ fn read_consensus(path: PathBuf) -> Result<Consensus, KeyError> {
         "no " => false,
         // The trailing space is needed, because `bind` overwrites three bytes in place.
         "no" => {
-            let what = "its line 'bound no' has lost the space at its end: put it back";
+            let what = "the line 'bound no' must end with a space. Add it back";
             return Err(KeyError::Damaged { path, what });
         }
         _ => {
@@ -475,7 +475,7 @@ fn read_secret(path: &Path) -> Result<Zeroizing<String>, KeyError> {
         Ok(_) => Ok(text),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(KeyError::Damaged {
             path: path.into(),
-            what: "another program saved it in an encoding of its own; save it as UTF-8",
+            what: "it is not UTF-8. Save it as UTF-8",
         }),
         Err(source) => Err(failed(path)(source)),
     }
@@ -512,7 +512,7 @@ fn check_private(path: &Path, want: u32, most: u32) -> Result<(), KeyError> {
 /// Returns further advice if only the group has too many permissions.
 fn way_for_groups(mode: u32) -> String {
     match mode & 0o007 {
-        0 => format!(", or let the member's own group: {GROUP_VARIABLE}=true"),
+        0 => format!(", or allow access for the file's group with {GROUP_VARIABLE}=true"),
         _ => String::new(),
     }
 }
@@ -551,7 +551,10 @@ impl<'a> Fields<'a> {
         // endings.
         let mut lines = text.trim_start_matches('\u{feff}').lines();
         if lines.next().map(str::trim_end) != Some(head) {
-            let (path, what) = (path.into(), "its first line is another");
+            let (path, what) = (
+                path.into(),
+                "its first line does not name the expected kind of key",
+            );
             return Err(KeyError::Damaged { path, what });
         }
         let lines = lines.filter_map(|line| line.split_once(' ')).collect();
@@ -580,7 +583,7 @@ impl<'a> Fields<'a> {
         };
         read().map(Some).ok_or_else(|| KeyError::Damaged {
             path: self.path.into(),
-            what: "its call is not a view and a digest",
+            what: "'call' is not a view and a digest",
         })
     }
 
@@ -589,7 +592,7 @@ impl<'a> Fields<'a> {
         let digits = self.get("secret")?.trim();
         hex::decode_to_slice(digits, &mut *seed).map_err(|_| KeyError::Damaged {
             path: self.path.into(),
-            what: "its secret is not 64 hex digits",
+            what: "'secret' is not 64 hex digits",
         })?;
         let shared_leases: &[u8; 32] = &seed;
         Ok(SecretKey::from_seed(shared_leases))

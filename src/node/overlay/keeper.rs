@@ -66,7 +66,7 @@ impl Keeper {
                 .map(|bytes| files::write_kept(&self.dir, &bytes))
             {
                 Ok(Ok(())) | Err(RecvTimeoutError::Timeout) => {}
-                Ok(Err(error)) => tracing::warn!(%error, "what the overlay keeps is not written"),
+                Ok(Err(error)) => tracing::warn!(%error, "cannot save the overlay's state"),
                 Err(RecvTimeoutError::Disconnected) => return,
             }
             let followed = [self.follow_keyring(net), self.follow_tags(to_replica)];
@@ -76,7 +76,7 @@ impl Keeper {
                 .iter()
                 .filter(|one| !self.complaints.contains(one))
             {
-                tracing::warn!("{new}; what was read before stays");
+                tracing::warn!("{new}; the previous contents stay in effect");
             }
             self.complaints = complaints;
             if !self.tells_every.is_zero() && told.elapsed() >= self.tells_every {

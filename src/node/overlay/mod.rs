@@ -45,7 +45,7 @@ pub(crate) fn prepare(
     if has_datagrams && percent > 0 {
         tracing::warn!(
             percent,
-            "datagram_loss_percent is set: datagrams are lost on purpose"
+            "datagram_loss_percent is set, so datagrams are dropped deliberately"
         );
     }
     let observers = config.neighbours.observers.iter();

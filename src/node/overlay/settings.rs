@@ -47,7 +47,7 @@ impl OverlaySettings {
             0..=100 => Ok(settings),
             percent => Err(ConfigError::Refused {
                 place: place.into(),
-                reason: format!("datagram_loss_percent = {percent}: 0 to 100 works"),
+                reason: format!("datagram_loss_percent = {percent}: it must be between 0 and 100"),
             }),
         }
     }

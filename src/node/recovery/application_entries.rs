@@ -13,7 +13,7 @@ use crate::storage::{TableError, Tables};
 /// The number of entries between two checks for cancellation.
 const STRETCH: u64 = 4096;
 /// The error text for a cancelled read.
-pub(crate) const UNREAD: &str = "they were not read to their end";
+pub(crate) const UNREAD: &str = "reading the local database was cancelled";
 
 /// An iterator over the application's live entries, in key order.
 pub(crate) struct ApplicationEntries<'a> {

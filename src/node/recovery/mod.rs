@@ -73,7 +73,10 @@ impl Opening<'_> {
         let mut application = (self.make)();
         match Scratch::new(self.store.dir()) {
             Ok(scratch) => application.use_store(Arc::new(scratch)),
-            Err(error) => tracing::warn!(%error, "the application keeps everything in memory"),
+            Err(error) => {
+                tracing::warn!(%error, "cannot create the scratch file, so the application will \
+                    keep everything in memory")
+            }
         }
         application
     }
@@ -138,7 +141,9 @@ fn recover_as_opened(
     if needs_snapshot && opening.keeps_history {
         // A database that is restored from a snapshot has no rows below it, so prefer the log.
         if found.first_file <= 1 && scan.has_every_block() && snapshot <= Some(scan.top) {
-            tracing::info!("rebuilding the tables from the whole log, because prune = false");
+            tracing::info!(
+                "rebuilding the local database from the whole log, because prune = false"
+            );
             clear_tables(&*tables)?; // An interrupted restore may have left rows.
         } else {
             drop(log);

@@ -39,13 +39,15 @@ pub struct PredecessorState {
 #[derive(Debug, thiserror::Error)]
 pub enum PredecessorStateError {
     /// The file does not exist.
-    #[error("{path} is missing: this ledger goes on from another one's state")]
+    #[error(
+        "{path} is missing: this ledger is a successor, and starts from the state in that file"
+    )]
     Missing {
         /// The expected path.
         path: PathBuf,
     },
     /// The file is malformed.
-    #[error("{path} is no state file: {what}")]
+    #[error("{path} is not a valid state file: {what}")]
     Damaged {
         /// The path of the file.
         path: PathBuf,
@@ -53,7 +55,7 @@ pub enum PredecessorStateError {
         what: String,
     },
     /// The file contains a different state than the genesis file specifies.
-    #[error("{path} holds state {got}, genesis.json names {want}")]
+    #[error("{path} contains state {got}, but the genesis file requires {want}")]
     Other {
         /// The path of the file.
         path: PathBuf,
@@ -111,7 +113,7 @@ impl PredecessorState {
             path: path.clone(),
             what,
         };
-        let carried = read(&bytes.into()).ok_or_else(|| damaged("its form".into()))?;
+        let carried = read(&bytes.into()).ok_or_else(|| damaged("it is malformed".into()))?;
         let mut application = make();
         let filled = carried.fill(&mut *application);
         filled.map_err(|error| damaged(error.to_string()))?;

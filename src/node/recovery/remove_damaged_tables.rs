@@ -20,17 +20,18 @@ pub(crate) fn make_way(dir: &Path, why: &str) -> Result<(), NodeError> {
     let shown = dir.display();
     if remade_tables(dir) >= REMAKES_MAX {
         let reason = format!(
-            "the tables in {shown} are damaged again, after they were made anew {REMAKES_MAX} \
-             times within a day: {why}. This disk fails. Move the member's folder to another \
-             one and start it there; without the folder {shown} it tries this one once more"
+            "the local database in {shown} is damaged again after being rebuilt {REMAKES_MAX} \
+             times within a day: {why}. The disk is probably failing. Move the member's directory \
+             to another disk and start it there, or remove {shown} to try this disk once more"
         );
         return Err(NodeError::Failed { reason });
     }
     let times = remove_tables(dir).map_err(|source| NodeError::System {
-        what: format!("cannot remove damaged tables in {shown}"),
+        what: format!("cannot remove the damaged local database in {shown}"),
         source,
     })?;
-    let what = "the tables are damaged: they are made anew from the newest checkpoint and the log";
+    let what =
+        "the local database is damaged; rebuilding it from the newest checkpoint and the log";
     tracing::warn!(target: LOG_TARGET, %why, times, "{what}");
     Ok(())
 }

@@ -44,7 +44,7 @@ pub(crate) enum RestoreSnapshotError {
     #[error(transparent)]
     Ledger(#[from] RestoreError),
     /// The start was cancelled.
-    #[error("ended before it was restored")]
+    #[error("the restore was cancelled")]
     Ended,
 }
 

@@ -59,7 +59,10 @@ impl CaughtUpNotice {
         let operation = Operation::CaughtUp(mark.height, mark.digest);
         if self.own_transaction.say(height, &operation) {
             let mark = mark.height;
-            tracing::info!(target: LOG_TARGET, %mark, "this member says that it has caught up");
+            tracing::info!(
+                target: LOG_TARGET, %mark,
+                "reporting to the ledger that this member has caught up"
+            );
         }
     }
 }

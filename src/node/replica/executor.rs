@@ -107,7 +107,7 @@ impl Executor {
                     if self.checkpointer.try_send(taking).is_err() {
                         tracing::warn!(
                             target: LOG_TARGET,
-                            "no snapshot: the one before is still being taken"
+                            "skipping a snapshot, because the previous one is still being written"
                         );
                     }
                 }

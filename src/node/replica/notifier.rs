@@ -95,7 +95,9 @@ impl Notifier {
         };
         if anchor.height == height && anchor.digest != applied.digest {
             let (got, want) = (applied.digest, anchor.digest);
-            let what = format!("block {height} is {got}, a quorum of its view named {want}");
+            let what = format!(
+                "our block {height} has digest {got}, but a quorum of its view signed {want}"
+            );
             return self.shared_status.fail(what);
         }
         state_sync::forget_anchor(&self.data);
@@ -163,7 +165,7 @@ impl Notifier {
             Event::TooFar => {
                 tracing::warn!(
                     target: LOG_TARGET,
-                    "nobody has the blocks that follow: a checkpoint is fetched"
+                    "the other members have pruned the blocks that we need; fetching a checkpoint"
                 );
                 self.go_back();
             }
@@ -173,7 +175,7 @@ impl Notifier {
             Event::Shorter => {
                 tracing::info!(
                     target: LOG_TARGET,
-                    "a checkpoint is shorter than the blocks that follow"
+                    "fetching a checkpoint, because it is smaller than the missing blocks"
                 );
                 self.go_back();
             }
@@ -201,7 +203,8 @@ pub(crate) fn awaited(data: &Path, index: &Index) -> Result<Option<Link>, NodeEr
     };
     if block.header.digest() != anchor.digest {
         let (height, got, want) = (anchor.height, block.header.digest(), anchor.digest);
-        let reason = format!("block {height} is {got}, a quorum of its view named {want}");
+        let reason =
+            format!("our block {height} has digest {got}, but a quorum of its view signed {want}");
         return Err(NodeError::Snapshot { reason });
     }
     state_sync::forget_anchor(data);

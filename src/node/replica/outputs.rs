@@ -74,10 +74,10 @@ impl Ports for OutputPorts {
         let to_replica = self.to_replica.clone();
         self.log.prune(before, move |pruned| match pruned {
             Ok(0) => {}
-            Ok(files) => tracing::info!(target: LOG_TARGET, files, "log files are given up"),
+            Ok(files) => tracing::info!(target: LOG_TARGET, files, "deleted old log files"),
             // The log has stopped, so the next save fails too and stops the member.
             Err(error) => {
-                tracing::error!(target: LOG_TARGET, %error, "log files cannot be given up");
+                tracing::error!(target: LOG_TARGET, %error, "cannot delete old log files");
                 drop(to_replica);
             }
         });

@@ -82,7 +82,7 @@ impl SingleMember {
         let now = Time(recovered.restored.ledger.tip().timestamp_us);
         let replica = files.replica(&options.config, ([1; 32], 0));
         let seats = recovered.restored.view.seats().len();
-        assert_eq!(seats, 1, "nobody else is asked");
+        assert_eq!(seats, 1, "the committee must have exactly one member");
         let replica = Consortium::new(replica, recovered.restored, now);
         Ok(Self {
             replica: replica.map_err(NodeError::Plug)?,
@@ -193,7 +193,7 @@ impl SingleMember {
             }
             Event::View(view) => Some(self.files.keys.enter(&view)?),
             Event::Submitted(_, refused) => {
-                refused.expect("it is admitted");
+                refused.expect("the transaction must be admitted");
                 None
             }
             Event::Ordered(..) | Event::Serve(..) | Event::Changed(_) | Event::Snapshot(_) => None,

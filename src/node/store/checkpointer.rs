@@ -93,7 +93,7 @@ enum CheckpointerError {
     Index(#[from] IndexError),
     #[error(transparent)]
     Look(#[from] LookError),
-    #[error("block {0} is not here")]
+    #[error("block {0} is missing")]
     Missing(Height),
 }
 
@@ -188,7 +188,7 @@ impl Checkpointer {
                 if let Err(error) = done.or_else(CheckpointerError::unless_ended) {
                     tracing::error!(
                         target: LOG_TARGET,
-                        %error, "a checkpoint is not taken or not used for pruning"
+                        %error, "cannot take a snapshot or prune"
                     );
                 }
             }
@@ -199,7 +199,7 @@ impl Checkpointer {
     /// need our vote.
     fn resume(&mut self) {
         if let Err(error) = self.settle() {
-            tracing::error!(target: LOG_TARGET, %error, "a checkpoint is not used for pruning");
+            tracing::error!(target: LOG_TARGET, %error, "cannot prune below a checkpoint");
         }
         if let Some(held) = self.snapshot_store().held().last() {
             self.tell(Command::Taken(held.taken));
@@ -293,7 +293,7 @@ impl Checkpointer {
                 Err(error) => {
                     tracing::error!(
                         target: LOG_TARGET,
-                        %error, %snapshot, "a checkpoint is not proved"
+                        %error, %snapshot, "cannot store the proof of a checkpoint"
                     )
                 }
             }
@@ -423,7 +423,7 @@ impl Checkpointer {
     fn give_up(&mut self) -> Result<(), CheckpointerError> {
         let (kept, _) = self.kept();
         let freed = self.snapshot_store().keep(&kept)?;
-        tracing::info!(target: LOG_TARGET, freed, "older snapshots are given up");
+        tracing::info!(target: LOG_TARGET, freed, "deleted old snapshots");
         Ok(())
     }
 }

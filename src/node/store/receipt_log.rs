@@ -143,7 +143,7 @@ fn stored(index: &Index) -> Result<(Height, Frontier), LookError> {
     };
     let standing: Standing =
         codec::decode(&row, codec::ENCODED_BYTES_MAX).map_err(|error| IndexError::Damaged {
-            what: "the tables' standing".into(),
+            what: "the local database's metadata".into(),
             reason: error.to_string(),
         })?;
     Ok((standing.parts.tip.height, standing.parts.frontier))

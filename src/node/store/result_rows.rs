@@ -195,7 +195,7 @@ pub(crate) fn decode_results(row: &[u8]) -> Result<Vec<Kept>, IndexError> {
             kept.last().unwrap_or(&none),
             &mut rest,
         );
-        kept.push(one.ok_or_else(|| damaged("a row of results".into(), "it has another form"))?);
+        kept.push(one.ok_or_else(|| damaged("a row of results".into(), "it is malformed"))?);
     }
     Ok(kept)
 }

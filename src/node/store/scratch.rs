@@ -92,7 +92,9 @@ impl Stored for Slot {
         self.shared.file.read_exact_at(&mut bytes, self.offset)?;
         match crc32c::crc32c(&bytes) == self.checksum {
             true => Ok(bytes.into()),
-            false => Err(io::Error::other("the disk gives other bytes than it took")),
+            false => Err(io::Error::other(
+                "data read from the scratch file does not match its checksum",
+            )),
         }
     }
 }

@@ -198,7 +198,7 @@ impl SnapshotStore {
                 Err(error) => {
                     tracing::error!(
                         target: LOG_TARGET,
-                        %error, "a snapshot is damaged and not used"
+                        %error, "ignoring a damaged snapshot"
                     )
                 }
             }
@@ -212,7 +212,12 @@ impl SnapshotStore {
         };
         let path = self.snapshots.join(name);
         let read = read_snapshot(&bytes).filter(|(taken, _)| taken.height == height);
-        let (taken, manifest) = read.ok_or_else(|| wrong(&path, "no snapshot of this height"))?;
+        let (taken, manifest) = read.ok_or_else(|| {
+            wrong(
+                &path,
+                "the file does not describe a snapshot of this height",
+            )
+        })?;
         let proof = self.proof(&taken)?;
         Ok(Some(Held {
             taken,
@@ -231,7 +236,7 @@ impl SnapshotStore {
             .map_err(|error| wrong(&path, &error.to_string()))?;
         match proof.body.taken() == *taken {
             true => Ok(Some(proof)),
-            false => Err(wrong(&path, "it proves another snapshot")),
+            false => Err(wrong(&path, "the proof belongs to a different snapshot")),
         }
     }
 
@@ -378,7 +383,7 @@ impl SnapshotStore {
     pub(crate) fn segment(&self, leaf: &Leaf) -> Result<Bytes, String> {
         match self.packs.read(&leaf.digest) {
             Ok(Some(segment)) if leaf.is_of(&segment) => Ok(segment),
-            Ok(Some(_)) => Err("it is not what the manifest names".into()),
+            Ok(Some(_)) => Err("it does not match the manifest".into()),
             Ok(None) => Err("it is missing".into()),
             Err(error) => {
                 if !self.is_strict {
@@ -406,7 +411,7 @@ impl SnapshotStore {
         let read = |index: usize, leaf: &Leaf| {
             let segment = match go_on(leaf.bytes.into()) {
                 true => self.segment(leaf),
-                false => Err("it was not waited for".into()),
+                false => Err("the restore was cancelled".into()),
             };
             segment.map_err(|what| UnreadableError::Segment {
                 height,

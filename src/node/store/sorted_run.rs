@@ -86,7 +86,7 @@ impl RunWriter {
     pub(crate) fn add(&mut self, (key, value): Entry<'_>, batch: &mut Batch) {
         let length = |bytes: &[u8]| {
             let length = u32::try_from(bytes.len()).ok();
-            length.expect("whoever takes an operation bounds what it stores")
+            length.expect("the application bounds the size of its entries")
         };
         self.run.entries += 1;
         self.run.removed += u64::from(value.is_none());
@@ -203,10 +203,7 @@ fn next_row(run: &Run, before: u32, tables: &dyn Tables) -> Result<Option<Vec<u8
         Some((key, row)) if before < run.rows && key == row_key(run.number, before) => {
             Ok(Some(row))
         }
-        Some(_) | None => Err(damaged(
-            run.number,
-            "its rows are not those that were written",
-        )),
+        Some(_) | None => Err(damaged(run.number, "a row is missing or unexpected")),
     }
 }
 

@@ -311,7 +311,9 @@ impl StateRuns {
         let lacks_room = due != Some(wanted);
         if lacks_room && !self.lacked_room {
             let wanted = wanted.bytes.saturating_add(self.room_left_bytes);
-            tracing::warn!("the disk is too full to merge the state: {wanted} bytes are wanted");
+            tracing::warn!(
+                "the disk is too full to merge the state: {wanted} bytes of free space are needed"
+            );
         }
         self.lacked_room = lacks_room;
         let Some(due) = due else {

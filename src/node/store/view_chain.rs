@@ -136,7 +136,8 @@ fn reconfiguration(index: &Index, height: Height) -> Result<(Header, Reconfigura
         } => Ok((header, body)),
         Block { .. } => Err(LookError::Index(IndexError::Damaged {
             what: format!("block {height}"),
-            reason: "it makes no view, and a later one says that it does".into(),
+            reason: "a later header refers to it as a reconfiguration block, but it is not one"
+                .into(),
         })),
     }
 }

@@ -79,7 +79,7 @@ impl WriteBehind {
         match self.run(notes) {
             Ok(()) => {}
             Err(TableError::Damaged { .. }) => {
-                tracing::warn!("the tables are damaged: this member starts again");
+                tracing::warn!("the local database is damaged; restarting to rebuild it");
                 shared_status.restart();
             }
             Err(error) => shared_status.fail(error),
@@ -205,7 +205,8 @@ impl WriteBehind {
                 let floor = pruning.floor;
                 tracing::info!(
                     target: LOG_TARGET,
-                    %floor, first, "blocks are pruned; log files below the first go"
+                    %floor, first,
+                    "pruned blocks; deleting the log files below the first one that is needed"
                 );
                 self.to_replica.send(ToReplica::Prune(first)).ok(); // fails only during shutdown
             }

@@ -141,7 +141,9 @@ impl Lag {
         let is_still = now.duration_since(state.beat) >= STILL;
         let listens = |woken: Instant| now.duration_since(woken) < LISTEN;
         if is_still || state.woken.is_some_and(listens) {
-            return Some("it stood still, and hears first where the others are".into());
+            return Some(
+                "it was suspended, and is checking how far the other members have got".into(),
+            );
         }
         if let Some(why) = state.elsewhere(now, place) {
             return Some(why);
@@ -152,13 +154,15 @@ impl Lag {
             let (top, applied) = (state.top, place.applied);
             let distance = top.0 - applied.0;
             return Some(format!(
-                "{distance} blocks behind the others, {applied} of {top}"
+                "{distance} blocks behind the others, at height {applied} of {top}"
             ));
         }
         if !state.is_settled && place.is_live {
             let (heard, needed) = state.heard(now, place);
             if heard < needed {
-                let why = format!("{heard} of {needed} members said where the ledger stands");
+                let why = format!(
+                    "only {heard} of the {needed} required members have reported their height"
+                );
                 return Some(why);
             }
             state.is_settled = state.due <= place.applied;

@@ -55,7 +55,7 @@ impl PrefetchedServer {
         }
         tracing::info!(
             target: LOG_TARGET,
-            bytes, "blocks that came with the checkpoint are applied"
+            bytes, "applied the blocks that were fetched with the checkpoint"
         );
     }
 

@@ -165,8 +165,8 @@ impl RequestQueue {
 
     fn take(&mut self, member: MemberId) -> (MemberId, SyncRequest) {
         let by_member = self.by_member.get_mut(&member);
-        let by_member = by_member.expect("who has a turn wants something");
-        let sync_request = by_member.pop_front().expect("no line is empty");
+        let by_member = by_member.expect("a member in the rotation has a queue");
+        let sync_request = by_member.pop_front().expect("empty queues are removed");
         if by_member.is_empty() {
             self.by_member.remove(&member);
         }

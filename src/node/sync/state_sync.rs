@@ -215,7 +215,7 @@ struct StateSync<'a> {
 
 impl StateSync<'_> {
     fn run(&mut self, notices: Vec<Notice>, received: &Receiver<Arrival>) -> Result<(), NodeError> {
-        tracing::info!(target: LOG_TARGET, "a checkpoint is fetched from the other members");
+        tracing::info!(target: LOG_TARGET, "fetching a checkpoint from the other members");
         self.tell();
         for notice in notices {
             self.tell_overlay(Input::Command(newcomer_overlay::Command::Notice(notice)))?;
@@ -272,7 +272,8 @@ impl StateSync<'_> {
                     if self.refusing.insert(from) {
                         tracing::warn!(
                             target: LOG_TARGET,
-                            %from, "a member serves no checkpoint, because this one was {removal}"
+                            %from,
+                            "a member will not serve a checkpoint, because this one was {removal}"
                         );
                     }
                     return Ok(());
@@ -387,7 +388,7 @@ impl StateSync<'_> {
         if let Err(error) = heard {
             tracing::warn!(
                 target: LOG_TARGET,
-                %from, %error, "blocks that a member sent do not hold"
+                %from, %error, "a member sent invalid blocks"
             );
             self.linked.remove(&from);
         }
@@ -440,7 +441,7 @@ impl StateSync<'_> {
             Event::Banned(who, misdeed) => {
                 tracing::warn!(
                     target: LOG_TARGET,
-                    %who, %misdeed, "a member lies, and is asked nothing any more"
+                    %who, %misdeed, "a member sent invalid data and will not be asked again"
                 );
                 self.linked.remove(&who);
             }
@@ -450,24 +451,30 @@ impl StateSync<'_> {
                 %view,
                 have,
                 need,
-                "too few seats say where the chain stands: not fresh, the walk goes on"
+                "too few committee members have confirmed a recent block; still following the view \
+                 chain"
             ),
             Event::Gone(taken) => {
                 let height = taken.height;
-                tracing::warn!(target: LOG_TARGET, %height, "nobody has this checkpoint any more");
+                tracing::warn!(
+                    target: LOG_TARGET, %height,
+                    "no member has this checkpoint any more"
+                );
             }
             Event::Forked {
                 view, ours, theirs, ..
             } => return Err(RootError::Forked { view, ours, theirs }.into()),
             Event::Void(taken, error) => {
                 let height = taken.height;
-                let reason = format!("the certified checkpoint at {height} is none: {error}");
+                let reason =
+                    format!("the certified checkpoint at height {height} is invalid: {error}");
                 return Err(NodeError::Failed { reason });
             }
             Event::Replay(fresh) => {
                 tracing::info!(
                     target: LOG_TARGET,
-                    height = %fresh.header.height, "blocks are enough"
+                    height = %fresh.header.height, "no checkpoint is needed; fetching blocks \
+                        instead"
                 );
                 self.finish(&fresh)?;
             }
@@ -503,7 +510,7 @@ impl StateSync<'_> {
         })?;
         let (height, bytes) = (taken.height, taken.bytes);
         let tally = self.machine.tally();
-        tracing::info!(target: LOG_TARGET, %height, bytes, ?tally, "the checkpoint is here");
+        tracing::info!(target: LOG_TARGET, %height, bytes, ?tally, "fetched the checkpoint");
         self.finish(&anchor)
     }
 
@@ -519,7 +526,10 @@ impl StateSync<'_> {
         let step = step.filter(|step| step.header == *header);
         step.map(|step| step.certificate)
             .ok_or_else(|| NodeError::Snapshot {
-                reason: format!("the step at {} is missing", header.height),
+                reason: format!(
+                    "the view chain's block at height {} is missing",
+                    header.height
+                ),
             })
     }
 
@@ -581,7 +591,7 @@ impl StateSync<'_> {
             segments = tally.segments_held,
             of = tally.segments,
             megabytes_per_second = %format!("{rate:.1}"),
-            "segments are gathered"
+            "fetching segments"
         );
     }
 }

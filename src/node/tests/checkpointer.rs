@@ -228,7 +228,7 @@ fn a_member_starts_only_where_its_snapshots_are_the_certified_ones() {
         snapshot_store.list(other, manifest).expect("it is written");
         let refused = ground.starts(tip).expect_err("it is another").to_string();
         let says = format!(
-            "snapshot of height {} is not the certified one",
+            "snapshot at height {} differs from the certified one",
             taken.height
         );
         assert!(refused.contains(&says), "{tip}, {block}: {refused}");

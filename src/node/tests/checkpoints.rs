@@ -165,7 +165,7 @@ async fn told_of_divergence(handle: &Handle, height: Height) {
     let checks = Host::ready(handle).await.expect("checks");
     let halted = checks.iter().find(|check| check.name == "halted");
     let halted = halted.expect("it is checked");
-    let says = format!("the state of our snapshot of height {height}");
+    let says = format!("the state of our snapshot at height {height}");
     assert!(!halted.ok && halted.detail.starts_with(&says), "{halted:?}");
     let note = Host::status(handle).await.expect("it answers").note;
     assert!(note.is_some_and(|note| note.contains("consortium rejoin")));
@@ -440,7 +440,7 @@ async fn the_block_that_a_quorum_named_is_compared_in_a_later_life_too() {
     .err();
     let why = why.expect("another block is there");
     assert!(
-        why.contains(&format!("block 1 is {digest}, a quorum")),
+        why.contains(&format!("block 1 has digest {digest}, but a quorum")),
         "{why}"
     );
     assert!(anchor.exists(), "the next start compares again");
@@ -472,7 +472,7 @@ async fn the_block_that_a_quorum_named_is_compared_in_a_later_life_too() {
         .expect_err("it is another chain")
         .to_string();
     assert!(
-        why.contains(&format!("a quorum of its view named {other}")),
+        why.contains(&format!("a quorum of its view signed {other}")),
         "{why}"
     );
 }

@@ -187,7 +187,10 @@ async fn damage_that_a_read_meets_ends_this_life_and_the_next_one_is_whole() {
         let started = start(folder.path(), 0, free_socket());
         if times == 4 {
             let refused = started.err().expect("it comes back each time").to_string();
-            assert!(refused.contains("This disk fails"), "{refused}");
+            assert!(
+                refused.contains("The disk is probably failing"),
+                "{refused}"
+            );
             break;
         }
         let node = started.expect("it is made anew");

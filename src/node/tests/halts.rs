@@ -61,7 +61,7 @@ async fn a_snapshot_that_was_found_to_differ_hinders_each_start_though_others_fo
     let refused = start(folder.path(), 0, None).err();
     let refused = refused.expect("its state is not the ledger's").to_string();
     let says = format!(
-        "snapshot of height {} is not the certified one",
+        "snapshot at height {} differs from the certified one",
         older.taken.height
     );
     assert!(refused.contains(&says), "{refused}");
@@ -86,7 +86,7 @@ async fn a_block_that_the_others_contradict_is_told_with_its_height_root_and_rep
     let note = Host::status(&handle).await.expect("it answers").note;
     let note = note.expect("it is told");
     for part in [
-        &format!("not the ledger's at height {height}"),
+        &format!("diverged from the ledger at height {height}"),
         &root.to_string(),
         "--api URL --replace-data --start",
     ] {

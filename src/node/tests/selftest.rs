@@ -109,11 +109,11 @@ fn a_refusal_names_the_key_the_value_what_was_measured_and_what_works() {
     let why = measured.explain(&timing(7), 40);
     for part in [
         "progress_timeout_least_ms = 7",
-        "gathers 4.000 ms",
+        "collecting a batch takes 4.000 ms",
         "with 3 members takes 1.000 ms to 6.500 ms",
-        "in data 5.000 ms to 90.000 ms",
-        "at least 40 works",
-        "804 leaves room",
+        "in data takes 5.000 ms to 90.000 ms",
+        "Use at least 40,",
+        "804 for a safe margin",
     ] {
         assert!(why.contains(part), "{part}: {why}");
     }

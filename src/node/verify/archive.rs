@@ -148,20 +148,20 @@ fn walk(
     progress(total, total);
     super::forgettable::objects((objects, &chain), &listing.forgettable, findings)?;
     for name in &listing.foreign {
-        let what = "no object of ours has this name: remove it, or put it elsewhere";
+        let what = "unexpected object in the archive. Remove it or move it elsewhere";
         findings.add(name.clone(), Place::Tip, what);
     }
     for subject in wrong {
         let (place, position, what) = match subject {
             Subject::Batch(_, position) => {
-                (Place::Tip, position, "a client's signature does not hold")
+                (Place::Tip, position, "a client's signature is invalid")
             }
             Subject::Inline(height, position) => {
-                let what = "a client's signature does not hold";
+                let what = "a client's signature is invalid";
                 (Place::Height(height), position, what)
             }
             Subject::Votes(height, position) => {
-                let what = "a member's signature does not hold";
+                let what = "a member's signature is invalid";
                 (Place::Height(height), position, what)
             }
         };
@@ -292,7 +292,7 @@ impl<'a> Walk<'a> {
         let opening = extent.opening;
         if (opening.first, opening.last) != (first, last) {
             let (first, last) = (opening.first, opening.last);
-            let what = format!("it holds the extent from {first} to {last}");
+            let what = format!("it contains the extent from {first} to {last}");
             self.breaks(&name, first, what);
             self.skip(last);
             return Ok(());
@@ -315,7 +315,9 @@ impl<'a> Walk<'a> {
     fn lone(&mut self, (first, last): (Height, Height)) {
         let cover = &archive::name(self.chain(), Kind::Proof, first, last);
         if first == self.last.0.height.next() {
-            let what = format!("{cover}: heights {first} to {last} were not written to their end");
+            let what = format!(
+                "{cover}: the extent for heights {first} to {last} has not been written yet"
+            );
             self.findings.note(what);
         } else {
             self.wrong(cover, first, "the extent that it proves is missing");
@@ -348,7 +350,8 @@ impl<'a> Walk<'a> {
             }
             Ok((extent, _)) if extent.opening.last <= end => {
                 let last = extent.opening.last;
-                let what = format!("{name}: it ends at {last}, which an extent holds by now");
+                let what =
+                    format!("{name}: it ends at height {last}, which an extent already contains");
                 self.findings.note(what);
             }
             Ok((extent, proof)) => {
@@ -368,7 +371,10 @@ impl<'a> Walk<'a> {
             let what = format!("heights {want} to {to} are missing: no extent before it has them");
             self.breaks(name, want, what);
         } else if first < want {
-            let what = format!("it begins at {first}, and {want} is what follows the one before");
+            let what = format!(
+                "it starts at height {first}, but the next height after the previous object is \
+                 {want}"
+            );
             self.breaks(name, first, what);
         }
     }
@@ -386,7 +392,7 @@ impl<'a> Walk<'a> {
         };
         let first = { blocks }.position(is_end);
         if first != Some(extent.blocks.len() - 1) {
-            let what = "it does not end where an extent of this chain ends";
+            let what = "it does not end at an extent boundary of this chain";
             self.breaks(name, extent.opening.last, what);
         }
     }
@@ -444,7 +450,7 @@ impl<'a> Walk<'a> {
         let (got, present) = (block.header.view, self.views.present().id());
         if got != present {
             return Err(format!(
-                "it is of view {got}, the blocks before lead to {present}"
+                "it belongs to view {got}, but the previous blocks lead to view {present}"
             ));
         }
         let checked = block.body.check();
@@ -463,7 +469,7 @@ impl<'a> Walk<'a> {
             return Ok(());
         };
         let made = self.views.make(body, Opening { height, digest });
-        let checks = made.map_err(|what| format!("it makes no view: {what}"))?;
+        let checks = made.map_err(|what| format!("it does not define a valid view: {what}"))?;
         self.checker.add(Subject::Votes(height, at), checks);
         Ok(())
     }

@@ -75,7 +75,7 @@ impl Kept {
                 continue;
             }
             match &held.proof {
-                None => findings.note(format!("snapshot {height} is no checkpoint yet")),
+                None => findings.note(format!("snapshot {height} is not certified yet")),
                 Some(proof) => match chain.as_ref().ok_or(()).map(|chain| prove(chain, proof)) {
                     Ok(Ok(signatures)) => {
                         kept.signatures += signatures;
@@ -117,7 +117,11 @@ impl Kept {
             match walked {
                 Ok(()) if is_named => self.steps.push(step),
                 Ok(()) => {
-                    findings.add(name, Place::Height(height), "it is another step");
+                    findings.add(
+                        name,
+                        Place::Height(height),
+                        "its contents do not match its name",
+                    );
                     return None;
                 }
                 Err(error) => {
@@ -142,7 +146,7 @@ impl Kept {
 /// Verifies a checkpoint's proof against the view chain, and returns the number of signatures.
 pub(super) fn prove(chain: &ViewChain, proof: &Proof) -> Result<u64, String> {
     let [first, ..] = &proof.headers[..] else {
-        return Err("it holds no header".into());
+        return Err("it contains no header".into());
     };
     for pair in proof.headers.windows(2) {
         let digest = pair[0].digest();
@@ -160,15 +164,15 @@ pub(super) fn prove(chain: &ViewChain, proof: &Proof) -> Result<u64, String> {
     let last = proof.headers.last().unwrap_or(first);
     let ballot = &proof.certificate.ballot;
     if (ballot.height, ballot.digest) != (last.height, last.digest()) {
-        return Err("its certificate is of another block".into());
+        return Err("its certificate is for a different block".into());
     }
     let body = crate::blocks::Body::Checkpoint(proof.body.clone());
     if body.root() != first.body || proof.body.height >= first.height {
-        return Err("its body is not what its header binds".into());
+        return Err("its body does not match its header".into());
     }
     let view = |id: ViewId, height: Height| {
         let seated = chain.certifier(id, height);
-        seated.ok_or_else(|| format!("view {id} is not proved by the view chain here"))
+        seated.ok_or_else(|| format!("the stored view chain does not prove view {id}"))
     };
     let certifier = &view(ballot.view, ballot.height)?.view;
     let mut checks = { proof.certificate.checks(certifier) }.map_err(|e| e.to_string())?;
@@ -181,7 +185,7 @@ pub(super) fn prove(chain: &ViewChain, proof: &Proof) -> Result<u64, String> {
     );
     match Verifier::ed25519().all_valid(&checks) {
         true => Ok(checks.len() as u64),
-        false => Err("a signature does not hold".into()),
+        false => Err("a signature is invalid".into()),
     }
 }
 
@@ -200,11 +204,11 @@ pub(super) fn names(data: &Path, findings: &mut Findings) {
             };
             if name.ends_with(".tmp") {
                 findings.note(format!(
-                    "{folder}/{name} was left half made; it is not used"
+                    "{folder}/{name} is left over from an interrupted write, and is not used"
                 ));
             } else if !is_ours {
                 let file = format!("{folder}/{name}");
-                findings.add(file, Place::Tip, "no file of ours has this name");
+                findings.add(file, Place::Tip, "unexpected file");
             }
         }
     }

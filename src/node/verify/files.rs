@@ -41,8 +41,8 @@ impl Folder<'_> {
         match self.data.join("log").is_dir() {
             true => {}
             false if self.is_running => findings
-                .note("the member that starts here has no log yet: run this again in a moment"),
-            false => findings.add("log", Place::Tip, "the folder is missing"),
+                .note("the member is starting and has no log yet. Run this again in a moment"),
+            false => findings.add("log", Place::Tip, "the directory is missing"),
         }
         let lock = self.data.join(LOCK);
         if fs::metadata(&lock).is_ok_and(|found| found.len() > 0) {
@@ -85,9 +85,11 @@ impl Folder<'_> {
                 is_trial || whole == STORE || (folder == "tables" && TABLES.contains(&whole))
             });
             if is_half_made && kind.is_file() {
-                findings.note(format!("{file} was left half made; it is not used"));
+                findings.note(format!(
+                    "{file} is left over from an interrupted write, and is not used"
+                ));
             } else if !self.is_running || folder != "log" {
-                findings.add(file, Place::Tip, "no file of ours has this name");
+                findings.add(file, Place::Tip, "unexpected file");
             }
         }
         Ok(())
@@ -96,14 +98,17 @@ impl Folder<'_> {
     fn store(&self, findings: &mut Findings) -> Result<Option<StoreId>, VerifyError> {
         let bound = keys::consensus(self.dir).map(|key| key.store);
         if let Err(error) = &bound {
-            findings.note(format!("the key's store was not compared: {error}"));
+            findings.note(format!(
+                "the store id was not compared with the consensus key: {error}"
+            ));
         }
         match Store::read_id(self.data) {
             Ok(store) => {
                 if let Ok(bound) = bound
                     && bound != store
                 {
-                    let what = format!("it names store {store}, the consensus key {bound}");
+                    let what =
+                        format!("it has store id {store}, but the consensus key has {bound}");
                     findings.add(STORE, Place::Tip, what);
                 }
                 Ok(Some(store))
@@ -118,7 +123,7 @@ impl Folder<'_> {
                 | StoreError::OtherFormat { .. }
                 | StoreError::InUse { .. },
             ) => {
-                let what = "byte 0: it does not hold a store id with its checksum";
+                let what = "byte 0: it does not contain a store id with a valid checksum";
                 findings.add(STORE, Place::Tip, what);
                 Ok(bound.ok())
             }

@@ -12,7 +12,7 @@ use crate::node::archive::forgettable::{fetch, object};
 use crate::node::forgettable::files::{FOLDER, Files, Name, Place};
 use crate::storage::{Objects, ObjectsError};
 
-const FOREIGN: &str = "no file of ours has this name";
+const FOREIGN: &str = "unexpected file";
 
 /// Checks the values in the data directory `data`.
 pub(super) fn folder(data: &Path, findings: &mut Findings) -> Result<(), VerifyError> {
@@ -36,7 +36,9 @@ fn key(files: &Files, place: &Place, findings: &mut Findings) -> io::Result<()> 
         let file = format!("{FOLDER}/{place}/{text}");
         match Name::parse(&text) {
             None => findings.add(file, Tip, FOREIGN),
-            Some(Name::Work) => findings.note(format!("{file} was left half made; it is not used")),
+            Some(Name::Work) => findings.note(format!(
+                "{file} is left over from an interrupted write, and is not used"
+            )),
             Some(name @ Name::Floor(_)) => {
                 let found = files.path(place, name).metadata();
                 if found.is_ok_and(|found| found.len() > 0) {
@@ -45,7 +47,8 @@ fn key(files: &Files, place: &Place, findings: &mut Findings) -> io::Result<()> 
             }
             Some(Name::Value(number, digest)) => match files.read(place, (number, digest)) {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    let next = "remove it, and the next start fetches it from other members";
+                    let next =
+                        "remove the file, and the next start will fetch it from other members";
                     findings.add(file, Tip, format!("{error}: {next}"));
                 }
                 other => drop(other?),

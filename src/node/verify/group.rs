@@ -61,9 +61,9 @@ impl Walk<'_> {
         let listed = participants(self.views.listed(entry.view).iter().copied());
         let stored = self.votes.header(height);
         let what = if !round.verify(&chain, &listed, &Verifier::ed25519()) {
-            "a finished round that no quorum of the members signed"
+            "a finished round is not signed by a quorum of the members"
         } else if stored.is_some_and(|(_, digest)| digest != round.digest) {
-            "the members finished a round for another block than the stored one"
+            "the members finished a round for a different block than the stored one"
         } else {
             return Some(round);
         };

@@ -22,11 +22,11 @@ const ROWS_AT_ONCE: usize = 256;
 /// The maximum number of consecutive missing rows that are reported individually.
 const MISSING_NAMED_MAX: usize = 1000;
 
-const EXTRA: &str = "the row is not one that the replay gives";
-const MISSING: &str = "the replay gives a row that is not there";
-const OTHER: &str = "the row is not what the replay gives";
-const NO_MATCH: &str = "it does not make what the replay gives, with the rows beside it: one of \
-                        them is wrong";
+const EXTRA: &str = "the row exists, but the replay does not produce it";
+const MISSING: &str = "the replay produces a row that is missing";
+const OTHER: &str = "the row differs from the one that the replay produces";
+const NO_MATCH: &str =
+    "this row and its neighbours do not hash to what the replay produces, so one of them is wrong";
 
 /// The extent of the receipt log in the database.
 pub(super) struct Span<'a> {

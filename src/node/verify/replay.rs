@@ -148,5 +148,5 @@ fn differs(stored: &Header, ours: &Header) -> String {
         .filter(|(_, is_same)| !is_same)
         .map(|(name, _)| *name)
         .collect();
-    format!("the replay gives another {}", names.join(", "))
+    format!("the replay gives a different {}", names.join(", "))
 }

@@ -144,7 +144,7 @@ impl Cursor {
     ) {
         let is_there = self.meets(tables, (key, value), found);
         if !is_there && !self.is_broken {
-            found.push(self.at(key, "the replay gives a row that is not there"));
+            found.push(self.at(key, "the replay produces a row that is missing"));
         }
     }
 
@@ -170,7 +170,9 @@ impl Cursor {
                 Some(Ordering::Equal) => {
                     let row = self.rows.next();
                     if row.is_some_and(|(_, next)| next != value) {
-                        found.push(self.at(key, "the row is not what the replay gives"));
+                        found.push(
+                            self.at(key, "the row differs from the one that the replay produces"),
+                        );
                     }
                     return true;
                 }
@@ -192,7 +194,7 @@ impl Cursor {
 
     fn extra(&mut self, found: &mut Vec<Difference>) {
         if let Some((key, _)) = self.rows.next() {
-            found.push(self.at(&key, "the row is not one that the replay gives"));
+            found.push(self.at(&key, "the row exists, but the replay does not produce it"));
         }
     }
 

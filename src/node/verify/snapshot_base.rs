@@ -51,7 +51,8 @@ impl Walk<'_> {
         self.votes.forget_below(height.next());
         self.base = height;
         self.findings.note(format!(
-            "blocks up to {height} are pruned; the replay goes on from the snapshot there"
+            "blocks up to {height} are pruned, so the replay starts from the snapshot at that \
+             height"
         ));
         true
     }
@@ -92,12 +93,12 @@ impl Walk<'_> {
         }
         if height == self.base && digest != self.last.1 {
             wrong = Some(format!(
-                "it is {digest}, the snapshot stands on {}",
+                "its digest is {digest}, but the snapshot was taken after block {}",
                 self.last.1
             ));
         }
         if header.body != body.root() {
-            wrong = Some("its body is not what its header binds".into());
+            wrong = Some("its body does not match its header".into());
         }
         if let Some(what) = wrong {
             self.findings.at(position, height, what);

@@ -167,7 +167,7 @@ fn swapped_blocks_are_found() {
     world.write_log(&story);
     let verdict = world.verify();
     assert_found(&verdict, "data/log/", 22, "block 22 is missing: block 23");
-    assert_found(&verdict, "data/log/", 22, "stands behind block 23");
+    assert_found(&verdict, "data/log/", 22, "appears after block 23");
     assert_eq!(verdict.height, Height(21));
 }
 
@@ -234,7 +234,7 @@ fn a_forged_certificate_is_found() {
     }
     world.write_log(&story);
     let verdict = world.verify();
-    assert_found(&verdict, "data/log/", 24, "signature does not hold");
+    assert_found(&verdict, "data/log/", 24, "signature is invalid");
     assert_eq!(verdict.faults.len(), 1);
     assert_eq!(verdict.height, Height(BLOCKS), "the chain itself holds");
 }
@@ -261,7 +261,7 @@ fn a_block_with_another_state_root_is_found() {
     block.header.state = Some(Digest::ZERO);
     world.write_log(&story);
     let verdict = world.verify();
-    assert_found(&verdict, "data/log/", 32, "another state root");
+    assert_found(&verdict, "data/log/", 32, "a different state root");
     assert_found(&verdict, "data/log/", 33, "has the parent");
     assert_eq!(verdict.height, Height(31));
     assert_eq!(verdict.state_digest, Digest::ZERO);
@@ -275,7 +275,7 @@ fn a_body_that_the_header_does_not_bind_is_found() {
     block_mut(&mut story, other).body = body;
     world.write_log(&story);
     let verdict = world.verify();
-    assert_found(&verdict, "data/log/", 19, "not what its header binds");
+    assert_found(&verdict, "data/log/", 19, "does not match its header");
     assert_eq!(verdict.height, Height(18));
 }
 
@@ -294,8 +294,8 @@ fn a_vote_that_contradicts_an_earlier_one_is_found() {
     story.insert(index, Record::Voter(ViewId(0), other));
     world.write_log(&story);
     let verdict = world.verify();
-    assert_found(&verdict, "data/log/", 30, "Write in regency 0 names");
-    assert_found(&verdict, "data/log/", 32, "PERSIST names header");
+    assert_found(&verdict, "data/log/", 30, "Write in regency 0 is for");
+    assert_found(&verdict, "data/log/", 32, "PERSIST is for header");
     assert_eq!(verdict.faults.len(), 2);
 }
 
@@ -335,7 +335,7 @@ fn the_genesis_document_of_another_chain_is_found() {
     let mut genesis = world.genesis.clone();
     genesis.name = "another".into();
     let verdict = world.verify_with(genesis);
-    assert_found(&verdict, "data/log/", 1, "the genesis document makes");
+    assert_found(&verdict, "data/log/", 1, "the genesis file defines");
     assert_eq!(verdict.faults.len(), 1, "the rest follows from it");
     assert_eq!(verdict.height, Height(0));
 }
@@ -525,9 +525,9 @@ fn a_file_that_is_none_of_ours_and_another_store_are_found() {
         fs::create_dir(world.data().join("tables").join(folder)).expect("ours");
     }
     let verdict = world.verify();
-    assert_found(&verdict, "data/log/notes.txt", BLOCKS, "no file of ours");
-    assert_found(&verdict, "data/tables/sled-02", BLOCKS, "no file of ours");
-    assert_found(&verdict, "data/tables/sled-", BLOCKS, "no file of ours");
+    assert_found(&verdict, "data/log/notes.txt", BLOCKS, "unexpected file");
+    assert_found(&verdict, "data/tables/sled-02", BLOCKS, "unexpected file");
+    assert_found(&verdict, "data/tables/sled-", BLOCKS, "unexpected file");
     assert_found(&verdict, "data/LOCK", BLOCKS, "not empty");
     assert_eq!(verdict.faults.len(), 4);
     fs::remove_file(world.data().join("log/notes.txt")).expect("ours");

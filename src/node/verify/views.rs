@@ -97,11 +97,13 @@ impl Views {
     /// Returns view `id` if it may sign `height`.
     pub(super) fn signed(&self, id: ViewId, height: Height) -> Result<&View, String> {
         let view = self.get(id);
-        let view = view.ok_or_else(|| format!("of view {id}, which no block before it made"))?;
+        let view = view.ok_or_else(|| format!("from view {id}, which no earlier block started"))?;
         let opening = view.opening().height;
         match height > opening || height == Height(0) {
             true => Ok(view),
-            false => Err(format!("of view {id}, which block {opening} opened")),
+            false => Err(format!(
+                "from view {id}, which only starts after block {opening}"
+            )),
         }
     }
 
@@ -112,7 +114,7 @@ impl Views {
         match id <= self.opened {
             true => Ok(view),
             false => Err(format!(
-                "of view {id}, and no certificate before it opens that view"
+                "from view {id}, which no earlier certificate started"
             )),
         }
     }
@@ -124,7 +126,7 @@ impl Views {
         match last.filter(|last| ballot.height > last.height) {
             None => Ok(view),
             Some(last) => Err(format!(
-                "of view {}, which block {} ended",
+                "from view {}, which ended with block {}",
                 ballot.view, last.height
             )),
         }

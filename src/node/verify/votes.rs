@@ -70,7 +70,9 @@ impl Votes {
             VoterRecord::Persisted(height, digest) => self.persist((*height, id), *digest),
             VoterRecord::Stopped(data, _) => match data.check(view) {
                 Some(check) => Ok(vec![check]),
-                None => Err("claims of another view, of no seat, or not canonical".into()),
+                None => Err(
+                    "its claims belong to another view or to no seat, or are not canonical".into(),
+                ),
             },
             VoterRecord::Forgotten(height) => {
                 self.forget_below(*height);
@@ -94,7 +96,7 @@ impl Votes {
         let before = *self.signed.entry(place).or_insert(digest);
         if before != digest {
             return Err(format!(
-                "{kind:?} in regency {regency} names {digest}, an earlier one {before}"
+                "{kind:?} in regency {regency} is for {digest}, but an earlier one is for {before}"
             ));
         }
         Ok(Vec::new())
@@ -103,7 +105,7 @@ impl Votes {
     fn lock(&mut self, view: &View, lock: &Certificate) -> Result<Vec<Check>, String> {
         let ballot = lock.ballot;
         if ballot.kind != Kind::Write {
-            return Err("a lock that is no WRITE certificate".into());
+            return Err("a lock that is not a WRITE certificate".into());
         }
         let checks = lock.checks(view);
         let checks = checks.map_err(|error| format!("a lock: {error}"))?;
@@ -125,13 +127,15 @@ impl Votes {
         }
         match self.headers.get(&height) {
             Some((of, header)) if *of != view => Err(format!(
-                "PERSIST in view {view} of header {header}, which is of view {of}"
+                "PERSIST in view {view} is for header {header}, which belongs to view {of}"
             )),
             Some((_, header)) if *header == digest => Ok(Vec::new()),
             Some((_, header)) => Err(format!(
-                "PERSIST names header {digest}, the stored one is {header}"
+                "PERSIST is for header {digest}, but the stored one is {header}"
             )),
-            None => Err(format!("PERSIST of header {digest}, which is not stored")),
+            None => Err(format!(
+                "PERSIST is for header {digest}, which is not stored"
+            )),
         }
     }
 
@@ -150,7 +154,7 @@ impl Votes {
         let checked = proposal.check(view, height, ahead_max);
         checked.map_err(|error| wrong(error.to_string()))?;
         if proposal.digest() != payload.digest {
-            return Err(wrong("its bytes are not those of its digest".into()));
+            return Err(wrong("its contents do not match its digest".into()));
         }
         let body = (proposal.body.root(), proposal.body.is_control());
         self.bodies.insert((height, payload.digest), body);
@@ -238,7 +242,7 @@ pub(super) fn fault((context, views): (&Context, &Views), fault: &Fault) -> Look
     let (height, _) = evidence.place();
     let id = evidence.view();
     let view = views.get(id).ok_or_else(|| {
-        let what = format!("evidence of view {id}, which no block before it made");
+        let what = format!("evidence from view {id}, which no earlier block started");
         (height, what)
     })?;
     let law = Law {

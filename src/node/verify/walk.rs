@@ -175,8 +175,8 @@ impl Progress {
     /// Reports missing early log files, unless a trusted snapshot explains their absence.
     fn first(&self, kept: &Kept, findings: &mut Findings) {
         if self.is_pruned() && kept.bases.is_empty() {
-            let what = "the file is missing: the log starts at a later one, and no snapshot that \
-                        holds stands for what was before";
+            let what = "the file is missing: the log starts at a later one, and no valid snapshot \
+                covers the earlier blocks";
             findings.add(log_file(1), Place::Height(Height(1)), what);
         }
     }
@@ -198,7 +198,7 @@ fn problems(log: &Log, detailed: DetailedReport, findings: &mut Findings) {
         };
         if problem.is_tail && (log.is_running || is_torn()) {
             findings.note(format!(
-                "{file}, {what}: an unfinished write, never durable"
+                "{file}, {what}: this is an unfinished write that was never durable"
             ));
             continue;
         }
@@ -210,15 +210,15 @@ fn problems(log: &Log, detailed: DetailedReport, findings: &mut Findings) {
 fn unsigned(subject: Subject, findings: &mut Findings) {
     let (position, place, what) = match subject {
         Subject::Batch(digest, position) => {
-            let what = format!("batch {digest}: a client's signature does not hold");
+            let what = format!("batch {digest}: a client's signature is invalid");
             (position, Place::Batch(digest, position), what)
         }
         Subject::Inline(height, position) => {
-            let what = "a client's signature does not hold".to_owned();
+            let what = "a client's signature is invalid".to_owned();
             (position, Place::Height(height), what)
         }
         Subject::Votes(height, position) => {
-            let what = "a member's signature does not hold".to_owned();
+            let what = "a member's signature is invalid".to_owned();
             (position, Place::Height(height), what)
         }
     };
@@ -373,7 +373,8 @@ impl<'a> Walk<'a> {
         let (height, ours) = (block.header.height, *self.context.founders.chain());
         if block.header.chain != ours {
             let found = block.header.chain;
-            let what = format!("a block of chain {found}, the genesis document makes {ours}");
+            let what =
+                format!("a block of chain {found}, but the genesis file defines chain {ours}");
             self.findings.clear();
             self.findings.at(position, height, what);
             (self.is_foreign, self.compare) = (true, None);
@@ -390,7 +391,7 @@ impl<'a> Walk<'a> {
         }
         let tip = self.last.0.height;
         if height <= tip {
-            let what = format!("block {height} stands behind block {tip}");
+            let what = format!("block {height} appears after block {tip}");
             return self.findings.at(position, height, what);
         }
         let digest = block.header.digest();
@@ -423,7 +424,7 @@ impl<'a> Walk<'a> {
             .block(block, digest)
             .map_err(|what| (height, what))?;
         if height != want {
-            let what = format!("block {want} is missing: block {height} stands in its place");
+            let what = format!("block {want} is missing: block {height} is in its place");
             return Err((want, what));
         }
         let wrong = |what: String| Err((height, what));
@@ -434,11 +435,11 @@ impl<'a> Walk<'a> {
         if header.view != present {
             let got = header.view;
             return wrong(format!(
-                "it is of view {got}, the blocks before it lead to {present}"
+                "it belongs to view {got}, but the previous blocks lead to view {present}"
             ));
         }
         if header.body != body.root() {
-            return wrong("its body is not what its header binds".into());
+            return wrong("its body does not match its header".into());
         }
         match body.check() {
             Ok(()) => Ok(()),
@@ -458,7 +459,8 @@ impl<'a> Walk<'a> {
         };
         let height = block.header.height;
         let made = self.views.make(body, Opening { height, digest });
-        let checks = made.map_err(|what| (height, format!("it makes no view: {what}")))?;
+        let checks =
+            made.map_err(|what| (height, format!("it does not define a valid view: {what}")))?;
         self.checker.add(Subject::Votes(height, position), checks);
         Ok(())
     }
@@ -477,7 +479,7 @@ impl<'a> Walk<'a> {
                 BatchRef::Named(_) => (self.batches.give(&digest), true),
             };
             let bytes = bytes.ok_or_else(|| {
-                format!("batch {digest}, which it names, is not in the log before it")
+                format!("it refers to batch {digest}, which is not in the log before it")
             })?;
             let decoded = CheckedBatch::decode(bytes, &chain, &bounds);
             let (batch, checks) = decoded.map_err(|error| format!("batch {digest}: {error}"))?;
@@ -521,12 +523,12 @@ impl<'a> Walk<'a> {
             Ok(checks) => match self.votes.header(height) {
                 Some((_, header)) if header == ballot.digest => Ok(checks),
                 Some((_, header)) => Err(format!(
-                    "a certificate of header {}, the stored one is {header}",
+                    "a certificate is for header {}, but the stored one is {header}",
                     ballot.digest
                 )),
                 // The certificate that started an old view has been saved again.
                 None if self.views.is_opening(&ballot) => Ok(checks),
-                None => Err("a certificate of a block that is not stored before it".into()),
+                None => Err("a certificate is for a block that is not stored before it".into()),
             },
         };
         match looked {
@@ -557,7 +559,8 @@ impl<'a> Walk<'a> {
         let last = self.last.0.height;
         if self.replay.is_stopped() && !self.is_foreign {
             self.findings.note(format!(
-                "blocks were executed up to height {height}, links were checked up to {last}"
+                "blocks were executed up to height {height}, and their links were checked up to \
+                 {last}"
             ));
         }
         let walked = Walked {

@@ -57,8 +57,11 @@ pub(crate) async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
     let (mut all, mut done, mut tables) = (Vec::new(), 0, Tables::new());
     for (owner, now) in &shared {
         let Some(source) = kept.sources.get(owner).filter(|it| it.height > 0) else {
-            let what = format!("no table of {owner} is here yet");
-            return Err(Halt::stop(what, "let consortium apply catch up"));
+            let what = format!("the tables of {owner} have not been copied to this database yet");
+            return Err(Halt::stop(
+                what,
+                "run consortium apply until it has caught up, then check again",
+            ));
         };
         let at = State::At(source.height);
         let mut schemas = plan.ledger.list(Place::Schema("").key(owner), at);
@@ -106,8 +109,8 @@ async fn aligned(plan: &Plan<'_>, client: &Client) -> Result<Kept, Halt> {
         if let Some(kept) = state::load(client).await? {
             if kept.chain != plan.ledger.rules.chain().to_string() {
                 return Err(Halt::stop(
-                    "the copies here are of another ledger",
-                    "check --dir",
+                    "the copies in this database belong to another ledger",
+                    "check that --dir refers to the right ledger",
                 ));
             }
             if are_certified(plan, &kept).await? {
@@ -117,7 +120,7 @@ async fn aligned(plan: &Plan<'_>, client: &Client) -> Result<Kept, Halt> {
         client.batch_execute("ROLLBACK").await?;
         sleep(AGAIN).await;
     }
-    let what = "this database has no copies that stand at the end of a block";
+    let what = "this database has no copies, or they are not at the end of a block";
     let next = format!("let consortium apply catch up; if that does not help, {FILL_AGAIN}");
     Err(Halt::stop(what, next))
 }

@@ -122,9 +122,10 @@ async fn follow(
 fn stop_at(owner: &str, what: impl std::fmt::Display, mend: &str) -> Halt {
     let owner = plain(owner);
     let word = shlex::try_quote(&owner).unwrap_or_default();
-    let next = format!("{mend}\n  or go on without the tables of {owner}: add --except {word}");
+    let next =
+        format!("{mend}\n  or add --except {word} to continue without the tables of {owner}");
     Halt::stop(plain(&what.to_string()), next)
 }
 
 /// The advice for a copy that differs from the ledger.
-const FILL_AGAIN: &str = "add --again: it fills the copies anew from the certified state";
+const FILL_AGAIN: &str = "add --again to reload the copies from the certified state";

@@ -290,12 +290,19 @@ fn is_fill_due(plan: &Plan<'_>, kept: Option<&Kept>) -> Result<bool, Halt> {
         return Ok(!plan.has_history || is_successor);
     };
     if kept.chain != rules.chain().to_string() {
-        let next = format!("check --dir; if this ledger is the successor of that, {FILL_AGAIN}");
-        return Err(Halt::stop("the copies here are of another ledger", next));
+        let next =
+            format!("check --dir. If this ledger is the successor of the other one, {FILL_AGAIN}");
+        return Err(Halt::stop(
+            "the copies in this database belong to another ledger",
+            next,
+        ));
     }
     if kept.has_history && !plan.has_history {
-        let next = "add --history; or --again, to keep none from here on";
-        return Err(Halt::stop("history is kept in this database", next));
+        let next = "add --history to continue it, or --again to stop recording history";
+        return Err(Halt::stop(
+            "this database records history, but --history was not given",
+            next,
+        ));
     }
     Ok(plan.has_history != kept.has_history || !kept.excepted.is_subset(&plan.excepted))
 }

@@ -97,7 +97,7 @@ impl Hearer {
 fn a_start_is_behind_until_a_quorum_was_heard_and_all_that_it_has_is_here() {
     let hearer = Hearer::new(4, true);
     let why = hearer.behind(10).expect("nobody was heard");
-    assert!(why.contains("0 of 2"), "{why}");
+    assert!(why.contains("0 of the 2 required"), "{why}");
     hearer.certificate(1, 522);
     let why = hearer.behind(10).expect("it was away");
     assert!(

@@ -64,7 +64,7 @@ pub(crate) fn forget_from(
     tracing::warn!(
         target: LOG_TARGET,
         view = %pinned,
-        "the view chain on the disk has another block than the pinned one: it is forgotten"
+        "discarding the view chain on disk, because it does not match the pin"
     );
     forget_target(folder)?;
     Ok(snapshot_store.forget_steps(first)?)
@@ -90,7 +90,7 @@ pub(crate) fn held(
             ) => {
                 tracing::warn!(
                     target: LOG_TARGET,
-                    %error, "the steps from this one on are fetched again"
+                    %error, "the view chain on disk is damaged; fetching it again from this step on"
                 );
                 snapshot_store.forget_steps(view)?;
                 break;
@@ -103,7 +103,7 @@ pub(crate) fn held(
         tracing::warn!(
             target: LOG_TARGET,
             damaged,
-            "segments that the disk has damaged are fetched again"
+            "some segments on disk are damaged; fetching them again"
         );
     }
     let target: Option<Target> = read(folder, TARGET)?;
@@ -150,7 +150,7 @@ fn read<T: serde::Serialize + serde::de::DeserializeOwned>(
         Err(SealedError::Damaged { path }) => {
             tracing::warn!(
                 target: LOG_TARGET,
-                path = %path.display(), "it is damaged, and fetched again"
+                path = %path.display(), "a bootstrap file is damaged; fetching it again"
             );
             None
         }

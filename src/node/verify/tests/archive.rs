@@ -162,7 +162,7 @@ fn a_cut_a_swapped_and_an_empty_object_are_found() {
         &verdict,
         one,
         archived.first_of(two),
-        "it holds the extent from",
+        "it contains the extent from",
     );
     let proofs = archived.names(".proof");
     let other = archived.read(&proofs[2]).to_vec();
@@ -185,7 +185,7 @@ fn a_missing_and_a_foreign_object_are_found() {
         let with = Archived::new();
         let name = name.replace(&chain.to_string(), &with.world.genesis.chain().to_string());
         with.put(&name, &b"?"[..]);
-        assert_found(&with.verify(), &name, BLOCKS, "no object of ours");
+        assert_found(&with.verify(), &name, BLOCKS, "unexpected object");
     }
     let without = |gone: &str| {
         let copy = Objects::in_memory(1);
@@ -274,7 +274,7 @@ fn an_extent_that_ends_elsewhere_is_found() {
     };
     let (verdict, _) = look(options, Cut::FORMAT).expect("a verdict");
     let last = archived.first_of(name) + 6;
-    assert_found(&verdict, name, last, "does not end where");
+    assert_found(&verdict, name, last, "does not end at an extent boundary");
 }
 
 #[test]
@@ -290,7 +290,7 @@ fn a_certificate_that_the_views_seats_did_not_sign_is_found() {
         verdict
             .faults
             .iter()
-            .any(|fault| { fault.file == *name && fault.what.contains("signature does not hold") })
+            .any(|fault| { fault.file == *name && fault.what.contains("signature is invalid") })
     );
 }
 

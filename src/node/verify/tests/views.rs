@@ -81,7 +81,7 @@ fn a_view_without_the_certificate_that_opens_it_promises_nothing() {
     story.remove(place);
     world.write_log(&story);
     let verdict = world.verify();
-    let what = "a promise of view 2, and no certificate before it opens that view";
+    let what = "a promise from view 2, which no earlier certificate started";
     assert_found(&verdict, "data/log/", ends[1] + 1, what);
 }
 
@@ -108,7 +108,7 @@ fn a_certificate_with_the_keys_of_another_view_is_found() {
     *certificate_at(&mut story, height) = forged.into_inner();
     world.write_log(&story);
     let verdict = world.verify();
-    assert_found(&verdict, "data/log/", height, "signature does not hold");
+    assert_found(&verdict, "data/log/", height, "signature is invalid");
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn a_certificate_above_the_end_of_its_view_is_found() {
     let sealed = (ends[0] + 1..).find(|height| height % 4 == 0).expect("one");
     certificate_at(&mut story, sealed).ballot.view = ViewId(0);
     world.write_log(&story);
-    let what = format!("of view 0, which block {} ended", ends[0]);
+    let what = format!("from view 0, which ended with block {}", ends[0]);
     assert_found(&world.verify(), "data/log/", sealed, &what);
 }
 
@@ -146,7 +146,12 @@ fn a_persist_of_an_old_view_for_a_later_block_is_found() {
     story.insert(place + 1, Record::Voter(ViewId(0), persisted));
     world.write_log(&story);
     let verdict = world.verify();
-    assert_found(&verdict, "data/log/", above, "PERSIST in view 0 of header");
+    assert_found(
+        &verdict,
+        "data/log/",
+        above,
+        "PERSIST in view 0 is for header",
+    );
     assert_eq!(verdict.faults.len(), 1);
 }
 
@@ -160,7 +165,7 @@ fn a_promise_in_a_view_that_nobody_made_is_found() {
     let written = VoterRecord::Written(Height(BLOCKS + 1), lock);
     story.push(Record::Voter(ViewId(99), written));
     world.write_log(&story);
-    let what = "a promise of view 99, which no block before it made";
+    let what = "a promise from view 99, which no earlier block started";
     assert_found(&world.verify(), "data/log/", BLOCKS + 1, what);
 }
 
@@ -174,5 +179,5 @@ fn a_changed_reconfiguration_is_found() {
     body.members[0].weight += 1;
     world.write_log(&story);
     let verdict = world.verify();
-    assert_found(&verdict, "data/log/", ends[1], "not what its header binds");
+    assert_found(&verdict, "data/log/", ends[1], "does not match its header");
 }
