@@ -111,14 +111,14 @@ impl Stretch {
 
     /// Returns the first and the last height.
     pub(super) fn heights(&self) -> (Height, Height) {
-        let (first, last) = self.ends().expect("a stretch that is given has blocks");
+        let (first, last) = self.ends().expect("a returned stretch is not empty");
         (first.header.height, last.header.height)
     }
 
     /// Returns the digest of the last header.
     pub(super) fn digest(&self) -> Digest {
         self.ends()
-            .expect("a stretch that is given has blocks")
+            .expect("a returned stretch is not empty")
             .1
             .digest
     }
@@ -127,7 +127,7 @@ impl Stretch {
     pub(super) fn last(&self) -> &Header {
         &self
             .ends()
-            .expect("a stretch that is given has blocks")
+            .expect("a returned stretch is not empty")
             .1
             .header
     }
@@ -147,7 +147,7 @@ impl Stretch {
     ) -> Result<Bytes, ArchiveError> {
         let blocks = self.blocks.iter();
         let blocks = blocks.take_while(|block| block.header.height <= last);
-        let (first, _) = self.ends().expect("a stretch that is given has blocks");
+        let (first, _) = self.ends().expect("a returned stretch is not empty");
         let opening = Opening {
             chain,
             view: first.header.view,
@@ -373,7 +373,10 @@ impl Cutter {
             let between = self.planned().map(|block| &block.header);
             let between = between.filter(|h| h.height > last && h.height <= ballot.height);
             let headers: Vec<Header> = between.cloned().collect();
-            let full = self.waiting.pop_front().expect("it was looked at");
+            let full = self
+                .waiting
+                .pop_front()
+                .expect("the queue was just checked");
             let certificate = certificate.clone();
             ready.push((
                 full,

@@ -105,13 +105,13 @@ impl Replay {
     /// Applies the next block, whose links have been checked. If the resulting header differs from
     /// the stored one, the replay stops and the error names the differing fields.
     pub(super) fn apply(&mut self, block: Block, groups: Vec<Group>) -> Result<Applied, String> {
-        assert!(!self.stopped, "nothing is applied behind a faulty block");
+        assert!(!self.stopped, "no block is applied after a faulty one");
         let stored = block.header.clone();
         let digest = stored.digest();
         let work = self.ledger.begin(Decided::replay(block, groups));
         let execution = execute(&mut *self.application, &work);
         let applied = self.ledger.finish(execution);
-        let applied = applied.expect("the results are of the block under way");
+        let applied = applied.expect("the results belong to the block being executed");
         if applied.digest != digest {
             (self.stopped, self.is_ahead) = (true, true);
             return Err(differs(&stored, &applied.block.header));

@@ -108,7 +108,7 @@ pub fn verify_snapshots(options: VerifyDir<'_>) -> Result<SnapshotsVerdict, Veri
             break;
         }
     }
-    let mut verdict = verdict.expect("there is at least one look");
+    let mut verdict = verdict.expect("the loop runs at least once");
     verdict.seconds = started.elapsed().as_secs_f64();
     Ok(verdict)
 }
