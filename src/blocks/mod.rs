@@ -17,6 +17,7 @@ pub mod codec;
 pub mod evidence;
 pub(crate) mod genesis;
 mod header;
+pub(crate) mod json;
 mod outcome;
 mod predecessor;
 pub mod proof;

@@ -277,7 +277,7 @@ fn read(path: &Path) -> Result<(Vec<String>, Vec<Value>), Failure> {
         // Digits may have been broken into lines on their way.
         return Ok((vec![text.split_whitespace().collect()], lists));
     }
-    match serde_json::from_str::<Value>(&text) {
+    match crate::blocks::json::parse::<Value>(text.as_bytes()) {
         Ok(document @ (Value::Object(_) | Value::Array(_))) => {
             collect(&document, "evidence", &mut |found| {
                 pieces.extend(found.as_str().map(str::to_owned));

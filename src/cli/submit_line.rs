@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::failure::Failure;
 use super::submit::operation_of;
 use crate::application::Registry;
-use crate::blocks::lookalike;
+use crate::blocks::{json, lookalike};
 
 /// White space between words.
 const BETWEEN: [char; 2] = [' ', '\t'];
@@ -64,7 +64,7 @@ pub(crate) fn operation_of_json(text: &str, application: &str) -> Result<Bytes, 
         Some(operation) => format!("write it like this: {operation}"),
         None => "write it as this application reads it".to_owned(),
     };
-    let value = serde_json::from_str(text).map_err(|error| Failure::usage(error, next()))?;
+    let value = json::parse(text.as_bytes()).map_err(|error| Failure::usage(error, next()))?;
     let bytes = application.operation_from_json(&value);
     let bytes = bytes.map_err(|error| Failure::usage(error, next()))?;
     Ok(bytes.into())
@@ -159,6 +159,17 @@ mod tests {
     }
 
     #[test]
+    fn an_operation_that_repeats_a_field_is_rejected() {
+        let line = r#"{"transact": {"if": [{"absent": {"key": "a"}}], "if": [], "do": []}}"#;
+        let failure = operation_of_line(line, "records").expect_err("a condition would be lost");
+        assert!(
+            failure.what.contains("duplicate field `if`"),
+            "{}",
+            failure.what
+        );
+    }
+
+    #[test]
     fn what_is_no_operation_on_purpose_is_passed_over() {
         for line in ["", "  \t", "# paid in May", "   # too"] {
             assert_eq!(operation_of_line(line, "kv").expect(line), None);
@@ -176,6 +187,6 @@ mod tests {
         assert!(filled.what.contains("zero byte"), "{}", filled.what);
         assert!(operation_of_line("paid a b", "kv").is_err());
         let odd = operation_of_line("put\u{a0}a\u{a0}b", "kv").expect_err("one word");
-        assert!(odd.what.ends_with("for a plain space"), "{}", odd.what);
+        assert!(odd.what.ends_with("of a plain space"), "{}", odd.what);
     }
 }

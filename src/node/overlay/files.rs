@@ -10,7 +10,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use crate::blocks::saved_text;
+use crate::blocks::{json, saved_text};
 use crate::membership::{KEPT_BYTES_MAX, Tags};
 use crate::node::config::ConfigError;
 use crate::storage::replace_file;
@@ -29,7 +29,7 @@ pub(crate) fn read_tags(dir: &Path) -> Result<Tags, ConfigError> {
     let path = dir.join(TAGS_FILE);
     let text = read(&path, TAGS_FILE_BYTES_MAX).and_then(|bytes| Ok(saved_text(&bytes)?));
     match text {
-        Ok(text) => serde_json::from_str(&text).map_err(|error| ConfigError::Refused {
+        Ok(text) => json::parse(text.as_bytes()).map_err(|error| ConfigError::Refused {
             place: path.display().to_string(),
             reason: format!("{error}; mend it or delete it"),
         }),
