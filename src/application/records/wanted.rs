@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
@@ -202,36 +203,38 @@ impl<'a> StandIns<'a> {
         self.head.forgotten
     }
 
-    /// Whether a version that was forgotten has `digest`. Anybody sees a stand-in, so a writer who
-    /// puts it again must not bring its bytes back.
+    /// Returns whether a forgotten version has `digest`. Anybody can see a stand-in, so a writer
+    /// who puts it again must not bring its bytes back.
     pub(crate) fn was_forgotten(&self, digest: &Digest) -> bool {
-        self.find_from(self.forgotten(), digest).is_some()
+        self.find(1..=self.forgotten(), digest).is_some()
     }
 
-    /// The number of the newest kept version that has `digest`, forgotten or not.
-    pub(crate) fn find(&self, digest: &Digest) -> Option<u64> {
-        self.find_from(self.newest(), digest)
+    /// Returns the highest of `numbers` whose version is retained and has `digest`.
+    pub(crate) fn find(&self, numbers: RangeInclusive<u64>, digest: &Digest) -> Option<u64> {
+        let found = self.digests(numbers).find(|(_, found)| found == digest);
+        found.map(|(number, _)| number)
     }
 
-    fn find_from(&self, highest: u64, digest: &Digest) -> Option<u64> {
-        let has_it = |version: &Version| {
-            let value = version.value.as_deref();
-            value.and_then(digest_in).as_ref() == Some(digest)
-        };
-        if highest >= self.newest() && has_it(&self.head.version) {
-            return Some(self.newest());
-        }
-        let mut next = highest.min(self.newest() - 1);
-        while next >= self.head.oldest {
-            let from = rows::earlier(self.key, next);
-            let shared = from.len() - size_of::<u64>();
-            let rows = read_rows(self.reader, &from, shared, PAGE_ROWS);
-            let versions = rows.iter().map(|(_, body)| Version::read(body, 0));
-            if let Some(version) = versions.flatten().find(has_it) {
-                return Some(version.number);
-            }
-            next = next.saturating_sub(PAGE_ROWS.into());
-        }
-        None
+    /// Returns the number and digest of each retained version among `numbers`, newest first and
+    /// without deletions. It reads every version once, a page at a time.
+    pub(crate) fn digests(
+        &self,
+        numbers: RangeInclusive<u64>,
+    ) -> impl Iterator<Item = (u64, Digest)> {
+        let lowest = self.head.oldest.max(*numbers.start());
+        let highest = (self.newest() - 1).min(*numbers.end());
+        let pages = (lowest..=highest).rev().step_by(PAGE_ROWS.into());
+        let rows = pages.flat_map(move |first| {
+            let from = rows::earlier(self.key, first);
+            let count = (first - lowest + 1).min(PAGE_ROWS.into()) as u8;
+            read_rows(self.reader, &from, from.len() - size_of::<u64>(), count)
+        });
+        let earlier = rows.filter_map(|(_, body)| Version::read(&body, 0).ok());
+        let newest = numbers.contains(&self.newest());
+        let versions = newest
+            .then(|| self.head.version.clone())
+            .into_iter()
+            .chain(earlier);
+        versions.filter_map(|version| Some((version.number, digest_in(&version.value?)?)))
     }
 }

@@ -27,6 +27,9 @@ pub(crate) const FOLDER: &str = "forgettable";
 /// Bytes of one file, at most.
 pub(crate) const FILE_BYTES_MAX: usize = 2 + KEY_BYTES_MAX + 32 + VALUE_BYTES_MAX;
 
+/// The most files of one key that are erased before other keys get their turn. Each needs a sync.
+pub(super) const ERASED_AT_ONCE: usize = if cfg!(test) { 8 } else { 256 };
+
 /// A value with all that its stand-in is made of.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Salted {
@@ -224,8 +227,9 @@ impl Files {
         sync(&folder)
     }
 
-    /// Notes that versions below `floor` are gone, and erases those of `names` that are.
-    pub(crate) fn raise(&self, place: &Place, floor: u64, names: &[Name]) -> io::Result<()> {
+    /// Records that the versions below `floor` are gone, and erases up to [`ERASED_AT_ONCE`] of
+    /// their files among `names`. Returns whether it erased all of them.
+    pub(crate) fn raise(&self, place: &Place, floor: u64, names: &[Name]) -> io::Result<bool> {
         let is_higher = floor > Name::floor(names);
         if is_higher {
             self.made(place)?;
@@ -233,10 +237,13 @@ impl Files {
         }
         let mut gone = names.iter().filter(|name| name.is_below(floor)).peekable();
         if !is_higher && gone.peek().is_none() {
-            return Ok(());
+            return Ok(true);
         }
-        gone.try_for_each(|name| self.erase(place, *name))?;
-        sync(&self.folder(place))
+        for name in gone.by_ref().take(ERASED_AT_ONCE) {
+            self.erase(place, *name)?;
+        }
+        sync(&self.folder(place))?;
+        Ok(gone.next().is_none())
     }
 
     /// Overwrites a file, syncs it and unlinks it.

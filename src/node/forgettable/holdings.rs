@@ -5,12 +5,14 @@
 //! key is settled after each change of the state, no late write outlives its version.
 //! Elsewhere: the files (`files`), who settles when (`worker`).
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
 use bytes::Bytes;
 
+use super::fetcher::SOUGHT_MAX;
 use super::files::{Files, Name, Place, Salted};
 use super::inbox::Inbox;
 use crate::application::Reader;
@@ -19,6 +21,9 @@ use crate::crypto::Digest;
 
 /// Locks, each for the keys that fall on it: so many can wait for the disk side by side.
 const LOCKS: usize = 32;
+/// The most missing values that are reported for one key. It is one more than the fetcher has room
+/// for, so that the fetcher notices that some are left out.
+const LACKING_MAX: usize = SOUGHT_MAX + 1;
 
 /// Gives the newest state.
 pub(crate) type State = Box<dyn Fn() -> Arc<dyn Reader> + Send + Sync>;
@@ -95,10 +100,31 @@ impl Holdings {
         self.files.path(&Place::of(key), name).exists()
     }
 
-    /// Erases what `key` has held and may no more; gives the versions whose bytes are wanted and
-    /// not here, the newest first.
+    /// Erases the values of `key` that its owner has forgotten. Unlike [`Holdings::settle`], it
+    /// reads no earlier versions, and it writes nothing unless there is a value to erase.
+    pub(crate) fn erase_forgotten(&self, key: &[u8]) -> io::Result<()> {
+        let place = Place::of(key);
+        let _lock = self.lock(&place);
+        let state = self.state();
+        let forgotten = StandIns::of(&*state, key).map_or(0, |it| it.forgotten());
+        if forgotten == 0 {
+            return Ok(());
+        }
+        let names = self.files.names(&place)?;
+        if names
+            .iter()
+            .any(|name| matches!(name, Name::Value(it, _) if *it <= forgotten))
+        {
+            self.raise(key, forgotten + 1, &names)?;
+        }
+        Ok(())
+    }
+
+    /// Erases the values of `key` that are forgotten or no longer retained, and returns the newest
+    /// versions whose bytes are missing. It reads each retained version at most once.
     ///
-    /// A version that the state has not reached stays: after a power cut it executes again.
+    /// A version above the newest one in the state is kept, because it executes again after a
+    /// power failure.
     pub(crate) fn settle(&self, key: &[u8]) -> io::Result<Vec<(u64, Digest)>> {
         let place = Place::of(key);
         let _lock = self.lock(&place);
@@ -116,49 +142,78 @@ impl Holdings {
         let mut values: Vec<(Digest, u64)> = values.collect();
         values.sort_unstable();
         let numbers: BTreeSet<u64> = values.iter().map(|(_, number)| *number).collect();
-        let mut held: BTreeMap<Digest, u64> = values.into_iter().collect();
-        let (mut lacking, mut asked) = (Vec::new(), BTreeSet::new());
-        let wanted = (floor..=stand_ins.newest()).rev();
-        for number in wanted.filter(|number| !numbers.contains(number)) {
-            let digest = stand_ins.digest(number);
-            let Some(digest) = digest.filter(|digest| !stand_ins.was_forgotten(digest)) else {
+        let held: BTreeMap<Digest, u64> = values.into_iter().collect();
+
+        // The newest version of each stand-in that has no file of its own.
+        let (mut unfiled, mut lacking_count) = (BTreeMap::new(), 0);
+        for (number, digest) in stand_ins.digests(floor..=stand_ins.newest()) {
+            if numbers.contains(&number) || unfiled.contains_key(&digest) {
                 continue;
-            };
-            match held.get_mut(&digest) {
-                // One stand-in was put twice: its bytes stay as long as the later version does.
+            }
+            let is_lacking = !held.contains_key(&digest);
+            if !is_lacking || lacking_count < LACKING_MAX {
+                lacking_count += usize::from(is_lacking);
+                unfiled.insert(digest, number);
+            }
+        }
+        if !unfiled.is_empty() {
+            for (_, digest) in stand_ins.digests(1..=stand_ins.forgotten()) {
+                unfiled.remove(&digest);
+            }
+        }
+
+        let mut lacking = Vec::new();
+        for (digest, number) in unfiled {
+            match held.get(&digest) {
+                // One stand-in was put twice, so its bytes stay as long as the later version does.
                 Some(lower) if *lower < number => {
                     let path = |number| self.files.path(&place, Name::Value(number, digest));
                     fs::rename(path(*lower), path(number))?;
-                    *lower = number;
                 }
                 Some(_) => {}
-                None => lacking.extend(asked.insert(digest).then_some((number, digest))),
+                None => lacking.push((number, digest)),
             }
         }
-        self.files.raise(&place, floor, &names)?;
+        lacking.sort_unstable_by_key(|(number, _)| Reverse(*number));
+        self.raise(key, floor, &names)?;
         Ok(lacking)
     }
 
-    /// [`Holdings::wanted`] under the key's lock. Anybody can ask for a digest that is in none of
-    /// many versions: that search keeps nobody from erasing.
+    /// Erases some of the files below `floor`, and queues `key` again if more remain.
+    fn raise(&self, key: &[u8], floor: u64, names: &[Name]) -> io::Result<()> {
+        if !self.files.raise(&Place::of(key), floor, names)? {
+            self.inbox.touch([Bytes::copy_from_slice(key)]);
+        }
+        Ok(())
+    }
+
+    /// Takes the key's lock and returns the number of the version that needs the bytes of `digest`.
+    ///
+    /// Anybody can cause a search through all versions, so the search runs without the lock, where
+    /// it cannot delay erasing. Under the lock, only what has changed since then is checked.
     fn lock_wanted<T>(
         &self,
         place: &Place,
         key: &[u8],
         digest: &Digest,
     ) -> Result<(u64, MutexGuard<'_, ()>), Found<T>> {
-        self.wanted(key, digest)?;
-        let lock = self.lock(place);
-        Ok((self.wanted(key, digest)?, lock))
-    }
-
-    /// The number of the version that wants the bytes of `digest`, or why none does.
-    fn wanted<T>(&self, key: &[u8], digest: &Digest) -> Result<u64, Found<T>> {
-        let state = self.state();
-        let stand_ins = StandIns::of(&*state, key).ok_or(Found::Absent)?;
-        let number = stand_ins.find(digest).ok_or(Found::Absent)?;
-        let is_wanted = number >= stand_ins.floor() && !stand_ins.was_forgotten(digest);
-        is_wanted.then_some(number).ok_or(Found::Forgotten)
+        loop {
+            let searched = self.state();
+            let searched = StandIns::of(&*searched, key).ok_or(Found::Absent)?;
+            let number = searched.find(1..=searched.newest(), digest);
+            let number = number.ok_or(Found::Absent)?;
+            if number < searched.floor() || searched.was_forgotten(digest) {
+                return Err(Found::Forgotten);
+            }
+            let lock = self.lock(place);
+            let state = self.state();
+            let now = StandIns::of(&*state, key).ok_or(Found::Absent)?;
+            // A `forget` covers all versions so far, so it would have raised the floor above this.
+            if number >= now.floor() {
+                let later = now.find(searched.newest() + 1..=now.newest(), digest);
+                return Ok((later.unwrap_or(number), lock));
+            }
+        }
     }
 
     /// The value of a version; a damaged file is erased, so that it can come again.

@@ -17,15 +17,40 @@ use crate::application::records::wanted::Prefixes;
 use crate::net::PeerId;
 use crate::node::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
 
-/// Keys that are settled before frames are looked at again.
-const KEYS_AT_ONCE: usize = 256;
+/// A bounded queue in which each key appears at most once.
+#[derive(Debug, Default)]
+pub(super) struct KeyQueue {
+    order: VecDeque<Bytes>,
+    queued: BTreeSet<Bytes>,
+}
+
+impl KeyQueue {
+    /// Appends `key` unless it is already queued. Returns `false` if there is no room for it.
+    pub(super) fn push(&mut self, key: Bytes) -> bool {
+        if self.order.len() >= FORGETTABLE_KEYS_MAX {
+            return self.queued.contains(&key);
+        }
+        if self.queued.insert(key.clone()) {
+            self.order.push_back(key);
+        }
+        true
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Bytes> {
+        let key = self.order.pop_front()?;
+        self.queued.remove(&key);
+        Some(key)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.order.is_empty()
+    }
+}
 
 /// What waits.
 #[derive(Debug, Default)]
 pub(super) struct Mail {
-    /// In the order in which they came, each once.
-    pub(super) keys: VecDeque<Bytes>,
-    queued: BTreeSet<Bytes>,
+    pub(super) keys: KeyQueue,
     /// Whether a key found no room.
     pub(super) has_lost_keys: bool,
     pub(super) frames: BTreeMap<PeerId, Vec<Frame>>,
@@ -60,33 +85,19 @@ impl Inbox {
     pub(super) fn touch(&self, keys: impl IntoIterator<Item = Bytes>) {
         let mut mail = self.mail();
         for key in keys {
-            if mail.keys.len() >= FORGETTABLE_KEYS_MAX {
-                mail.has_lost_keys = true;
-            } else if mail.queued.insert(key.clone()) {
-                mail.keys.push_back(key);
-            }
+            mail.has_lost_keys |= !mail.keys.push(key);
         }
         self.arrived.notify_one();
     }
 
-    /// Takes what waits, or what comes within `limit`; of keys the first few.
+    /// Takes everything that is queued, and waits up to `limit` if there is nothing.
     pub(super) fn next(&self, limit: Duration) -> Mail {
         let is_empty = |mail: &mut Mail| mail.keys.is_empty() && mail.frames.is_empty();
         let waited = self
             .arrived
             .wait_timeout_while(self.mail(), limit, is_empty);
         let (mut mail, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        let count = mail.keys.len().min(KEYS_AT_ONCE);
-        let keys: VecDeque<Bytes> = mail.keys.drain(..count).collect();
-        for key in &keys {
-            mail.queued.remove(key);
-        }
-        Mail {
-            keys,
-            queued: BTreeSet::new(),
-            has_lost_keys: std::mem::take(&mut mail.has_lost_keys),
-            frames: std::mem::take(&mut mail.frames),
-        }
+        std::mem::take(&mut *mail)
     }
 
     fn mail(&self) -> MutexGuard<'_, Mail> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -10,12 +11,12 @@ use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
 use super::fetcher::{ANSWER_LIMIT, FIRST_PAUSE, Fetcher, Lacking, OPEN_MAX, SOUGHT_MAX};
-use super::files::{Files, Name, Place};
+use super::files::{ERASED_AT_ONCE, Files, Name, Place};
 use super::frame::{Frame, MARK};
 use super::{Found, Holdings, Salted, Watch};
 use crate::application::records::wanted::Prefixes;
 use crate::application::records::{Keep, Operation, Records, Rules, Who, stand_in};
-use crate::application::{Application, Block, Reader, Signer, Signers, kv};
+use crate::application::{Application, Block, QueryError, Reader, Signer, Signers, kv};
 use crate::crypto::{Digest, PublicKey};
 use crate::node::archive::forgettable::{Mirror, listed};
 use crate::node::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
@@ -108,7 +109,8 @@ impl Member {
 
     /// Settles what was touched; gives the numbers of versions that lack their bytes.
     fn settle(&self) -> Vec<u64> {
-        let keys = self.holdings.inbox.next(Duration::ZERO).keys.into_iter();
+        let mut keys = self.holdings.inbox.next(Duration::ZERO).keys;
+        let keys = std::iter::from_fn(|| keys.pop());
         let lacking = keys.flat_map(|key| self.holdings.settle(&key).expect("a disk"));
         lacking.map(|(number, _)| number).collect()
     }
@@ -244,6 +246,57 @@ fn a_look_at_all_keys_and_at_long_histories_misses_nothing() {
         }
     }
     assert_eq!(seen, keys);
+}
+
+/// A state that counts the bytes that are read from it.
+struct Metered(Arc<dyn Reader>, AtomicUsize);
+
+impl Reader for Metered {
+    fn height(&self) -> u64 {
+        self.0.height()
+    }
+
+    fn query(&self, request: &[u8]) -> Result<Vec<u8>, QueryError> {
+        let rows = self.0.query(request)?;
+        self.1.fetch_add(rows.len(), Ordering::Relaxed);
+        Ok(rows)
+    }
+
+    fn prove(&self, key: &[u8], root: &Digest) -> Result<Vec<u8>, QueryError> {
+        self.0.prove(key, root)
+    }
+}
+
+#[test]
+fn erasing_reads_no_history_and_settling_reads_each_version_once() {
+    const VERSION_BYTES_MAX: usize = 200;
+    let mut member = Member::new(0);
+    member.put_and_take(&salted("p/a", 0));
+    (1..100).for_each(|number| member.put(&salted("p/a", number)));
+    member.forget("p/a");
+    (99..200).for_each(|number| member.put(&salted("p/a", number)));
+    let state = Arc::new(Metered(member.application.reader(), AtomicUsize::new(0)));
+    *member.state.lock().expect("a state") = state.clone();
+
+    member.holdings.erase_forgotten(b"p/a").expect("a disk");
+    assert_eq!(member.names("p/a"), [Name::Floor(101)].into());
+    assert!(state.1.swap(0, Ordering::Relaxed) < 3 * VERSION_BYTES_MAX);
+
+    // Version 101 repeats a forgotten stand-in, so its bytes are not fetched.
+    assert_eq!(member.settle(), Vec::from_iter((102..=201).rev()));
+    assert!(state.1.load(Ordering::Relaxed) < 204 * VERSION_BYTES_MAX);
+}
+
+#[test]
+fn a_key_with_many_values_is_erased_in_turns() {
+    let mut member = Member::new(0);
+    (0..=ERASED_AT_ONCE as u8).for_each(|number| member.put_and_take(&salted("p/a", number)));
+    member.forget("p/a");
+    member.settle();
+    assert_eq!(member.names("p/a").len(), 2, "the floor and one value");
+    member.settle();
+    let floor = Name::Floor(ERASED_AT_ONCE as u64 + 2);
+    assert_eq!(member.names("p/a"), [floor].into());
 }
 
 #[test]

@@ -1,9 +1,14 @@
-//! The thread `forgettable`: erases what is forgotten, fetches what lacks, answers members.
+//! The thread `forgettable`, which erases forgotten values, fetches missing ones and serves them to
+//! other members.
 //!
-//! Source: `docs/use/forgetting.md`. In: its inbox. Out: erased files, frames.
-//! Holds: every key is looked at after a start and after a key was lost, and that look waits for
-//! nobody; a member that lags fetches nothing, since it may not know what was forgotten; no member
-//! pulls more than its share. Elsewhere: one key (`holdings`), whom to ask (`fetcher`).
+//! Erasing must not wait for work that other writers cause. Each step therefore first erases the
+//! forgotten values of all changed keys, which reads no history. Work that grows with the number
+//! of a key's versions (settling a key, serving a request) gets a limited time in each step.
+//!
+//! Invariants:
+//! - All keys are checked after a start and after a queue overflowed.
+//! - A member that lags fetches nothing, because it may not know what was forgotten.
+//! - No member receives more than its share of bytes and time.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,6 +21,7 @@ use super::fetcher::{Fetcher, Lacking, SOUGHT_MAX};
 use super::files::Files;
 use super::frame::Frame;
 use super::holdings::{Found, Holdings};
+use super::inbox::KeyQueue;
 use super::successor;
 use crate::application::records::wanted::{Prefixes, StandIns};
 use crate::committee::MemberId;
@@ -31,6 +37,10 @@ const SWEEP_EVERY: Duration = Duration::from_secs(300);
 const SERVED_BYTES_MAX: usize = 16 << 20;
 /// What an answer counts beside its bytes, so that small ones are not free.
 const ANSWER_CHARGE_BYTES: usize = 8 << 10;
+/// What each microsecond spent on a request counts, so that a quarter of a second uses up a share.
+const CHARGE_BYTES_PER_US: usize = SERVED_BYTES_MAX / 250_000;
+/// The time after which no further key is settled until newly forgotten values have been erased.
+const SETTLE_SLICE: Duration = Duration::from_millis(50);
 
 /// The thread, before it runs.
 pub(crate) struct Worker {
@@ -53,6 +63,8 @@ struct Sweep {
 struct Running {
     worker: Worker,
     fetcher: Fetcher,
+    /// Changed keys whose forgotten values are erased, but which are not settled yet.
+    unsettled: KeyQueue,
     sweep: Option<Sweep>,
     /// When the last look at all keys ended; none where the next one need not wait.
     swept: Option<Instant>,
@@ -77,6 +89,7 @@ impl Worker {
         let mut running = Running {
             worker: self,
             fetcher: Fetcher::default(),
+            unsettled: KeyQueue::default(),
             sweep: None,
             swept: None,
             has_lost_keys: true,
@@ -92,13 +105,24 @@ impl Worker {
 
 impl Running {
     fn step(&mut self) {
-        let limit = match self.sweep_on() {
-            true => Duration::ZERO,
-            false => TICK,
-        };
-        let mail = self.worker.holdings.inbox.next(limit);
+        let is_busy = self.sweep_on() || !self.unsettled.is_empty();
+        let limit = if is_busy { Duration::ZERO } else { TICK };
+        let mut mail = self.worker.holdings.inbox.next(limit);
         self.has_lost_keys |= mail.has_lost_keys;
-        mail.keys.iter().for_each(|key| self.settle(key));
+        while let Some(key) = mail.keys.pop() {
+            let erased = self.worker.holdings.erase_forgotten(&key);
+            self.unless_failed(erased);
+            self.has_lost_keys |= !self.unsettled.push(key);
+        }
+        let began = Instant::now();
+        while began.elapsed() < SETTLE_SLICE
+            && let Some(key) = self.unsettled.pop()
+        {
+            self.settle(&key);
+        }
+        if self.served.1.elapsed() >= Duration::from_secs(1) {
+            self.served = (BTreeMap::new(), Instant::now());
+        }
         for (from, frames) in mail.frames {
             frames.into_iter().for_each(|frame| self.hear(from, frame));
         }
@@ -128,15 +152,21 @@ impl Running {
             return false;
         };
         let keys = sweep.prefixes.keys(&*holdings.state(), &sweep.from);
-        match keys.last() {
-            Some(last) => sweep.from = [last, &[0][..]].concat().into(),
-            None => {
-                // What an urgent look had no room for is sought by a patient one, at once.
-                let goes_on = sweep.is_urgent && self.fetcher.has_left_out && !self.has_failed;
-                (self.sweep, self.swept) = (None, (!goes_on).then(Instant::now));
+        if keys.is_empty() {
+            // If an urgent sweep left values out, a sweep that waits for room follows at once.
+            let goes_on = sweep.is_urgent && self.fetcher.has_left_out && !self.has_failed;
+            (self.sweep, self.swept) = (None, (!goes_on).then(Instant::now));
+        }
+        let began = Instant::now();
+        for key in keys {
+            self.settle(&key);
+            if let Some(sweep) = &mut self.sweep {
+                sweep.from = [&key, &[0][..]].concat().into();
+            }
+            if began.elapsed() >= SETTLE_SLICE {
+                break;
             }
         }
-        keys.iter().for_each(|key| self.settle(key));
         true
     }
 
@@ -156,9 +186,6 @@ impl Running {
         let now = Instant::now();
         match frame {
             Frame::Want(digest, key) => {
-                if self.served.1.elapsed() >= Duration::from_secs(1) {
-                    self.served = (BTreeMap::new(), now);
-                }
                 if self.served.0.get(&from) >= Some(&SERVED_BYTES_MAX) {
                     return;
                 }
@@ -169,7 +196,9 @@ impl Running {
                         Frame::Lack(digest).to_bytes()
                     }
                 };
-                *self.served.0.entry(from).or_default() += answer.len() + ANSWER_CHARGE_BYTES;
+                let time_charge = now.elapsed().as_micros() as usize * CHARGE_BYTES_PER_US;
+                let charge = answer.len() + time_charge.max(ANSWER_CHARGE_BYTES);
+                *self.served.0.entry(from).or_default() += charge;
                 self.worker.net.send(from, Lane::Bulk, answer);
             }
             Frame::Have(salted) => {
