@@ -10,6 +10,7 @@
 
 use std::convert::Infallible;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -18,7 +19,6 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, stream};
 use serde::Deserialize;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
 use super::cloud_event::CloudEvent;
@@ -29,6 +29,7 @@ use super::host::ChosenEvents;
 use super::problem::{Problem, Refusal};
 use super::reads::within;
 use super::routes::{Door, closed};
+use super::slots::{Caller, Slot};
 use crate::blocks::{Chance, WithChance};
 use crate::crypto::Digest;
 
@@ -73,20 +74,26 @@ enum Format {
 
 pub(super) async fn events(
     State(door): State<Door>,
+    Extension(caller): Extension<Caller>,
     Ask(query): Ask<EventsQuery>,
     headers: HeaderMap,
 ) -> Response {
-    let opened = open(door, &query, &headers).await;
+    let opened = open(door, caller, &query, &headers).await;
     opened.unwrap_or_else(|problem| refuse(&headers, problem))
 }
 
-async fn open(door: Door, query: &EventsQuery, headers: &HeaderMap) -> Result<Response, Problem> {
+async fn open(
+    door: Door,
+    caller: Caller,
+    query: &EventsQuery,
+    headers: &HeaderMap,
+) -> Result<Response, Problem> {
     let from = first_sequence(query, headers)?;
     let prefix = query.encoding.read(&query.prefix);
     let prefix = prefix.ok_or_else(|| Problem::malformed("the prefix is not hex digits"))?;
     let filter = EventFilter::new(prefix, query.signer.clone());
-    let permit = door.readers.clone().try_acquire_owned();
-    let permit = permit.map_err(|_| Problem::too_many_readers(door.limits.readers_max))?;
+    let slot = door.readers.take(caller);
+    let slot = slot.ok_or_else(|| Problem::too_many_readers(door.limits.readers_max))?;
     let events = within(door.limits.read, door.host.chosen_events(from, filter)).await?;
     let reader = Reader {
         chain: door.host.about().chain,
@@ -96,7 +103,7 @@ async fn open(door: Door, query: &EventsQuery, headers: &HeaderMap) -> Result<Re
         next: from,
         taken: None,
         ended: false,
-        _permit: permit,
+        slot,
     };
     let pieces = stream::unfold(reader, Reader::piece).map(Ok::<_, Infallible>);
     Ok((HEADERS, Body::from_stream(pieces)).into_response())
@@ -156,7 +163,7 @@ struct Reader {
     /// When the last piece was handed over; none before the opening.
     taken: Option<Instant>,
     ended: bool,
-    _permit: OwnedSemaphorePermit,
+    slot: Slot,
 }
 
 impl Reader {
@@ -185,6 +192,9 @@ impl Reader {
             biased;
             () = closed(&mut self.door.closing) => {
                 return self.end(Problem::closing());
+            }
+            () = self.slot.revoked() => {
+                return self.end(Problem::too_many_readers(self.door.limits.readers_max));
             }
             event = self.events.next() => event,
             () = sleep(keep_alive) => return ":\n\n".to_owned(),

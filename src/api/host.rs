@@ -15,6 +15,7 @@ use super::data::{
     About, Answers, Block, Event, Faults, Membership, Operation, Page, ReadyCheck, Status,
     Transaction, Value, Views, Wait,
 };
+use super::deferred::DeferredAnswers;
 use super::detailed::{Chosen, DetailedBlock, EventFilter};
 use super::problem::Refusal;
 use super::proofs::StateProofs;
@@ -62,6 +63,12 @@ pub trait Host: Send + Sync + 'static {
     fn submit_proved(&self, group: SignedGroup, wait: Wait) -> Answer<'_, ProvedAnswers> {
         let answer = self.submit(group, wait);
         Box::pin(async move { answer.await.map(ProvedAnswers::from) })
+    }
+
+    /// Like [`Host::submit_proved`], but long results may be loaded while the response is sent.
+    fn submit_deferred(&self, group: SignedGroup, wait: Wait) -> Answer<'_, DeferredAnswers> {
+        let answer = self.submit_proved(group, wait);
+        Box::pin(async move { answer.await.map(DeferredAnswers::from) })
     }
 
     /// Signs `operation` with the member's own client key and submits it as a group of one.

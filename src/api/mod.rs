@@ -4,10 +4,12 @@
 //! TLS. Holds: nothing that a client sends grows without bound; every error is one JSON shape.
 //! Elsewhere: what an answer means (`node`), who listens where (`node`), the caller (`client`).
 
+mod allowed_hosts;
 mod checkpoints;
 mod clocks;
 mod cloud_event;
 mod data;
+mod deferred;
 mod detailed;
 mod events;
 pub(crate) mod exact_numbers;
@@ -23,9 +25,11 @@ mod read_timeout;
 mod reads;
 mod receipts;
 mod records;
+mod response_budget;
 mod routes;
 mod server;
 mod signers;
+mod slots;
 mod startup;
 mod submit;
 mod write_timeout;
@@ -39,6 +43,7 @@ pub use self::startup::{
     BOOTSTRAPPING, Bootstrap, BootstrapStage, Entrance, Standing, Starting, StartupHost,
 };
 pub use crate::renamed::api::*;
+pub(crate) use allowed_hosts::AllowedHosts;
 pub use clocks::Clocks;
 pub(crate) use cloud_event::CloudEvent;
 pub use data::{
@@ -48,6 +53,7 @@ pub use data::{
     SeatEntry, Settled, Status, Submitted, Tip, Transaction, Value, ViewEntry, ViewStatus, Views,
     Wait, reply_statement,
 };
+pub use deferred::DeferredAnswers;
 pub use detailed::{Chosen, DetailedBlock, DetailedEvent, DetailedTransaction, EventFilter, Whose};
 pub use forgettable::{ForgettableHost, ForgettableValue, Holding};
 pub use host::{Answer, ChosenEvents, Events, Host};

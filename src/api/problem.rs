@@ -186,6 +186,12 @@ impl Problem {
         problem.retry_after(1_000)
     }
 
+    pub(super) fn too_many_large_responses() -> Self {
+        let message = "too many connections of this member are receiving large responses";
+        let help = "Try again later, request a smaller page, or ask another member.";
+        Self::new(503, "too_many_connections", message, help).retry_after(1_000)
+    }
+
     pub(super) fn too_many_readers(most: usize) -> Self {
         let message = format!("all {most} event streams of this member are in use");
         let help = "Try again later or ask another member; resume with ?from=SEQUENCE.";

@@ -13,7 +13,8 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use hyper::rt::{Sleep, Timer};
-use tokio::sync::Semaphore;
+
+use super::slots::Slots;
 
 /// How long a connection may be idle, unless the settings say otherwise.
 ///
@@ -34,14 +35,14 @@ pub(super) struct ReadTimeout {
     /// Turns true when bytes come.
     pub(super) heard: Arc<AtomicBool>,
     /// What is left for other connections.
-    pub(super) places: Arc<Semaphore>,
+    pub(super) places: Arc<Slots>,
     /// How many there are.
     pub(super) places_max: usize,
 }
 
 impl ReadTimeout {
     fn is_crowded(&self) -> bool {
-        self.places.available_permits() * SCARCE < self.places_max
+        self.places.free() * SCARCE < self.places_max
     }
 }
 

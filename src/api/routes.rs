@@ -14,19 +14,22 @@ use axum::http::header::CACHE_CONTROL;
 use axum::middleware::{Next, from_fn_with_state, map_response};
 use axum::response::Response;
 use axum::routing::{MethodRouter, get, post};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
 use super::extract::GROUP_FRAME_BYTES;
 use super::host::Host;
+use super::slots::Slots;
 use super::{checkpoints, events, forgettable, overlay, page, proofs, reads, records, submit};
 use crate::blocks::WithChance;
 
 /// What the door takes at most, of everything that a client can grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Connections at once; further ones are answered 503 and closed.
+    /// The most connections at once. When all are in use, a new one replaces a connection of the
+    /// address that has the most. If its own address already has a fair share, it gets a 503.
     pub connections_max: usize,
-    /// Event streams at once; further ones are answered 429.
+    /// The most event streams at once. They are shared between addresses like connections, and a
+    /// stream beyond the caller's share gets a 429.
     pub readers_max: usize,
     /// From the first byte of a request to the last of its header; also between requests, where
     /// less than a quarter of the connections is free.
@@ -74,8 +77,8 @@ pub(super) struct Door {
     pub(super) limits: Arc<Limits>,
     /// Bytes of a request's body, at most.
     pub(super) body_bytes_max: usize,
-    /// One permit per event stream.
-    pub(super) readers: Arc<Semaphore>,
+    /// One slot for each event stream.
+    pub(super) readers: Arc<Slots>,
     /// Turns true, or loses its sender, when the door closes.
     pub(super) closing: watch::Receiver<bool>,
 }
@@ -87,7 +90,7 @@ impl Door {
             host,
             limits: Arc::new(limits),
             body_bytes_max: group + GROUP_FRAME_BYTES,
-            readers: Arc::new(Semaphore::new(limits.readers_max)),
+            readers: Slots::new(limits.readers_max),
             closing,
         }
     }

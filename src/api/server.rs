@@ -5,11 +5,16 @@
 //! requests finish within `drain`, and what is left is cut.
 //! Elsewhere: binding (`node`).
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::http::Request;
+use axum::response::{IntoResponse, Response};
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -19,11 +24,14 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, error, warn};
 
+use super::allowed_hosts::AllowedHosts;
 use super::events;
 use super::host::Host;
 use super::problem::Problem;
 use super::read_timeout::{IDLE, ReadTimeout};
-use super::routes::{Door, Limits, closed, router};
+use super::response_budget::ResponseBudget;
+use super::routes::{Door, Limits, closed, router, uncached};
+use super::slots::{Caller, Slot, Slots};
 use super::startup::{Entrance, passage};
 use super::write_timeout::WriteTimeout;
 
@@ -44,6 +52,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Serves `host` on `listener` until `shutdown` is ready, with the default [`Limits`].
 ///
 /// Returns when every connection is closed, at most [`Limits::drain`] after `shutdown`.
+///
+/// This function has no `api_hosts` setting, so it only logs requests for foreign host names. To
+/// reject them, pass the [`Entrance`] of a member's launch to [`serve_from_start`].
 pub async fn serve(
     listener: TcpListener,
     host: Arc<dyn Host>,
@@ -60,7 +71,7 @@ pub async fn serve_with(
     shutdown: impl Future<Output = ()> + Send,
 ) {
     let over = |closing| router(Door::new(host, limits, closing));
-    accept(listener, over, (limits, IDLE), shutdown).await;
+    accept(listener, over, Arc::default(), limits, IDLE, shutdown).await;
 }
 
 /// [`serve`] of a member that may not run yet: what `entrance` has answers.
@@ -81,20 +92,27 @@ pub async fn serve_from_start_with(
     shutdown: impl Future<Output = ()> + Send,
 ) {
     let limits = Limits::default();
+    let hosts = Arc::clone(&entrance.allowed_hosts);
     let over = |closing| passage(entrance, limits, closing);
-    accept(listener, over, (limits, idle), shutdown).await;
+    accept(listener, over, hosts, limits, idle, shutdown).await;
 }
 
 /// Serves the router that `over` makes.
 async fn accept(
     listener: TcpListener,
     over: impl FnOnce(watch::Receiver<bool>) -> Router,
-    (limits, idle): (Limits, Duration),
+    hosts: Arc<AllowedHosts>,
+    limits: Limits,
+    idle: Duration,
     shutdown: impl Future<Output = ()> + Send,
 ) {
     let (close, closing) = watch::channel(false);
-    let router = over(closing.clone());
-    let places = Arc::new(Semaphore::new(limits.connections_max));
+    let handler = Handler {
+        router: over(closing.clone()),
+        hosts,
+        budget: ResponseBudget::new(),
+    };
+    let places = Slots::new(limits.connections_max);
     let turned_away = Arc::new(Semaphore::new(TURNED_AWAY_MAX));
     let mut open = JoinSet::new();
     tokio::pin!(shutdown);
@@ -110,15 +128,15 @@ async fn accept(
             }
             accepted = listener.accept() => accepted,
         };
-        let stream = match accepted {
-            Ok((stream, _)) => undelayed(stream),
+        let (stream, caller) = match accepted {
+            Ok((stream, address)) => (undelayed(stream), Caller::from(address.ip())),
             Err(why) => {
                 warn!(%why, "no connection accepted");
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             }
         };
-        if let Ok(place) = places.clone().try_acquire_owned() {
+        if let Some(place) = places.take(caller) {
             let stream = WriteTimeout::new(stream, limits.write_stall);
             let read_timeout = ReadTimeout {
                 idle,
@@ -127,8 +145,8 @@ async fn accept(
                 places: Arc::clone(&places),
                 places_max: limits.connections_max,
             };
-            let (router, closing) = (router.clone(), closing.clone());
-            open.spawn(connection(stream, place, router, read_timeout, closing));
+            let (handler, closing) = (handler.clone(), closing.clone());
+            open.spawn(connection(stream, place, handler, read_timeout, closing));
         } else if let Ok(place) = turned_away.clone().try_acquire_owned() {
             open.spawn(turn_away(stream, place, limits.connections_max));
         }
@@ -148,25 +166,57 @@ fn undelayed(stream: TcpStream) -> TcpStream {
     stream
 }
 
-/// Serves one connection until it ends, fails, or the door closes.
+/// What every request passes through, both while the member starts and once it runs.
+#[derive(Clone)]
+struct Handler {
+    router: Router,
+    hosts: Arc<AllowedHosts>,
+    budget: ResponseBudget,
+}
+
+impl Handler {
+    async fn respond(self, request: Request<Incoming>) -> Result<Response, Problem> {
+        self.hosts.check(request.method(), request.headers())?;
+        let is_read = request.method().is_safe();
+        let Ok(response) = TowerToHyperService::new(self.router).call(request).await;
+        if is_read {
+            self.budget.charge(response).await
+        } else {
+            Ok(response)
+        }
+    }
+}
+
+/// Serves one connection until it ends, fails or loses its slot, or the server shuts down.
 async fn connection(
     stream: WriteTimeout<TcpStream>,
-    _place: OwnedSemaphorePermit,
-    router: Router,
+    mut place: Slot,
+    handler: Handler,
     read_timeout: ReadTimeout,
     mut closing: watch::Receiver<bool>,
 ) {
-    let idle = read_timeout.idle;
+    let (idle, caller) = (read_timeout.idle, place.caller());
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(caller);
+        let response = handler.clone().respond(request);
+        async move {
+            Ok::<_, Infallible>(match response.await {
+                Ok(response) => response,
+                Err(problem) => uncached(problem.into_response()).await,
+            })
+        }
+    });
     let serving = http1::Builder::new()
         .timer(read_timeout)
         .header_read_timeout(idle)
         .max_header_size(HEADER_BYTES_MAX)
         .max_headers(HEADER_FIELDS_MAX)
         .max_buf_size(BUFFER_BYTES_MAX)
-        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
+        .serve_connection(TokioIo::new(stream), service);
     tokio::pin!(serving);
     let ended = tokio::select! {
         ended = serving.as_mut() => ended,
+        () = place.revoked() => return debug!("connection closed to make room for another caller"),
         () = closed(&mut closing) => {
             serving.as_mut().graceful_shutdown();
             serving.as_mut().await

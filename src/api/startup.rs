@@ -20,6 +20,7 @@ use hyper_util::service::TowerToHyperService;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use super::allowed_hosts::AllowedHosts;
 use super::data::{MemberName, ReadyCheck, Status};
 use super::events;
 use super::extract::Ask;
@@ -178,13 +179,22 @@ impl Problem {
 pub struct Entrance {
     startup: Arc<dyn StartupHost>,
     host: OnceLock<Arc<dyn Host>>,
+    pub(super) allowed_hosts: Arc<AllowedHosts>,
 }
 
 impl Entrance {
     /// A closed one.
     pub fn new(startup: Arc<dyn StartupHost>) -> Self {
-        let host = OnceLock::new();
-        Self { startup, host }
+        Self::for_hosts(startup, AllowedHosts::default())
+    }
+
+    /// Like [`Entrance::new`], but checks every request against `allowed_hosts`.
+    pub(crate) fn for_hosts(startup: Arc<dyn StartupHost>, allowed_hosts: AllowedHosts) -> Self {
+        Self {
+            startup,
+            host: OnceLock::new(),
+            allowed_hosts: Arc::new(allowed_hosts),
+        }
     }
 
     /// From now on `host` answers; a second one is not let in.

@@ -20,6 +20,7 @@ use super::host::Answer;
 use super::problem::{Problem, respond};
 use super::proved::ProvedAnswers;
 use super::routes::{Door, closed};
+use crate::blocks::json;
 
 /// Bytes of the id of a submission, at most.
 const ID_BYTES_MAX: usize = 128;
@@ -57,11 +58,14 @@ pub(super) async fn submit(
     match media {
         Media::Octets => {
             let group = read_group(&body)?;
-            let answers = wait(&door, limit, door.host.submit_proved(group, query.wait)).await?;
-            Ok(list(&door, &answers))
+            let deferred = wait(&door, limit, door.host.submit_deferred(group, query.wait)).await?;
+            if deferred.results.len() > 1 {
+                return Ok(deferred.stream(door.host.chance()));
+            }
+            Ok(list(&door, &deferred.load().await?))
         }
         Media::Json => {
-            let operation: Operation = serde_json::from_slice(&body)
+            let operation: Operation = json::parse(&body)
                 .map_err(|why| Problem::malformed(format!("not an operation: {why}")))?;
             check_id(&operation)?;
             let answer = door.host.submit_operation(operation, query.wait);

@@ -106,6 +106,7 @@ async fn garbage_is_malformed() {
         "[]",
         r#"{"id": 1}"#,
         r#"{"operation": 1, "more": 2}"#,
+        r#"{"operation": {"put": {"key": "a", "key": "b", "value": "c"}}}"#,
     ] {
         let answer = door.post("/v1/transactions", JSON, body).await;
         problem(answer, 400, "malformed").await;

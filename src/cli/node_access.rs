@@ -27,7 +27,7 @@ use crate::node::folder_access::{self, Purpose};
 use crate::node::overlay::settings::OverlaySettings;
 use crate::node::selftest::{self, Measured, Samples, Verdict};
 use crate::node::shell_quoting::word;
-use crate::node::{self, Config, HttpSettings, NodeError, keys};
+use crate::node::{self, ApiHosts, Config, HttpSettings, NodeError, keys};
 use crate::storage::{Store, StoreError, replace_file};
 
 /// The ledger that `init --members` and `dev` make.
@@ -209,7 +209,7 @@ pub(crate) fn make_newcomer(dir: &Path, genesis: Option<&Path>) -> Result<(), Fa
             overlay if overlay == OverlaySettings::default() => text,
             overlay => overlay.and(&text),
         };
-        write_whole(&path, text.as_bytes())?;
+        write_whole(&path, load_hosts(dir)?.and(&text).as_bytes())?;
     }
     if keys::held(dir)
         .map_err(NodeError::from)?
@@ -264,7 +264,8 @@ pub(crate) fn write_settings(
         ..Config::default()
     };
     let path = dir.join(node::config::CONFIG_FILE);
-    write_whole(&path, config.to_toml().as_bytes())
+    let text = ApiHosts::default().and(&config.to_toml());
+    write_whole(&path, text.as_bytes())
 }
 
 /// Settles the root of trust of the member in `dir`.
@@ -314,6 +315,8 @@ pub(crate) struct Settings {
 #[derive(Serialize)]
 struct Keys<'a> {
     #[serde(flatten)]
+    hosts: &'a ApiHosts,
+    #[serde(flatten)]
     door: &'a HttpSettings,
     #[serde(flatten)]
     overlay: &'a OverlaySettings,
@@ -327,15 +330,21 @@ pub(crate) fn settings(dir: Option<&Path>) -> Result<Settings, Failure> {
         Some(dir) => (load(dir)?, load_door(dir)?, load_overlay(dir)?),
         None => Default::default(),
     };
+    let hosts = dir.map(load_hosts).transpose()?.unwrap_or_default();
     let as_json = serde_json::to_value(Keys {
+        hosts: &hosts,
         door: &door,
         overlay: &overlay,
         config: &config,
     });
     Ok(Settings {
-        as_toml: door.and(&overlay.and(&config.explained())),
+        as_toml: hosts.and(&door.and(&overlay.and(&config.explained()))),
         as_json: as_json.expect("settings of strings and numbers have a JSON form"),
     })
+}
+
+fn load_hosts(dir: &Path) -> Result<ApiHosts, Failure> {
+    Ok(ApiHosts::load(dir).map_err(NodeError::from)?)
 }
 
 fn load_door(dir: &Path) -> Result<HttpSettings, Failure> {

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::text::{merged, settled};
+use super::http::api_hosts::ApiHosts;
 use super::http::settings::HttpSettings;
 use super::overlay::settings::OverlaySettings;
 use crate::blocks::saved_text;
@@ -360,7 +361,8 @@ impl Config {
         text: &str,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, ConfigError> {
-        let table = merged(place, text, variable)?;
+        let table = merged(place, text, &variable)?;
+        ApiHosts::parse(place, text, variable)?;
         HttpSettings::of(place, &table)?;
         OverlaySettings::of(place, &table)?;
         let config: Self = settled(place, &table)?;

@@ -12,6 +12,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::config::{CONFIG_FILE, Config, Neighbours, Observer};
 use super::error::NodeError;
+use super::http::api_hosts::ApiHosts;
 use super::keys;
 use crate::blocks::{GENESIS_VERSION, Genesis, Parameters};
 use crate::storage::create_file;
@@ -170,7 +171,8 @@ fn furnish(
         ..config
     };
     write(&dir.join(GENESIS_FILE), &genesis.to_json())?;
-    write(&dir.join(CONFIG_FILE), &config.to_toml())
+    let settings = ApiHosts::default().and(&config.to_toml());
+    write(&dir.join(CONFIG_FILE), &settings)
 }
 
 fn write(path: &Path, text: &str) -> Result<(), NodeError> {

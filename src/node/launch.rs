@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::error::NodeError;
+use super::http::api_hosts::ApiHosts;
 use super::http::settings::HttpSettings;
 use super::keys;
 use super::member_files::{name_of, read_genesis};
@@ -54,8 +55,9 @@ impl Launch {
             },
             progress: Arc::clone(&progress),
         };
+        let hosts = ApiHosts::load(&options.dir)?.allowed();
         Ok(Self {
-            entrance: Arc::new(Entrance::new(Arc::new(starting_member))),
+            entrance: Arc::new(Entrance::for_hosts(Arc::new(starting_member), hosts)),
             progress,
         })
     }

@@ -39,6 +39,7 @@ pub use self::config::{Config, Neighbours, Observer, Resources, Timing};
 pub use self::error::{GenesisFile, NodeError, ReplayError, RootError, Unusable};
 pub(crate) use self::forgettable::successor as forgettable_successor;
 pub use self::handle::Handle;
+pub(crate) use self::http::api_hosts::ApiHosts;
 pub use self::http::settings::HttpSettings;
 pub use self::intake::pending_replies::{Promise, Refused, Settled, Settlement};
 pub(crate) use self::launch::outlive_hangups;

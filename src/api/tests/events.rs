@@ -1,7 +1,9 @@
 //! Event streams are gap-free, resume where they ended, and never pile up.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use futures_util::StreamExt;
@@ -169,6 +171,30 @@ async fn streams_are_counted_and_a_place_is_free_again_when_one_ends() {
     }
 }
 
+/// Opens a stream as the caller with the given number, without a socket.
+async fn open_from(door: &Door, caller: u8) -> axum::response::Response {
+    let caller = Extension(IpAddr::from([192, 0, 2, caller]).into());
+    let query = serde_json::from_str("{}").expect("an empty query");
+    events(State(door.clone()), caller, Ask(query), HeaderMap::new()).await
+}
+
+#[tokio::test]
+async fn a_caller_that_holds_every_stream_loses_one_to_another_caller() {
+    let limits = Limits {
+        readers_max: 2,
+        ..Limits::default()
+    };
+    let (_close, closing) = watch::channel(false);
+    let door = Door::new(Fake::new(script(u64::MAX)), limits, closing);
+    let (_older, newer) = (open_from(&door, 1).await, open_from(&door, 1).await);
+    let other = open_from(&door, 2).await;
+    assert_eq!(other.status(), 200);
+    assert_eq!(open_from(&door, 1).await.status(), 429);
+    let ended = axum::body::to_bytes(newer.into_body(), 1 << 10).await;
+    let ended = String::from_utf8_lossy(&ended.expect("it ends")).into_owned();
+    assert!(ended.contains(r#""code":"too_many_readers""#), "{ended}");
+}
+
 #[tokio::test]
 async fn an_idle_stream_shows_that_it_lives() {
     let limits = Limits {
@@ -191,8 +217,7 @@ async fn a_reader_that_takes_too_long_for_a_piece_is_told_to_resume() {
     };
     let (_close, closing) = watch::channel(false);
     let door = Door::new(Fake::new(script(u64::MAX)), limits, closing);
-    let query = serde_json::from_str("{}").expect("an empty query");
-    let response = events(State(door.clone()), Ask(query), HeaderMap::new()).await;
+    let response = open_from(&door, 1).await;
     let mut pieces = response.into_body().into_data_stream();
     let mut piece = async || pieces.next().await.map(|piece| piece.expect("no error"));
     assert_eq!(piece().await.as_deref(), Some(&b"retry: 1000\n\n"[..]));
@@ -200,7 +225,7 @@ async fn a_reader_that_takes_too_long_for_a_piece_is_told_to_resume() {
     assert!(error.starts_with(b"event: error\n"), "{error:?}");
     assert_eq!(piece().await, None);
     drop(pieces);
-    assert_eq!(door.readers.available_permits(), limits.readers_max);
+    assert_eq!(door.readers.free(), limits.readers_max);
 }
 
 #[tokio::test]

@@ -45,7 +45,8 @@ async fn closed_door() -> (String, Arc<Entrance>) {
     let listener = TcpListener::bind("127.0.0.1:0").await;
     let listener = listener.expect("loopback has a free port");
     let address = listener.local_addr().expect("a bound listener has it");
-    let entrance = Arc::new(Entrance::new(Arc::new(Waiting)));
+    let hosts = AllowedHosts::new(Some(Vec::new()));
+    let entrance = Arc::new(Entrance::for_hosts(Arc::new(Waiting), hosts));
     let serving = serve_from_start(listener, Arc::clone(&entrance), std::future::pending());
     tokio::spawn(serving);
     (format!("http://{address}"), entrance)
@@ -149,5 +150,29 @@ fn a_start_is_as_the_document_describes() {
     assert_eq!(described, &json!(stages));
     for stage in BootstrapStage::ALL {
         assert_eq!(json!(stage), json!(stage.name()));
+    }
+}
+
+#[tokio::test]
+async fn a_foreign_page_is_rejected_on_every_route_before_and_after_the_start() {
+    let (base, entrance) = closed_door().await;
+    let (client, host) = (reqwest::Client::new(), Fake::new(Script::default()));
+    for is_running in [false, true] {
+        if is_running {
+            entrance.open(host.clone());
+        }
+        for route in crate::api::routes::ROUTES {
+            let url = format!("{base}{}", route.path);
+            for request in [
+                client.get(&url).header("host", "page.example"),
+                client.post(&url).header("origin", "http://page.example"),
+                client.put(&url).header("origin", "http://page.example"),
+            ] {
+                let response = request.send().await.expect("a response");
+                let rejected = problem(response, 403, "not_allowed").await;
+                assert!(rejected.message.contains("page.example"), "{rejected}");
+            }
+        }
+        assert_eq!(get(&client, format!("{base}/livez")).await.status(), 200);
     }
 }

@@ -10,6 +10,7 @@ use toml::{Table, Value};
 use super::{Config, ConfigError, VARIABLE_PREFIX};
 use crate::blocks::lookalike;
 use crate::bootstrap::Pin;
+use crate::node::http::api_hosts::ApiHosts;
 use crate::node::http::settings::HttpSettings;
 use crate::node::overlay::settings::OverlaySettings;
 
@@ -71,6 +72,7 @@ fn refused(place: &str, reason: String) -> ConfigError {
 fn defaults() -> Table {
     let form = "settings of strings and numbers have a TOML form";
     let mut table = Table::try_from(Config::default()).expect(form);
+    table.extend(Table::try_from(ApiHosts::default()).expect(form));
     table.extend(Table::try_from(HttpSettings::default()).expect(form));
     table.extend(Table::try_from(OverlaySettings::default()).expect(form));
     table

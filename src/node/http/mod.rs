@@ -3,6 +3,7 @@
 //! Elsewhere: routes, limits and sockets (`api`), what becomes of a submission (`intake`).
 
 pub(super) mod answers;
+pub(super) mod api_hosts;
 mod ballots;
 mod event_proof;
 mod forgettable;

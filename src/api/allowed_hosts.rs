@@ -1,0 +1,182 @@
+//! Keeps web pages from using a visitor's browser to reach a member.
+//!
+//! A page can point its own domain name at 127.0.0.1 (DNS rebinding). The browser then treats the
+//! member as part of the page's site, but it still sends the page's domain in the `Host` header. So
+//! the server accepts only hosts that a stranger cannot register: IP addresses, names without a
+//! dot, and the names that the operator lists.
+//!
+//! Without rebinding, a page can send requests but cannot read the responses. That matters only for
+//! writes, which must therefore have no `Origin` header, the member's own origin, or a listed one.
+
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::sync::{Mutex, PoisonError};
+
+use axum::http::header::{HOST, ORIGIN};
+use axum::http::{HeaderMap, HeaderValue, Method};
+
+use super::problem::Problem;
+
+/// The most warnings that are logged in one run, so that callers cannot fill the log.
+const WARNINGS_MAX: usize = 16;
+/// The most characters of a header that a message repeats.
+const SHOWN_CHARS_MAX: usize = 80;
+
+/// The host names under which a member may be reached.
+#[derive(Debug, Default)]
+pub(crate) struct AllowedHosts {
+    /// The `api_hosts` setting. If it is not set, foreign requests are logged but still served.
+    names: Option<Vec<String>>,
+    warned: Mutex<BTreeSet<String>>,
+}
+
+impl AllowedHosts {
+    /// Creates the check for the given `api_hosts` setting.
+    pub(crate) fn new(names: Option<Vec<String>>) -> Self {
+        let warned = Mutex::default();
+        Self { names, warned }
+    }
+
+    /// Rejects a request that a foreign web page may have sent.
+    pub(super) fn check(&self, method: &Method, headers: &HeaderMap) -> Result<(), Problem> {
+        let Some(message) = self.objection(method, headers) else {
+            return Ok(());
+        };
+        if self.names.is_some() {
+            let help = "Use the member's IP address, or add the host name to api_hosts in its \
+                        member.toml and restart it.";
+            return Err(Problem::new(403, "not_allowed", message, help));
+        }
+        let mut warned = self.warned.lock().unwrap_or_else(PoisonError::into_inner);
+        if warned.len() < WARNINGS_MAX && warned.insert(message.clone()) {
+            tracing::warn!(
+                "{message}, but the request was served because api_hosts is not set. Web pages \
+                 can reach this member until you list its host names in member.toml, for example \
+                 api_hosts = [\"ledger.example\"], or api_hosts = [] if it has none"
+            );
+        }
+        Ok(())
+    }
+
+    fn objection(&self, method: &Method, headers: &HeaderMap) -> Option<String> {
+        let mut hosts = headers.get_all(HOST).iter();
+        if let Some(host) = hosts.find(|host| !self.allows_host(host)) {
+            let host = shown(host);
+            return Some(format!("the host '{host}' is not a name of this member"));
+        }
+        if method.is_safe() {
+            return None;
+        }
+        let mut origins = headers.get_all(ORIGIN).iter();
+        let origin = shown(origins.find(|it| !self.allows_origin(it, headers.get(HOST)))?);
+        Some(format!("a page at '{origin}' may not write to this member"))
+    }
+
+    fn allows_host(&self, host: &HeaderValue) -> bool {
+        host.to_str().is_ok_and(|authority| {
+            let name = without_port(authority);
+            is_ip_address(name) || !name.contains('.') || self.lists(name)
+        })
+    }
+
+    /// An IP address is not enough here, because anybody can serve a page from one.
+    fn allows_origin(&self, origin: &HeaderValue, host: Option<&HeaderValue>) -> bool {
+        let origin = origin.to_str().ok().and_then(|it| it.split_once("://"));
+        origin.is_some_and(|(_, authority)| {
+            host.is_some_and(|host| host.as_bytes().eq_ignore_ascii_case(authority.as_bytes()))
+                || self.lists(without_port(authority))
+        })
+    }
+
+    fn lists(&self, name: &str) -> bool {
+        let name = name.strip_suffix('.').unwrap_or(name);
+        let mut listed = self.names.iter().flatten();
+        listed.any(|listed| listed.eq_ignore_ascii_case(name))
+    }
+}
+
+fn without_port(authority: &str) -> &str {
+    let is_port = |port: &str| port.bytes().all(|byte| byte.is_ascii_digit());
+    let split = authority.rsplit_once(':').filter(|(_, port)| is_port(port));
+    split.map_or(authority, |(name, _)| name)
+}
+
+fn is_ip_address(name: &str) -> bool {
+    let bracketed = name.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+    name.parse::<Ipv4Addr>().is_ok() || bracketed.is_some_and(|it| it.parse::<Ipv6Addr>().is_ok())
+}
+
+fn shown(value: &HeaderValue) -> String {
+    let escaped = value.as_bytes().escape_ascii();
+    escaped.take(SHOWN_CHARS_MAX).map(char::from).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn headers(host: &'static str, origin: Option<&'static str>) -> HeaderMap {
+        let origin = origin.map(|origin| (ORIGIN, HeaderValue::from_static(origin)));
+        let host = (HOST, HeaderValue::from_static(host));
+        origin.into_iter().chain([host]).collect()
+    }
+
+    fn listing() -> AllowedHosts {
+        AllowedHosts::new(Some(vec!["ledger.example".into()]))
+    }
+
+    #[test]
+    fn only_addresses_names_without_a_dot_and_listed_names_are_hosts() {
+        for (host, is_allowed) in [
+            ("127.0.0.1:7200", true),
+            ("203.0.113.7", true),
+            ("[::1]:7200", true),
+            ("[::ffff:127.0.0.1]", true),
+            ("localhost:7200", true),
+            ("member-0", true),
+            ("Ledger.Example:443", true),
+            ("ledger.example.", true),
+            ("page.example:7200", false),
+            ("127.0.0.1.page.example", false),
+            ("ledger.example.page.example", false),
+            ("www.ledger.example", false),
+            ("ledger.example:1@page.example", false),
+            ("page.", false),
+        ] {
+            let checked = listing().check(&Method::GET, &headers(host, None));
+            assert_eq!(checked.is_ok(), is_allowed, "{host}");
+        }
+    }
+
+    #[test]
+    fn only_the_own_origin_and_listed_names_may_write() {
+        for (origin, may_write) in [
+            (None, true),
+            (Some("http://127.0.0.1:7200"), true),
+            (Some("https://ledger.example"), true),
+            (Some("http://127.0.0.1:3000"), false),
+            (Some("http://203.0.113.7:7200"), false),
+            (Some("http://intranet"), false),
+            (Some("https://page.example"), false),
+            (Some("null"), false),
+        ] {
+            let headers = headers("127.0.0.1:7200", origin);
+            for method in [Method::POST, Method::PUT, Method::DELETE] {
+                let checked = listing().check(&method, &headers);
+                assert_eq!(checked.is_ok(), may_write, "{method} from {origin:?}");
+            }
+            assert_eq!(listing().check(&Method::GET, &headers), Ok(()));
+        }
+    }
+
+    #[test]
+    fn without_the_setting_foreign_requests_are_served_with_a_bounded_number_of_warnings() {
+        let hosts = AllowedHosts::default();
+        for number in 0..2 * WARNINGS_MAX {
+            let host = format!("page-{number}.example").parse().expect("a header");
+            let headers = [(HOST, host)].into_iter().collect();
+            assert_eq!(hosts.check(&Method::POST, &headers), Ok(()));
+        }
+        assert_eq!(hosts.warned.lock().expect("a lock").len(), WARNINGS_MAX);
+    }
+}

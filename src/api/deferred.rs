@@ -1,0 +1,80 @@
+//! A response to a group whose long results are loaded one at a time while it is sent.
+//!
+//! A group of 256 short reads can have 32 MiB of results, and several times as much as JSON. If the
+//! response were built at once, each connection of a slow client would hold all of that in memory.
+
+use std::collections::BTreeMap;
+
+use axum::body::Body;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use futures_util::{StreamExt, stream};
+
+use super::data::{Outcome, Settled};
+use super::host::Answer;
+use super::problem::Refusal;
+use super::proved::ProvedAnswers;
+use crate::blocks::{Chance, WithChance};
+
+const IS_JSON: &str = "a response of strings and numbers has a JSON form";
+
+/// [`ProvedAnswers`] in which some results have not been loaded yet.
+pub struct DeferredAnswers {
+    pub(crate) answers: ProvedAnswers,
+    /// Futures that load the missing results, by position in the group.
+    pub(crate) results: BTreeMap<usize, Answer<'static, Outcome>>,
+}
+
+impl From<ProvedAnswers> for DeferredAnswers {
+    fn from(answers: ProvedAnswers) -> Self {
+        let results = BTreeMap::new();
+        Self { answers, results }
+    }
+}
+
+impl DeferredAnswers {
+    /// Loads all missing results.
+    pub(crate) async fn load(mut self) -> Result<ProvedAnswers, Refusal> {
+        for (position, result) in self.results {
+            set_result(&mut self.answers.transactions[position], result.await?);
+        }
+        Ok(self.answers)
+    }
+
+    /// Sends the JSON of [`ProvedAnswers`], and loads each result when the client has read the
+    /// previous one. If a result cannot be loaded, the connection ends inside the body.
+    pub(super) fn stream(mut self, chance: Option<Chance>) -> Response {
+        let transactions = std::mem::take(&mut self.answers.transactions);
+        let others = serde_json::to_value(WithChance::new(&self.answers, chance)).expect(IS_JSON);
+        let others = others.as_object().into_iter().flatten();
+        let others = others.filter(|(name, _)| *name != "transactions");
+        let others: String = others
+            .map(|(name, it)| format!("\"{name}\":{it},"))
+            .collect();
+        let opening = format!("{{{others}\"transactions\":[");
+
+        let mut results = self.results;
+        let transactions = stream::iter(transactions.into_iter().enumerate());
+        let transactions = transactions.then(move |(position, mut settled)| {
+            let result = results.remove(&position);
+            async move {
+                if let Some(result) = result {
+                    set_result(&mut settled, result.await?);
+                }
+                let mut json = if position == 0 { vec![] } else { vec![b','] };
+                serde_json::to_writer(&mut json, &settled).expect(IS_JSON);
+                Ok::<_, Refusal>(json)
+            }
+        });
+        let pieces = stream::iter([Ok(opening.into_bytes())]).chain(transactions);
+        let pieces = pieces.chain(stream::iter([Ok(b"]}".to_vec())]));
+        let body = Body::from_stream(pieces);
+        ([(CONTENT_TYPE, "application/json")], body).into_response()
+    }
+}
+
+fn set_result(settled: &mut Settled, result: Outcome) {
+    if let Settled::Done(submitted) = settled {
+        submitted.result = Some(result);
+    }
+}

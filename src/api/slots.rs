@@ -1,0 +1,151 @@
+//! Shares a fixed number of connections or event streams fairly between callers.
+//!
+//! A fixed quota for each address would throttle a reverse proxy, whose clients all arrive from one
+//! address. Instead, a caller may take every free slot. When none is free, a caller takes over the
+//! newest slot of the caller that holds the most, until their shares are equal.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::watch;
+
+/// The source of a request: an IPv4 address or an IPv6 /64 network, which one machine often owns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Caller(IpAddr);
+
+impl From<IpAddr> for Caller {
+    fn from(address: IpAddr) -> Self {
+        Self(match address.to_canonical() {
+            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+            address @ IpAddr::V4(_) => address,
+        })
+    }
+}
+
+/// A fixed number of slots.
+#[derive(Debug)]
+pub(super) struct Slots {
+    capacity: usize,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    next_id: u64,
+    /// The slots of each caller by id. Dropping a sender revokes its slot.
+    held: BTreeMap<Caller, BTreeMap<u64, watch::Sender<()>>>,
+}
+
+impl State {
+    fn count(&self) -> usize {
+        self.held.values().map(BTreeMap::len).sum()
+    }
+}
+
+/// One slot, which is released when it is dropped.
+#[derive(Debug)]
+pub(super) struct Slot {
+    slots: Arc<Slots>,
+    caller: Caller,
+    id: u64,
+    revoked: watch::Receiver<()>,
+}
+
+impl Slots {
+    pub(super) fn new(capacity: usize) -> Arc<Self> {
+        let state = Mutex::default();
+        Arc::new(Self { capacity, state })
+    }
+
+    /// Returns the number of slots that nobody holds.
+    pub(super) fn free(&self) -> usize {
+        self.capacity - self.state().count()
+    }
+
+    /// Returns a slot, unless none is free and `caller` already has its fair share.
+    pub(super) fn take(self: &Arc<Self>, caller: Caller) -> Option<Slot> {
+        let mut state = self.state();
+        if state.count() == self.capacity {
+            let own = state.held.get(&caller).map_or(0, BTreeMap::len);
+            let largest = state.held.values_mut().max_by_key(|slots| slots.len())?;
+            // With a difference of one, two callers would take the same slot from each other.
+            if largest.len() <= own + 1 {
+                return None;
+            }
+            largest.pop_last();
+        }
+        let (id, (sender, revoked)) = (state.next_id, watch::channel(()));
+        state.next_id += 1;
+        state.held.entry(caller).or_default().insert(id, sender);
+        Some(Slot {
+            slots: Arc::clone(self),
+            caller,
+            id,
+            revoked,
+        })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Slot {
+    pub(super) fn caller(&self) -> Caller {
+        self.caller
+    }
+
+    /// Completes when the slot has been given to another caller.
+    pub(super) async fn revoked(&mut self) {
+        while self.revoked.changed().await.is_ok() {}
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let mut state = self.slots.state();
+        if let Some(slots) = state.held.get_mut(&self.caller) {
+            slots.remove(&self.id);
+            if slots.is_empty() {
+                state.held.remove(&self.caller);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    fn caller(address: &str) -> Caller {
+        address.parse::<IpAddr>().expect("an address").into()
+    }
+
+    #[test]
+    fn one_caller_may_use_every_slot_until_another_asks_for_its_share() {
+        let slots = Slots::new(5);
+        let take_all = |address| Vec::from_iter(std::iter::from_fn(|| slots.take(caller(address))));
+        let mut first = take_all("192.0.2.1");
+        let second = take_all("192.0.2.2");
+        assert_eq!((first.len(), second.len()), (5, 2));
+        let is_revoked = |slot: &mut Slot| slot.revoked().now_or_never().is_some();
+        let revoked: Vec<bool> = first.iter_mut().map(is_revoked).collect();
+        assert_eq!(revoked, [false, false, false, true, true]);
+        first.truncate(3);
+        assert_eq!(slots.free(), 0, "a revoked slot is not released twice");
+        drop((first, second));
+        assert_eq!(slots.free(), 5);
+        assert!(slots.state().held.is_empty());
+    }
+
+    #[test]
+    fn the_addresses_of_one_ipv6_network_are_one_caller() {
+        assert_eq!(caller("2001:db8::1"), caller("2001:db8::ffff:2"));
+        assert_ne!(caller("2001:db8::1"), caller("2001:db8:0:1::1"));
+        assert_eq!(caller("::ffff:192.0.2.1"), caller("192.0.2.1"));
+        assert_ne!(caller("::ffff:192.0.2.1"), caller("::ffff:192.0.2.2"));
+    }
+}
