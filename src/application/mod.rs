@@ -93,6 +93,16 @@ pub trait Reader: Send + Sync {
         let _ = root;
         None
     }
+
+    /// Estimates how many bytes of stored values `operation` would read in this state.
+    ///
+    /// A member counts them towards the submitting client's share, so that short operations with
+    /// long results cannot overload it. The estimate never affects a result. It is computed for
+    /// every submitted operation, so it should not read the disk.
+    fn read_bytes(&self, operation: &[u8]) -> usize {
+        let _ = operation;
+        0
+    }
 }
 
 /// A deterministic state machine over bytes.
@@ -101,6 +111,14 @@ pub trait Application: Send + Sync {
     ///
     /// A fresh instance answers as any other, so checks may run beside execution.
     fn check(&self, operation: &[u8]) -> Result<(), CheckError>;
+
+    /// Like [`Application::check`], for an operation that a client submits to this member.
+    ///
+    /// This check may be stricter, and may differ between releases, because it is not applied to
+    /// operations that other members have admitted.
+    fn check_submitted(&self, operation: &[u8]) -> Result<(), CheckError> {
+        self.check(operation)
+    }
 
     /// Executes one block. The height must be above [`Application::height`].
     fn execute(&mut self, block: &Block<'_>) -> Executed;

@@ -30,6 +30,9 @@ pub enum Command {
     Start,
     /// A client's group arrived here; the raw form travels on, the decoded one is looked into.
     Submit(Verified<(SignedGroup, Group)>),
+    /// Like [`Command::Submit`], for a group that is expected to read this many bytes of stored
+    /// values. They count towards its client's share of the pool.
+    SubmitReading(Verified<(SignedGroup, Group)>, usize),
     /// Answers [`Event::Execute`].
     Executed(Execution),
     /// A link to this member stands; what was sent before may be lost.

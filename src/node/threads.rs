@@ -97,7 +97,11 @@ pub(super) fn start(
     let dropped = Arc::<DroppedFrames>::default();
     let validator = (files.plugin.make)();
     let checks = Checks::new(replica.frame_checker(), validator, Arc::clone(&dropped));
-    let checks = Arc::new(checks.of_ledger(&files.genesis));
+    let checks = Arc::new(
+        checks
+            .of_ledger(&files.genesis)
+            .with_state(Arc::clone(&latest)),
+    );
     let register = replica.ledger().register();
     let mut peers = Peers::new(files.me, config.neighbours.clone(), register);
     peers.restore(

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -18,6 +18,7 @@ use super::super::{
     Signer, Signers, Snapshot, TableEntries, VerifyError,
 };
 use super::{Code, KEY, Kv, VALUE, ValueRef, entry_bytes, key_path, outcome};
+use crate::blocks::json;
 use crate::crypto::Digest;
 
 /// The code of an operation that would make the state larger than
@@ -192,6 +193,11 @@ impl<H: Handler> Application for Handled<H> {
         read(&self.handler, operation).map(|_| ())
     }
 
+    fn check_submitted(&self, operation: &[u8]) -> Result<(), CheckError> {
+        json::parse::<IgnoredAny>(operation).map_err(unreadable)?;
+        self.check(operation)
+    }
+
     fn execute(&mut self, block: &Block<'_>) -> Executed {
         self.execute_signed(block, &Signers::default())
     }
@@ -341,6 +347,37 @@ mod tests {
         );
         assert_eq!(keys(&application), ["b", "d"]);
         assert!(application.drain_changes().is_empty());
+    }
+
+    /// Returns its operation, which is any JSON value.
+    struct Echo;
+
+    impl Handler for Echo {
+        type Operation = Value;
+
+        fn apply(&self, operation: Value, _: &mut State<'_>) -> Result<Bytes, Outcome> {
+            Ok(operation.to_string().into())
+        }
+    }
+
+    #[test]
+    fn a_repeated_field_is_rejected_from_a_client_but_executes_if_another_member_admitted_it() {
+        let (mut application, operation) = (Handled::new(Echo), br#"{"a": 1, "a": 2}"#);
+        let rejected = application
+            .check_submitted(operation)
+            .expect_err("repeated");
+        assert!(
+            rejected.reason.contains("duplicate field `a`"),
+            "{rejected}"
+        );
+        assert_eq!(application.check(operation), Ok(()));
+        let executed = application.execute(&Block {
+            height: 1,
+            timestamp_us: 0,
+            operations: &[operation],
+            sealed: false,
+        });
+        assert_eq!(executed.results[0].bytes, r#"{"a":2}"#);
     }
 
     #[test]

@@ -69,6 +69,14 @@ impl<'a> Operation<'a> {
         }
     }
 
+    /// Returns the key whose value it returns or compares.
+    pub(crate) fn read_key(&self) -> Option<&'a [u8]> {
+        match *self {
+            Operation::Get { key } | Operation::CompareAndSet { key, .. } => Some(key),
+            Operation::Put { .. } | Operation::Delete { .. } | Operation::Raw { .. } => None,
+        }
+    }
+
     /// The encoding that the head describes.
     ///
     /// Errors: [`ReadError::Length`] where a field is out of its bound.

@@ -58,6 +58,12 @@ impl Reader for View {
         }
     }
 
+    fn read_bytes(&self, operation: &[u8]) -> usize {
+        let operation = Operation::from_bytes(operation).ok();
+        let value = operation.and_then(|operation| self.map.value(operation.read_key()?));
+        value.map_or(0, <[u8]>::len)
+    }
+
     fn prove(&self, key: &[u8], root: &Digest) -> Result<Vec<u8>, QueryError> {
         let malformed = |reason: String| QueryError::Malformed { reason };
         KEY.check(key.len())

@@ -4,12 +4,14 @@
 //! Holds: everything is checked before anything changes; outside of spaces the operations of `kv`
 //! have the outcomes that they have there. Elsewhere: who may (`rights`), the state (`draft`).
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use bytes::Bytes;
 
 use super::super::kv::{self, outcome};
 use super::super::map::value_digest;
+use super::super::tree::LEAF_BYTES_MAX;
 use super::super::{Block, Outcome, Signer, Signers};
 use super::draft::Draft;
 use super::operation::{Code, Condition, Operation, Transaction};
@@ -29,6 +31,8 @@ pub(super) struct Step<'a> {
     pub(super) block: &'a Block<'a>,
     pub(super) signer: &'a Signer,
     pub(super) signers: &'a Signers,
+    /// The values that earlier reads in this block returned and that have not changed since.
+    pub(super) returned: &'a mut BTreeMap<Vec<u8>, Bytes>,
 }
 
 impl Step<'_> {
@@ -51,9 +55,7 @@ impl Step<'_> {
         let (key, new) = match operation {
             kv::Operation::Raw { .. } => return Err(bare(kv::Code::Raw)),
             kv::Operation::Get { key } => {
-                let head = self.draft.head(key);
-                let value = value(&head).map(Bytes::copy_from_slice);
-                return value.ok_or_else(|| bare(kv::Code::Absent));
+                return self.get(key).ok_or_else(|| bare(kv::Code::Absent));
             }
             kv::Operation::Delete { key } => (key, None),
             kv::Operation::Put { key, value: new }
@@ -84,6 +86,21 @@ impl Step<'_> {
         };
         self.write(key, head, new.map(Bytes::copy_from_slice));
         Ok(Bytes::from_static(told))
+    }
+
+    /// Returns the value of `key`. All results of a block are in memory at once, so reads of one
+    /// value must share its bytes.
+    fn get(&mut self, key: &[u8]) -> Option<Bytes> {
+        if let Some(value) = self.returned.get(key) {
+            return Some(value.clone());
+        }
+        let mut value = self.draft.head(key)?.version.value?;
+        if value.len() <= LEAF_BYTES_MAX {
+            // A short value would otherwise keep its whole page in memory.
+            value = Bytes::copy_from_slice(&value);
+        }
+        self.returned.insert(key.to_vec(), value.clone());
+        Some(value)
     }
 
     fn act(&mut self, operation: Operation) -> Result<Bytes, Outcome> {
@@ -119,7 +136,15 @@ impl Step<'_> {
         for (key, new) in &transaction.changes {
             self.allowed(key, new.as_deref())?;
         }
+        // Each distinct condition is checked once, because a short one can read a long value. At
+        // most a few can hold for one key.
+        let mut held: BTreeMap<&Bytes, Vec<&Condition>> = BTreeMap::new();
         for (index, (key, condition)) in transaction.conditions.iter().enumerate() {
+            let held = held.entry(key).or_default();
+            if held.contains(&condition) {
+                continue;
+            }
+            held.push(condition);
             let head = self.draft.head(key);
             let holds = match condition {
                 Condition::Absent => value(&head).is_none(),
@@ -166,6 +191,7 @@ impl Step<'_> {
     }
 
     fn write(&mut self, key: &[u8], head: Option<Head>, value: Option<Bytes>) {
+        self.returned.remove(key);
         let next = Version {
             number: 0,
             height: self.block.height,

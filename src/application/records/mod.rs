@@ -35,6 +35,7 @@ pub(crate) mod wanted;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -149,6 +150,7 @@ impl Application for Records {
         }
         let now = (block.timestamp_us, block.operations.len());
         draft.expire(now, |key| spaces.of(key));
+        let mut returned = BTreeMap::new();
         let results = block.operations.iter().enumerate().map(|(index, bytes)| {
             let signer = signers.of(index);
             let step = Step {
@@ -157,6 +159,7 @@ impl Application for Records {
                 block,
                 signer,
                 signers,
+                returned: &mut returned,
             };
             step.run(bytes)
         });

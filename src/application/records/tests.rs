@@ -2,6 +2,7 @@
 
 mod forms;
 mod past;
+mod reads;
 mod rights;
 mod state;
 

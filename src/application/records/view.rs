@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::super::map::KEY;
 use super::super::{QueryError, Reader, kv};
 use super::draft::State;
+use super::operation::Operation;
 use super::proof;
 use super::query::Query;
 use super::rows::{self, ENTRY, Head};
@@ -60,6 +61,19 @@ impl Reader for View {
         let (_, state) = self.under(root).ok_or(QueryError::Root { root: *root })?;
         let proof = state.map.prove_with(key, value(state, key)).to_bytes();
         Ok(proof.expect("every value is within its bound"))
+    }
+
+    fn read_bytes(&self, operation: &[u8]) -> usize {
+        let of_key = |key: &[u8]| self.state.tree.long_row_bytes(&rows::row(ENTRY, key));
+        if !Operation::is_meant(operation) {
+            let operation = kv::Operation::from_bytes(operation).ok();
+            return operation.and_then(|it| it.read_key()).map_or(0, of_key);
+        }
+        let Ok(Operation::Transact(transaction)) = Operation::from_bytes(operation) else {
+            return 0;
+        };
+        let conditions = transaction.conditions.iter();
+        conditions.map(|(key, _)| of_key(key)).sum()
     }
 
     fn sealed(&self, root: &Digest) -> Option<Arc<dyn Reader>> {

@@ -15,7 +15,7 @@ use super::node::{Child, Node};
 use super::page::{Page, Row, row_bytes};
 
 /// Bytes of the rows of a leaf: with its first byte it fills one page of the system.
-pub(super) const LEAF_BYTES_MAX: usize = 4095;
+pub(crate) const LEAF_BYTES_MAX: usize = 4095;
 /// Rows of an inner page.
 pub(super) const CHILDREN_MAX: usize = 16;
 /// Neighbours become one where that fills no more than these, so that it is not split again soon.

@@ -23,6 +23,7 @@ pub(crate) mod tests;
 use bytes::Bytes;
 
 pub(crate) use self::cache::Cache;
+pub(crate) use self::edit::LEAF_BYTES_MAX;
 pub(crate) use self::load::Loader;
 use self::node::{Child, Node};
 pub(crate) use self::page::{BODY, Page, read_row, write_row};
@@ -66,6 +67,17 @@ impl Tree {
     pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
         let found = walk::get(&self.root, key, Node::page);
         found.expect("a whole tree has every page")
+    }
+
+    /// Returns the size of the leaf that a lookup of `key` reads, if a single long row makes it
+    /// larger than usual, and otherwise 0. It does not read the disk.
+    pub(crate) fn long_row_bytes(&self, key: &[u8]) -> usize {
+        let mut node = &self.root;
+        while node.level() > 0 {
+            node = &node.below()[node.whole_page().child_of(key)];
+        }
+        let bytes = node.bytes() as usize;
+        if bytes > LEAF_BYTES_MAX { bytes } else { 0 }
     }
 
     /// Gives `each` the rows whose keys begin with `prefix`, as long as it asks for more.

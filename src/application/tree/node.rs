@@ -3,11 +3,12 @@
 //! In: pages. Out: the same pages, wherever they are.
 //! Holds: what a node holds never changes, only where. Elsewhere: which leaves move (`cache`).
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 
 use bytes::Bytes;
 
 use super::super::{Store, Stored};
+use super::edit::LEAF_BYTES_MAX;
 use super::page::Page;
 use super::walk::Missing;
 use crate::crypto::Digest;
@@ -42,6 +43,35 @@ enum Place {
     Store(Box<dyn Stored>),
 }
 
+/// A long page in the store. While the result of a read still refers to its bytes, further reads
+/// share them, so that any number of results hold one copy of a value.
+#[derive(Debug)]
+struct SharedReads {
+    stored: Box<dyn Stored>,
+    in_use: Mutex<Weak<Bytes>>,
+}
+
+/// Lets [`Bytes`] own an `Arc`, because it has no weak references of its own.
+struct InUse(Arc<Bytes>);
+
+impl AsRef<[u8]> for InUse {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Stored for SharedReads {
+    fn read(&self) -> std::io::Result<Bytes> {
+        let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
+        let bytes = match in_use.upgrade() {
+            Some(bytes) => bytes,
+            None => Arc::new(self.stored.read()?),
+        };
+        *in_use = Arc::downgrade(&bytes);
+        Ok(Bytes::from_owner(InUse(bytes)))
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Inner {
     hash: Digest,
@@ -66,7 +96,11 @@ impl Leaf {
     ///
     /// Errors: what the store said; the page stays in memory.
     pub(super) fn move_to(&self, store: &dyn Store) -> std::io::Result<()> {
-        let stored = store.put(self.page().bytes())?;
+        let mut stored = store.put(self.page().bytes())?;
+        if self.bytes > LEAF_BYTES_MAX {
+            let in_use = Mutex::default();
+            stored = Box::new(SharedReads { stored, in_use });
+        }
         *self.place.write().unwrap_or_else(PoisonError::into_inner) = Place::Store(stored);
         Ok(())
     }

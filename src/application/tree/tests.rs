@@ -36,7 +36,8 @@ impl Store for Counted {
 
 impl Stored for Held {
     fn read(&self) -> io::Result<Bytes> {
-        Ok(self.0.clone())
+        // A disk returns a new copy each time.
+        Ok(Bytes::copy_from_slice(&self.0))
     }
 }
 

@@ -10,6 +10,8 @@
 //! place in the receipt log, each over places `k * G` to `(k + 1) * G`, so that a run that nothing
 //! changed is the same in the next snapshot.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use crate::blocks::SEGMENT_BYTES_MAX;
@@ -227,7 +229,7 @@ impl Reader {
             Section::Ledger => self.head.extend_from_slice(segment),
             Section::Application => {}
             Section::Memory => {
-                let run: Vec<(Name, Executed)> = codec::decode(segment, SEGMENT_BYTES_MAX)
+                let mut run: Vec<(Name, Executed)> = codec::decode(segment, SEGMENT_BYTES_MAX)
                     .map_err(|error| ReadError::Segment {
                         index,
                         what: error.to_string(),
@@ -239,6 +241,7 @@ impl Reader {
                     let what = "entries out of order".into();
                     return Err(ReadError::Segment { index, what });
                 }
+                share_results(&mut run);
                 self.memory.extend(run);
             }
         }
@@ -258,6 +261,19 @@ impl Reader {
             register: Register::from_rows(chain, rows)?,
             memory: self.memory,
         })
+    }
+}
+
+/// Makes equal results share their bytes. A segment repeats them for every read of one value.
+fn share_results(run: &mut [(Name, Executed)]) {
+    let mut distinct = BTreeSet::<Bytes>::new();
+    for (_, executed) in run {
+        let bytes = &mut executed.outcome.bytes;
+        if let Some(shared) = distinct.get(bytes) {
+            *bytes = shared.clone();
+        } else {
+            distinct.insert(bytes.clone());
+        }
     }
 }
 

@@ -5,13 +5,15 @@
 //! Holds: results that do not fit the block change nothing.
 //! Elsewhere: what of a body executes (`verdicts`), what is remembered of it (`memory`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::verdicts::{Fate, Fresh, Judgement};
 use super::{Effect, Ledger, Name, UnderWay};
-use crate::blocks::receipts::{Receipt, outcome_digest};
+use crate::blocks::receipts::Receipt;
 use crate::blocks::{Body, FORMAT_VERSION, Header, Link, ReceiptRoot};
 use crate::committee::Height;
+use crate::consortium::OUTCOME_BYTES_MAX;
 use crate::consortium::contract::{Answer, Applied, Executed, Execution, Outcome, Verdict};
 use crate::consortium::message::Block;
 use crate::crypto::Digest;
@@ -140,13 +142,18 @@ impl Ledger {
     ) -> (Vec<Receipt>, Vec<Executed>) {
         let mut receipts = Vec::with_capacity(outcomes.len());
         let mut all: Vec<Executed> = Vec::with_capacity(outcomes.len());
+        // Reads of one long value share its bytes, which are hashed once. An address identifies
+        // them because `all` keeps every result alive.
+        let mut digests = BTreeMap::new();
         let pairs = block.judgement.fresh.iter().zip(outcomes);
         for (index, (fresh, outcome)) in (0u32..).zip(pairs) {
-            // Most operations give the same as the one before, which need not be hashed again.
-            let before = all.last().filter(|before| before.outcome == outcome);
-            let outcome_digest = match before {
-                Some(before) => before.outcome_digest,
-                None => outcome_digest(outcome.code, &outcome.bytes),
+            let outcome_digest = if outcome.bytes.len() > OUTCOME_BYTES_MAX {
+                let shared = (outcome.code, outcome.bytes.as_ptr(), outcome.bytes.len());
+                *digests.entry(shared).or_insert_with(|| outcome.digest())
+            } else {
+                // Most operations have the same result as the previous one.
+                let before = all.last().filter(|before| before.outcome == outcome);
+                before.map_or_else(|| outcome.digest(), |before| before.outcome_digest)
             };
             let receipt = Receipt {
                 sequence: self.parts.frontier.size(),

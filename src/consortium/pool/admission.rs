@@ -37,12 +37,13 @@ impl Consortium {
         &mut self,
         now: Time,
         submission: Verified<(SignedGroup, Group)>,
+        read_bytes: usize,
         out: &mut Out,
     ) {
         let digest = submission.1.digest;
         let result = match self.recall(&submission.1) {
             Some(_) => Ok(()), // The driver has told the client.
-            None => self.admit(now, submission, out),
+            None => self.admit(now, submission, read_bytes, out),
         };
         out.emit(Event::Submitted(digest, result));
     }
@@ -51,6 +52,7 @@ impl Consortium {
         &mut self,
         now: Time,
         submission: Verified<(SignedGroup, Group)>,
+        read_bytes: usize,
         out: &mut Out,
     ) -> Result<(), Denied> {
         if !self.may_admit() {
@@ -60,7 +62,10 @@ impl Consortium {
         // What waits for longer than this would be taken for a leader's fault.
         let patience = Span(self.ordering.timeout().0 / 2);
         let ledger = &self.chain.ledger;
-        if let Some(adopted) = self.pool.admit(submission, ledger, now, patience)? {
+        if let Some(adopted) = self
+            .pool
+            .admit(submission, read_bytes, ledger, now, patience)?
+        {
             self.see_to(now, adopted, out);
         }
         if self.pool.is_full() {

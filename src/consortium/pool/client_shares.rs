@@ -166,10 +166,17 @@ impl Admitted {
     }
 
     /// Takes a group that is not in it, to wait for its batch.
-    pub(super) fn admit(&mut self, checked: Verified<(SignedGroup, Group)>) -> Result<(), Denied> {
+    pub(super) fn admit(
+        &mut self,
+        checked: Verified<(SignedGroup, Group)>,
+        read_bytes: usize,
+    ) -> Result<(), Denied> {
         let (signed, group) = checked.into_inner();
         let queued = Queued { signed, group };
-        let (class, weight) = (self.class(&queued.group.client), queued.weight());
+        let (class, mut weight) = (self.class(&queued.group.client), queued.weight());
+        // The charge is capped, so that any group fits into an empty pool.
+        let charge_max = self.bound.share(1, NEW_SHARE).bytes;
+        weight.read_bytes = read_bytes.min(charge_max.saturating_sub(weight.bytes));
         // What was committed in another way while it waited has its place until its turn.
         let has_place = self.unsent().plus(weight).fits(&self.bound);
         if !has_place || !self.has_room(class, &queued.group.client, weight) {
@@ -205,6 +212,7 @@ impl Admitted {
             let weight = Weight {
                 bytes: 8 + operations.sum::<usize>() + GROUP_EXTRA_BYTES,
                 transactions: group.transactions.len(),
+                read_bytes: 0,
             };
             if !self.contains(group) {
                 let held = Held {

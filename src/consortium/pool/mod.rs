@@ -239,6 +239,9 @@ impl Pool {
     /// Admits a client's group, to wait for its batch. One that is here already, in a batch of
     /// whomever, is not taken twice: that batch is ours too from now on.
     ///
+    /// `read_bytes` is the size of the stored values that the group is expected to read. It takes
+    /// up room in the pool like the group's own bytes.
+    ///
     /// Errors: [`Denied::NotListed`], [`Denied::Expired`], and [`Denied::Busy`] when the pool is
     /// full and the client has its fair share of it, or when it would wait longer than `patience`
     /// though clients are served in turn. With nothing of this member under way, or less than keeps
@@ -246,6 +249,7 @@ impl Pool {
     pub fn admit(
         &mut self,
         group: Verified<(SignedGroup, Group)>,
+        read_bytes: usize,
         ledger: &Ledger,
         now: Time,
         patience: Span,
@@ -268,7 +272,7 @@ impl Pool {
                 retry_after_ms: late.clamp(RETRY_AFTER_MS, RETRY_AFTER_MS_MAX),
             });
         }
-        self.own.admit(group)?;
+        self.own.admit(group, read_bytes)?;
         Ok(None)
     }
 
@@ -502,6 +506,7 @@ impl Pool {
         let weight = Weight {
             bytes: block.bytes,
             transactions: block.transactions,
+            read_bytes: 0,
         };
         let left = cost(self.batch_store.total()).saturating_sub(self.unheld.stale(now));
         let left = left + self.own.waiting();

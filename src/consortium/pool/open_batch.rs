@@ -31,7 +31,7 @@ impl OpenBatch {
     pub(super) fn weight(&self) -> Weight {
         self.held.plus(Weight {
             bytes: EXTRA_BYTES,
-            transactions: 0,
+            ..Weight::default()
         })
     }
 

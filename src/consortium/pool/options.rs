@@ -42,6 +42,7 @@ impl Options {
         Weight {
             bytes: bytes.max(4 * self.batch_bytes_max),
             transactions: transactions.max(4 * GROUP_TRANSACTIONS_MAX),
+            read_bytes: 0,
         }
     }
 
@@ -80,6 +81,7 @@ impl Options {
         Weight {
             bytes: POOL_BYTES_MAX.min(share.bytes / 2),
             transactions: POOL_TRANSACTIONS_MAX.min(share.transactions / 2),
+            read_bytes: 0,
         }
     }
 }

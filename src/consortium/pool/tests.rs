@@ -148,7 +148,7 @@ pub(super) fn admit_within(
     now: Time,
     patience: Span,
 ) -> Result<(), Denied> {
-    let admitted = pool.admit(Verified::vouch(group), &ledger(), now, patience);
+    let admitted = pool.admit(Verified::vouch(group), 0, &ledger(), now, patience);
     admitted.map(drop)
 }
 
@@ -682,5 +682,26 @@ proptest! {
         prop_assert!(admitted.is_empty(), "lost: {:?}", admitted);
         prop_assert!(pool.is_empty() && !pool.has_work());
         prop_assert_eq!((pool.admitted(), pool.bytes()), (0, 0));
+    }
+}
+
+#[test]
+fn expected_reads_use_up_their_clients_share_until_they_are_committed() {
+    // With 200 members the pool is smaller than what one group can read.
+    for members_count in [4, 200] {
+        let mut pool = pool_among(members_count);
+        let submit = |pool: &mut Pool, client, sequence, read_bytes| {
+            let group = Verified::vouch(group(client, sequence, FAR, 6));
+            pool.admit(group, read_bytes, &ledger(), NOW, PATIENCE)
+                .is_ok()
+        };
+        assert!(submit(&mut pool, 1, 0, 32 << 20));
+        assert!(!submit(&mut pool, 1, 1, 32 << 20), "the same client");
+        assert!(!submit(&mut pool, 2, 0, 32 << 20), "a fresh key");
+        assert!(submit(&mut pool, 3, 0, 0), "a client that reads nothing");
+        let (batches, _) = pool.flush(&ledger(), NOW);
+        let digests: Vec<Digest> = batches.iter().map(|batch| batch.digest).collect();
+        pool.commit(Height(1), &digests);
+        assert!(submit(&mut pool, 1, 1, 32 << 20));
     }
 }

@@ -17,6 +17,9 @@ const TRANSACTION_COST: u64 = 256;
 pub(super) struct Weight {
     pub(super) bytes: usize,
     pub(super) transactions: usize,
+    /// The stored values that the transactions are expected to read. They count against bounds
+    /// but not towards [`cost`], because only the member that admits a group estimates them.
+    pub(super) read_bytes: usize,
 }
 
 impl Weight {
@@ -24,6 +27,7 @@ impl Weight {
         Self {
             bytes: batch.bytes.len(),
             transactions: batch.transactions_count(),
+            read_bytes: 0,
         }
     }
 
@@ -31,12 +35,14 @@ impl Weight {
         Self {
             bytes: signed.bytes.len() + GROUP_EXTRA_BYTES,
             transactions: group.transactions.len(),
+            read_bytes: 0,
         }
     }
 
     pub(super) fn add(&mut self, other: Self) {
         self.bytes += other.bytes;
         self.transactions += other.transactions;
+        self.read_bytes += other.read_bytes;
     }
 
     pub(super) fn subtract(&mut self, other: Self) {
@@ -47,6 +53,7 @@ impl Weight {
         );
         self.bytes -= other.bytes;
         self.transactions -= other.transactions;
+        self.read_bytes -= other.read_bytes;
     }
 
     pub(super) fn plus(mut self, other: Self) -> Self {
@@ -56,7 +63,7 @@ impl Weight {
 
     /// Whether neither bytes nor transactions exceed those of `bound`.
     pub(super) fn fits(&self, bound: &Self) -> bool {
-        self.bytes <= bound.bytes && self.transactions <= bound.transactions
+        self.bytes + self.read_bytes <= bound.bytes && self.transactions <= bound.transactions
     }
 
     /// So many `parts` of `of`.
@@ -64,6 +71,7 @@ impl Weight {
         Self {
             bytes: self.bytes / of * parts,
             transactions: self.transactions / of * parts,
+            read_bytes: 0,
         }
     }
 }

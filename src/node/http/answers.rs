@@ -5,43 +5,74 @@
 //! Elsewhere: when a submission is settled (`pending_replies`), what a member signs of it
 //! (`signed_reply`), proofs (`proofs`).
 
+use std::collections::BTreeMap;
+
+use super::host::not_found;
 use super::signed_reply::reply;
 use super::{group_proof, responses, retention};
-use crate::api::{self, Answers, ProvedAnswers, Refusal, Wait};
+use crate::api::{self, Answer, Answers, DeferredAnswers, ProvedAnswers, Refusal, Wait};
 use crate::blocks::proof::Proof;
 use crate::blocks::receipts::GroupProof;
 use crate::committee::{Certificate, Height};
+use crate::consortium::ledger::remembered;
 use crate::consortium::{Executed, Verdict};
 use crate::crypto::{Digest, PublicKey};
-use crate::node::handle::Parts;
+use crate::node::handle::{Handle, Parts};
 use crate::node::intake::pending_replies::{Settled, Settlement};
+use crate::node::store::long_results::{is_long, is_truncated};
 use crate::node::store::proofs::{self, LookError};
 
-/// As [`answers`], for the group with the digest `group`, with what binds results to the
-/// certificate.
+/// Like [`answers`], but with the proof that binds the results of the group with the digest `group`
+/// to the certificate. Long results are loaded only when the response needs them.
 pub(crate) fn proved(
-    parts: &Parts,
+    handle: &Handle,
     group: &Digest,
     mut settlement: Settlement,
     wait: Wait,
-) -> ProvedAnswers {
-    group_proof::fill(parts, &mut settlement);
+) -> DeferredAnswers {
+    let parts = &*handle.parts;
     let proof = group_proof::bind(parts, group, &mut settlement);
     let words = match wait {
         Wait::Durable => words(parts, &settlement, proof.as_ref()),
         // There every result comes with a word.
         Wait::Ordered | Wait::Executed => Vec::new(),
     };
+    let results = defer_long_results(handle, &mut settlement);
     let mut answers = answers(parts, settlement, wait);
     for (at, word) in words {
         if let Some(api::Settled::Done(submitted)) = answers.transactions.get_mut(at) {
             submitted.reply = Some(word);
         }
     }
-    ProvedAnswers {
+    let answers = ProvedAnswers {
         proof,
         ..answers.into()
+    };
+    DeferredAnswers { answers, results }
+}
+
+/// Truncates the long results in `settlement`, and returns a future that loads each of them.
+fn defer_long_results(
+    handle: &Handle,
+    settlement: &mut Settlement,
+) -> BTreeMap<usize, Answer<'static, api::Outcome>> {
+    let mut results = BTreeMap::<_, Answer<'static, _>>::new();
+    for (position, (_, settled)) in settlement.transactions.iter_mut().enumerate() {
+        if let Settled::Answered(Verdict::Executed(executed) | Verdict::Repeated(executed), _) =
+            settled
+            && (is_long(&executed.outcome) || is_truncated(executed))
+        {
+            *executed = remembered(executed);
+            let (handle, executed) = (handle.clone(), executed.clone());
+            let load = move |parts: &Parts| {
+                let whole = parts.index.whole_result(&executed);
+                let whole = whole.map_err(|error| not_found(error.into()))?;
+                Ok(responses::outcome(&whole.unwrap_or(executed.outcome)))
+            };
+            results.insert(position, Box::pin(async move { handle.look(load).await }));
+        }
     }
+    results
 }
 
 /// Our word on each result that `proof` does not bind, with its place in the group.

@@ -61,7 +61,7 @@ pub(super) async fn prove(handle: &Handle, mut sequences: Vec<u64>) -> Result<Ev
     let look = move |parts: &Parts| {
         build(parts, &sequences).map_err(|error| retention::missing_event(parts, first, error))
     };
-    handle.look(look).await
+    handle.look_at_block(look).await
 }
 
 fn build(parts: &Parts, sequences: &[u64]) -> Result<EventProof, LookError> {

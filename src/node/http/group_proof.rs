@@ -8,13 +8,12 @@
 use std::collections::BTreeSet;
 
 use crate::blocks::Header;
-use crate::blocks::receipts::{GROUP_HEADERS_MAX, GroupProof, Nodes, Receipt, outcome_digest};
+use crate::blocks::receipts::{GROUP_HEADERS_MAX, GroupProof, Nodes, Receipt};
 use crate::committee::{Certificate, Height};
 use crate::consortium::{Executed, Verdict};
 use crate::crypto::Digest;
 use crate::node::handle::Parts;
 use crate::node::intake::pending_replies::{Settled, Settlement};
-use crate::node::store::index::Kept;
 use crate::node::store::proofs::LookError;
 
 /// What filters of the log call this module, wherever it stands.
@@ -41,7 +40,7 @@ pub(crate) fn bind(
     settlement: &mut Settlement,
 ) -> Option<GroupProof> {
     let held = settlement.certificate.as_ref()?;
-    let mut leaves = leaves(group, settlement);
+    let mut leaves = leaves(parts, group, settlement);
     let highest = leaves.iter().map(|leaf| leaf.height).max()?;
     let certificate = near(parts, held, highest)?;
     leaves.retain(|leaf| leaf.height.0 + NEAR > highest.0);
@@ -67,12 +66,13 @@ pub(crate) fn bind(
     }
 }
 
-fn leaves(group: &Digest, settlement: &Settlement) -> Vec<Leaf> {
+fn leaves(parts: &Parts, group: &Digest, settlement: &Settlement) -> Vec<Leaf> {
     let client = settlement.client;
     let places = (0..).zip(&settlement.transactions);
     let leaf = |(at, (client_sequence, settled)): (u32, &(u64, Settled))| {
-        // Nobody can rebuild the receipt of a result that is cut.
-        let executed = executed(settled).filter(|executed| is_whole(executed))?;
+        let executed = executed(settled)?;
+        // The client cannot rebuild the receipt if this member knows only part of the result.
+        parts.index.whole_result(executed).ok()??;
         let receipt = Receipt {
             sequence: executed.sequence,
             height: executed.height.0,
@@ -98,29 +98,6 @@ fn executed(settled: &Settled) -> Option<&Executed> {
             Some(executed)
         }
         Settled::Answered(..) | Settled::Ordered(_) => None,
-    }
-}
-
-fn is_whole(executed: &Executed) -> bool {
-    let outcome = &executed.outcome;
-    outcome_digest(outcome.code, &outcome.bytes) == executed.outcome_digest
-}
-
-/// Gives results back their whole bytes, which the replica does not remember, from the disk.
-pub(crate) fn fill(parts: &Parts, settlement: &mut Settlement) {
-    let client = settlement.client;
-    for (sequence, settled) in &mut settlement.transactions {
-        if let Settled::Answered(Verdict::Repeated(executed), _) = settled
-            && !is_whole(executed)
-            && let Ok(kept) = parts.index.results(executed.height)
-        {
-            let is_it = |one: &&Kept| {
-                one.place.is_some() && (one.client, one.client_sequence) == (client, *sequence)
-            };
-            if let Some(found) = kept.iter().find(is_it) {
-                executed.outcome = found.executed.outcome.clone();
-            }
-        }
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
+use tokio::sync::Semaphore;
 
 use super::answers::{answers, is_old, proved, transaction};
 use super::readiness::{behind, ready, refuse_if_removed, status};
@@ -27,6 +28,10 @@ use crate::node::store::proofs::LookError;
 
 /// What filters of the log call this module, wherever it stands.
 const LOG_TARGET: &str = "consortium::node::host";
+
+/// Limits how many requests decode a whole block at once. A request of a few bytes can need tens
+/// of megabytes for that, and a server has hundreds of connections.
+static BLOCK_READERS: Semaphore = Semaphore::const_new(4);
 
 impl api::Host for Handle {
     fn about(&self) -> api::About {
@@ -51,16 +56,21 @@ impl api::Host for Handle {
     }
 
     fn submit_proved(&self, group: SignedGroup, wait: Wait) -> Answer<'_, ProvedAnswers> {
+        Box::pin(async move { self.submit_deferred(group, wait).await?.load().await })
+    }
+
+    fn submit_deferred(&self, group: SignedGroup, wait: Wait) -> Answer<'_, api::DeferredAnswers> {
         Box::pin(async move {
             refuse_if_removed(&self.parts)?;
             let digest = group.digest();
             let settlement = Handle::submit(self, group, promise(wait)).await;
             let settlement = settlement.map_err(refusal)?;
             if is_old(&settlement) {
-                let look = move |parts: &Parts| Ok(proved(parts, &digest, settlement, wait));
+                let handle = self.clone();
+                let look = move |_: &Parts| Ok(proved(&handle, &digest, settlement, wait));
                 return self.look(look).await;
             }
-            Ok(proved(&self.parts, &digest, settlement, wait))
+            Ok(proved(self, &digest, settlement, wait))
         })
     }
 
@@ -102,11 +112,11 @@ impl api::Host for Handle {
     }
 
     fn block(&self, height: Height, page: api::Page) -> Answer<'_, api::Block> {
-        self.look(move |parts| responses::block(parts, height, page))
+        self.look_at_block(move |parts| responses::block(parts, height, page))
     }
 
     fn detailed_block(&self, height: Height, page: api::Page) -> Answer<'_, api::DetailedBlock> {
-        self.look(move |parts| responses::detailed_block(parts, height, page))
+        self.look_at_block(move |parts| responses::detailed_block(parts, height, page))
     }
 
     fn transaction(
@@ -124,7 +134,11 @@ impl api::Host for Handle {
                 let name = (client, sequence);
                 transaction(parts, name, &executed, with_proof)
             };
-            self.look(look).await
+            if with_proof {
+                self.look_at_block(look).await
+            } else {
+                self.look(look).await
+            }
         })
     }
 
@@ -160,7 +174,7 @@ impl api::Host for Handle {
         let parts = Arc::clone(&self.parts);
         self.look(move |_| match retention::pruned_event(&parts, from) {
             Some(pruned) => Err(pruned),
-            None => Ok(responses::events(parts, from, filter)),
+            None => Ok(super::events::events(parts, from, filter)),
         })
     }
 
@@ -234,6 +248,23 @@ impl api::Host for Handle {
 }
 
 impl Handle {
+    /// Like [`Handle::look`], for work that decodes the transactions or results of a whole block.
+    pub(crate) fn look_at_block<T: Send + 'static>(
+        &self,
+        look: impl FnOnce(&Parts) -> Result<T, Refusal> + Send + 'static,
+    ) -> Answer<'_, T> {
+        Box::pin(async move {
+            let permit = BLOCK_READERS.acquire().await;
+            let permit = permit.expect("the semaphore is never closed");
+            // The work continues if the request times out, so the work holds the permit.
+            let look = move |parts: &Parts| {
+                let _permit = permit;
+                look(parts)
+            };
+            self.look(look).await
+        })
+    }
+
     /// Runs something that reads the disk off the door's threads.
     pub(crate) fn look<T: Send + 'static>(
         &self,

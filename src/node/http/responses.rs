@@ -1,23 +1,15 @@
-//! Blocks, values and events as plain data.
-//!
-//! Source: `src/api/openapi.json`. In: what a member keeps. Out: the shapes of `api`.
-//! Holds: events come in the order of the ledger without a gap, past ones from the disk.
-//! Elsewhere: JSON of operations (`application`), who asks (`host`).
+//! Builds the responses about blocks, values, views, members and faults from what a member stores.
 
-use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
-
-use futures_util::stream;
-use tokio::sync::watch;
+use std::collections::HashMap;
 
 use super::host::not_found;
 use super::retention;
 use crate::api::{
-    self, BallotEntry, BlockKind, BlockTransaction, Chosen, ChosenEvents, DetailedEvent, Encoding,
-    Event, EventFilter, HistoryEntry, MemberEntry, Membership, Refusal, Value,
+    self, BallotEntry, BlockKind, BlockTransaction, Encoding, HistoryEntry, MemberEntry,
+    Membership, Refusal, Value,
 };
 use crate::application::Reader;
-use crate::application::describe::{operation_json, operation_keys};
+use crate::application::describe::operation_json;
 use crate::application::kv::Operation;
 use crate::blocks::{Body, Step};
 use crate::committee::{Height, MemberId, ViewId};
@@ -29,6 +21,9 @@ use crate::node::store::index::Kept;
 use crate::node::store::proofs::{self, LookError};
 use crate::node::store::view_chain::{self, Opened};
 
+/// The size of operations and results at which a page of a block ends. It exceeds the size of the
+/// blocks that a correct leader proposes, so usually only long results shorten a page.
+const PAGE_TRANSACTIONS_BYTES: usize = 4 << 20;
 /// Bytes of evidence on one page, unless a single piece has more.
 const PAGE_EVIDENCE_BYTES: usize = 256 << 10;
 /// Bytes of encoded steps on one page, unless a single one has more.
@@ -180,20 +175,24 @@ fn page_of(
         .filter_map(|one| Some((one.place?, one)))
         .collect();
     let last = page.first.saturating_add(page.limit);
-    let (mut count, mut shown) = (0, Vec::new());
+    let (mut count, mut shown, mut bytes) = (0, Vec::new(), 0);
     let bounds = parts.who.genesis.parameters.bounds();
     for group in proofs::groups(&parts.index, block)? {
         let digest = group.digest();
         let transactions = proofs::transactions(&group, &bounds)?;
         for (index, transaction) in (0..).zip(&transactions) {
-            if (page.first..last).contains(&count) {
+            if (page.first..last).contains(&count) && bytes < PAGE_TRANSACTIONS_BYTES {
                 let result = results.get(&(digest, index));
+                let result = result.map(|kept| proofs::whole_result(&parts.index, &kept.executed));
+                let result = result.transpose()?;
+                bytes += transaction.operation.len();
+                bytes += result.as_ref().map_or(0, |result| result.bytes.len());
                 shown.push(BlockTransaction {
                     client: group.client,
                     sequence: transaction.sequence,
                     digest: transaction.digest(),
                     operation: operation_json(&*parts.application, &transaction.operation),
-                    result: result.map(|kept| outcome(&kept.executed.outcome)),
+                    result: result.as_ref().map(outcome),
                 });
             }
             count += 1;
@@ -306,116 +305,5 @@ pub(crate) fn faults(parts: &Parts, page: api::Page) -> api::Faults {
         faults_count: u32::try_from(kept.len()).unwrap_or(u32::MAX),
         seen: parts.shared_status.overview().0.faults,
         faults: shown,
-    }
-}
-
-/// A reader of events.
-struct Tail {
-    parts: Arc<Parts>,
-    next: u64,
-    filter: EventFilter,
-    ready: VecDeque<Chosen>,
-    executed: watch::Receiver<u64>,
-    ending: watch::Receiver<bool>,
-}
-
-/// The executed transactions from `from` on that `filter` takes, past and to come.
-pub(crate) fn events(parts: Arc<Parts>, from: u64, filter: EventFilter) -> ChosenEvents {
-    let tail = Tail {
-        next: from,
-        filter,
-        ready: VecDeque::new(),
-        executed: parts.shared_status.executed(),
-        ending: parts.shared_status.ending(),
-        parts,
-    };
-    Box::pin(stream::unfold(Some(tail), |tail| async {
-        let mut tail = tail?;
-        match tail.next().await? {
-            Ok(event) => Some((Ok(event), Some(tail))),
-            // A refusal is the last item.
-            Err(refusal) => Some((Err(refusal), None)),
-        }
-    }))
-}
-
-impl Tail {
-    /// The next step, which goes no further than one block; nothing when the member ends.
-    async fn next(&mut self) -> Option<Result<Chosen, Refusal>> {
-        loop {
-            if let Some(step) = self.ready.pop_front() {
-                self.next = step.last() + 1;
-                return Some(Ok(step));
-            }
-            let next = self.next;
-            tokio::select! {
-                grown = self.executed.wait_for(|count| *count > next) => drop(grown.ok()?),
-                _ = self.ending.wait_for(|ends| *ends) => return None,
-            }
-            let (parts, filter) = (Arc::clone(&self.parts), self.filter.clone());
-            let read = tokio::task::spawn_blocking(move || read_events(&parts, next, &filter));
-            match read.await.ok()? {
-                Ok(events) => self.ready = events,
-                Err(error) => {
-                    let why = retention::missing_event(&self.parts, next, error);
-                    return Some(Err(why));
-                }
-            }
-        }
-    }
-}
-
-/// The steps through the block that holds `from`, from there on; never empty.
-fn read_events(
-    parts: &Parts,
-    from: u64,
-    filter: &EventFilter,
-) -> Result<VecDeque<Chosen>, LookError> {
-    let missing = || LookError::absent(format!("event {from}"));
-    let height = parts.index.height_of(from)?.ok_or_else(missing)?;
-    let block = parts.index.block_at(height)?.ok_or_else(missing)?;
-    let bounds = parts.who.genesis.parameters.bounds();
-    let mut operations = HashMap::new();
-    for group in proofs::groups(&parts.index, &block)? {
-        let digest = group.digest();
-        let transactions = proofs::transactions(&group, &bounds)?;
-        for (index, transaction) in (0u32..).zip(transactions) {
-            operations.insert((digest, index), transaction.operation);
-        }
-    }
-    let (_, register) = parts.shared_status.register();
-    let (mut steps, mut due) = (VecDeque::new(), from);
-    for kept in parts.index.results(height)?.iter() {
-        let sequence = kept.executed.sequence;
-        let Some(place) = kept.place.filter(|_| sequence >= from) else {
-            continue;
-        };
-        // What is missing must not pass for something that the reader did not want.
-        let operation = operations.get(&place).filter(|_| sequence == due);
-        let operation = operation.ok_or_else(missing)?;
-        due += 1;
-        let keys = operation_keys(&*parts.application, operation);
-        let signer = register.signer_at(&kept.client, height, kept.executed.index);
-        let signer = signer.name();
-        if !filter.takes(&keys, &kept.client, signer.as_deref()) {
-            steps.pop_back_if(|step| matches!(step, Chosen::Passed { .. }));
-            steps.push_back(Chosen::Passed { last: sequence });
-            continue;
-        }
-        let event = Event {
-            sequence,
-            height,
-            index: kept.executed.index,
-            client: kept.client,
-            client_sequence: kept.client_sequence,
-            operation: operation_json(&*parts.application, operation),
-            result: outcome(&kept.executed.outcome),
-        };
-        let event = DetailedEvent::new(event, block.header.timestamp_us, signer, &keys);
-        steps.push_back(Chosen::Event(Box::new(event)));
-    }
-    match steps.is_empty() {
-        true => Err(missing()),
-        false => Ok(steps),
     }
 }

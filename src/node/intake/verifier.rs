@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 use super::pending_replies::{PendingReplies, Refused};
 use super::signature_cache::SignatureCache;
-use crate::application::Application;
+use crate::application::{Application, CheckError};
 use crate::blocks::{BatchRef, CheckedBatch, Genesis, Group, Proposal, SignedGroup};
 use crate::committee::{MemberId, View, Vote};
 use crate::consortium::{Command, FrameChecker, HearError, Heard, Opened};
@@ -27,6 +27,7 @@ use crate::machine::Input;
 use crate::membership::register::{self, Act};
 use crate::net::{Inbound, Lane};
 use crate::node::messages::{FRAMES_MAX, Inputs, SUBMISSIONS_MAX, Submission};
+use crate::node::replica::executor::Latest;
 use crate::node::replica::wakeup::WakingSender;
 
 /// What filters of the log call this module, wherever it stands.
@@ -71,6 +72,8 @@ pub(crate) struct Checks {
     signature_cache: SignatureCache,
     /// Whether the ledger is of version 2.
     knows_acts: bool,
+    /// The state in which the reads of submitted groups are estimated.
+    state: Option<Arc<Latest>>,
 }
 
 impl Checks {
@@ -87,6 +90,7 @@ impl Checks {
             dropped,
             signature_cache: SignatureCache::default(),
             knows_acts: false,
+            state: None,
         }
     }
 
@@ -94,6 +98,23 @@ impl Checks {
     pub(crate) fn of_ledger(self, genesis: &Genesis) -> Self {
         let knows_acts = genesis.knows_acts();
         Self { knows_acts, ..self }
+    }
+
+    /// Estimates what submitted groups read in the newest state, so that admission counts it.
+    pub(crate) fn with_state(self, state: Arc<Latest>) -> Self {
+        let state = Some(state);
+        Self { state, ..self }
+    }
+
+    fn read_bytes(&self, group: &Group) -> usize {
+        let Some(state) = self.state.as_ref().map(|latest| latest.get()) else {
+            return 0;
+        };
+        let sizes = group
+            .transactions
+            .iter()
+            .map(|one| state.read_bytes(&one.operation));
+        sizes.fold(0, usize::saturating_add)
     }
 
     /// From here on frames are those of `view`.
@@ -206,18 +227,22 @@ impl Checks {
 
     fn admits_group(&self, group: &Group) -> bool {
         let mut transactions = group.transactions.iter();
-        transactions.all(|one| self.check(&one.operation).is_ok())
+        transactions.all(|one| self.check(&one.operation, Application::check).is_ok())
     }
 
     /// Whether the bytes are an operation of the ledger itself or of the application.
-    fn check(&self, operation: &[u8]) -> Result<(), String> {
+    fn check(
+        &self,
+        operation: &[u8],
+        by_application: fn(&(dyn Application + 'static), &[u8]) -> Result<(), CheckError>,
+    ) -> Result<(), String> {
         if register::is_own(operation) {
             match Act::from_bytes(operation) {
                 Ok(_) if !self.knows_acts => {
                     return Err("a ledger of format 1 does not know this operation".into());
                 }
                 // No vote hands the application what it would not let into a block.
-                Ok(Act::MoveApplication(moved)) => return self.check(&moved),
+                Ok(Act::MoveApplication(moved)) => return self.check(&moved, by_application),
                 Ok(Act::ListClient(..) | Act::StrikeClient(_) | Act::MoveAbsence(_)) => {
                     return Ok(());
                 }
@@ -226,9 +251,7 @@ impl Checks {
             let read = register::Operation::from_bytes(operation);
             return read.map(|_| ()).map_err(|error| error.to_string());
         }
-        self.application
-            .check(operation)
-            .map_err(|error| error.reason)
+        by_application(&*self.application, operation).map_err(|error| error.reason)
     }
 
     /// Batches that ride in a proposal are checked as those that travel alone.
@@ -261,7 +284,7 @@ impl Checks {
         let frame_checker = self.frame_checker();
         let (group, check) = signed.open(frame_checker.view.chain(), &frame_checker.bounds)?;
         for one in &group.transactions {
-            let checked = self.check(&one.operation);
+            let checked = self.check(&one.operation, Application::check_submitted);
             checked.map_err(|reason| Refused::Operation {
                 sequence: one.sequence,
                 reason,
@@ -452,8 +475,9 @@ fn admit(
             checks.signature_cache.note([check.name()].into_iter());
             let (signed, promise) = (submission.group, submission.promise);
             if pending_replies.wait(&group, promise, submission.reply) {
+                let read_bytes = checks.read_bytes(&group);
                 let checked = Verified::vouch((signed, group));
-                inputs.push(Input::Command(Command::Submit(checked)));
+                inputs.push(Input::Command(Command::SubmitReading(checked, read_bytes)));
             }
         }
         if !inputs.is_empty() && inbox.send(inputs).is_err() {

@@ -26,7 +26,7 @@ use crate::node::store::table_writer::{Files, STANDING, Standing, remembered_fro
 use crate::storage::{Direction, Position, Range, TableError, TableOptions, Tables, open_tables};
 
 /// Every table.
-pub(crate) const TABLES: [&str; 9] = [
+pub(crate) const TABLES: [&str; 10] = [
     index::META,
     index::BLOCKS,
     index::CERTIFICATES,
@@ -36,6 +36,7 @@ pub(crate) const TABLES: [&str; 9] = [
     index::STATE,
     receipt_tiles::TILES,
     index::RUNS,
+    index::LONG_RESULTS,
 ];
 
 /// Opens the tables, and gives what they hold. Damaged ones make way for empty ones.

@@ -260,7 +260,9 @@ impl<P: Ports> Driver<P> {
         {
             return;
         }
-        if let Input::Command(Command::Submit(submission)) = &input {
+        if let Input::Command(Command::Submit(submission) | Command::SubmitReading(submission, _)) =
+            &input
+        {
             let group = &submission.1;
             if let Some(answers) = self.replica.recall(group) {
                 self.barrier

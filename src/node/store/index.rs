@@ -11,6 +11,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::long_results::{self, LongResults, is_long, is_truncated};
 use super::receipt_log::ReceiptLog;
 use super::result_rows::decode_results;
 use super::snapshot_store::SnapshotStore;
@@ -18,9 +19,9 @@ use super::view_chain::Trail;
 use crate::blocks::receipts::Receipt;
 use crate::blocks::{Body, Step};
 use crate::committee::{Certificate, Height};
-use crate::consortium::ledger::ByPlace;
+use crate::consortium::ledger::{ByPlace, remembered};
 use crate::consortium::serve::{self, Archive};
-use crate::consortium::{Applied, Block, Executed, Record, Verdict, log_records};
+use crate::consortium::{Applied, Block, Executed, Outcome, Record, Verdict, log_records};
 use crate::crypto::{Digest, PublicKey};
 use crate::storage::{
     Direction, LogError, LogReader, Options as LogOptions, Position, Range, TableError, Tables,
@@ -28,6 +29,9 @@ use crate::storage::{
 
 /// What filters of the log call this module, wherever it stands.
 const LOG_TARGET: &str = "consortium::node::index";
+
+/// The number of rows of results that are read at once. Each has up to 128 KiB.
+const RESULT_ROWS_AT_ONCE: usize = 64;
 
 /// Heights to log positions.
 pub(crate) const BLOCKS: &str = "blocks";
@@ -37,6 +41,8 @@ pub(crate) const CERTIFICATES: &str = "certificates";
 pub(crate) const BATCHES: &str = "batches";
 /// (Height, piece) to what executed there.
 pub(crate) const RESULTS: &str = "results";
+/// The whole bytes of the results that [`RESULTS`] truncates (see `long_results`).
+pub(crate) const LONG_RESULTS: &str = "long_results";
 /// The first ledger sequence of a block to its height.
 pub(crate) const SEQUENCES: &str = "sequences";
 /// (Run, row) to the application's entries.
@@ -53,7 +59,7 @@ pub(crate) struct Kept {
     pub(crate) client: PublicKey,
     /// Its sequence.
     pub(crate) client_sequence: u64,
-    /// Where it executed and what it gave.
+    /// Where it executed, and its result. [`Index::whole_result`] completes a truncated one.
     pub(crate) executed: Executed,
     /// The group that holds it, and its place there; none where it repeats an earlier one.
     pub(crate) place: Option<(Digest, u32)>,
@@ -75,8 +81,21 @@ impl Kept {
     }
 }
 
-/// What executed or repeated in `applied`, in order.
+/// Returns what executed or repeated in `applied`, in order and with long results truncated.
 pub(crate) fn kept(applied: &Applied) -> Vec<Kept> {
+    let (mut kept, mut truncated) = (kept_whole(applied), HashMap::new());
+    for Kept { executed, .. } in &mut kept {
+        if is_long(&executed.outcome) {
+            let shared = truncated.entry(executed.outcome_digest);
+            let shared = shared.or_insert_with(|| remembered(executed).outcome);
+            executed.outcome = shared.clone();
+        }
+    }
+    kept
+}
+
+/// Like [`kept`], but with whole results, as earlier releases stored them.
+pub(crate) fn kept_whole(applied: &Applied) -> Vec<Kept> {
     let mut receipts = applied.receipts.iter();
     let mut kept = Vec::with_capacity(applied.answers.len());
     for answer in &applied.answers {
@@ -127,6 +146,7 @@ struct Recent {
     unsaved: BTreeMap<Height, Certificate>,
     batches: HashMap<Digest, Position>,
     results: BTreeMap<Height, Arc<Vec<Kept>>>,
+    long_results: LongResults,
     sequences: BTreeMap<u64, Height>,
 }
 
@@ -217,7 +237,9 @@ impl Index {
         let to = height.next().0.to_be_bytes();
         loop {
             let range = Range::between(&from, &to);
-            let rows = self.tables.scan(RESULTS, &range, Direction::Forward, 64)?;
+            let rows =
+                self.tables
+                    .scan(RESULTS, &range, Direction::Forward, RESULT_ROWS_AT_ONCE)?;
             let Some((last, _)) = rows.last() else { break };
             from = [last, &[0][..]].concat();
             for (_, row) in rows {
@@ -266,7 +288,9 @@ impl Index {
     /// Notes what a block gave.
     pub(crate) fn applied(&self, applied: &Applied, kept: Arc<Vec<Kept>>) {
         let height = applied.block.header.height;
+        let long_results = long_results::of_block(applied);
         let mut recent = self.write();
+        recent.long_results.extend(long_results);
         if let Some(first) = applied.receipts.first() {
             recent.sequences.insert(first.sequence, height);
         }
@@ -283,6 +307,7 @@ impl Index {
         recent.certificates.retain(|_, position| *position > saved);
         recent.batches.retain(|_, position| *position > saved);
         recent.results = recent.results.split_off(&height.next());
+        recent.long_results.retain(|_, long| long.height > height);
         recent.sequences.retain(|_, at| *at > height);
     }
 
@@ -364,15 +389,49 @@ impl Index {
         if let Some(kept) = self.read().results.get(&height) {
             return Ok(Arc::clone(kept));
         }
-        let range = Range::prefix(&height.0.to_be_bytes());
-        let rows = self
-            .tables
-            .scan(RESULTS, &range, Direction::Forward, usize::MAX)?;
-        let mut kept = Vec::new();
-        for (_, row) in rows {
-            kept.extend(decode_results(&row)?);
+        let mut range = Range::prefix(&height.0.to_be_bytes());
+        let (mut kept, mut long) = (Vec::new(), HashMap::new());
+        loop {
+            let rows =
+                self.tables
+                    .scan(RESULTS, &range, Direction::Forward, RESULT_ROWS_AT_ONCE)?;
+            for (_, row) in &rows {
+                for mut one in decode_results(row)? {
+                    // Earlier releases stored a copy of a long result for every transaction.
+                    let executed = &mut one.executed;
+                    if is_long(&executed.outcome) {
+                        let shared = long.entry(executed.outcome_digest);
+                        executed.outcome = shared.or_insert(executed.outcome.clone()).clone();
+                    }
+                    kept.push(one);
+                }
+            }
+            let Some((last, _)) = rows.get(RESULT_ROWS_AT_ONCE - 1) else {
+                return Ok(Arc::new(kept));
+            };
+            range.from = [last, &[0][..]].concat();
         }
-        Ok(Arc::new(kept))
+    }
+
+    /// Returns the whole result of `executed`, or `None` if this member knows only its beginning,
+    /// because the block was pruned or was below the snapshot that the member started from.
+    pub(crate) fn whole_result(&self, executed: &Executed) -> Result<Option<Outcome>, IndexError> {
+        if !is_truncated(executed) {
+            return Ok(Some(executed.outcome.clone()));
+        }
+        // Memory comes first, because a result can move from there into the tables meanwhile.
+        let digest = &executed.outcome_digest;
+        if let Some(long) = self.read().long_results.get(digest) {
+            return Ok(Some(long.outcome.clone()));
+        }
+        if let Some(outcome) = long_results::load(&*self.tables, digest)? {
+            return Ok(Some(outcome));
+        }
+        // Earlier releases stored it in the rows of its block.
+        let kept = self.results(executed.height)?;
+        let mut all = kept.iter().map(|one| &one.executed);
+        let whole = all.find(|one| one.outcome_digest == *digest && is_long(&one.outcome));
+        Ok(whole.map(|one| one.outcome.clone()))
     }
 
     /// The height of the block that holds the transaction at `sequence`; the caller knows that it

@@ -5,6 +5,7 @@
 pub(super) mod checkpointer;
 pub(super) mod disk_usage;
 pub(super) mod index;
+pub(super) mod long_results;
 pub(super) mod pack_flusher;
 pub(super) mod proofs;
 pub(super) mod receipt_log;

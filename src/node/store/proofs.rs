@@ -70,6 +70,12 @@ pub(crate) fn transactions(
     })
 }
 
+/// Returns the whole result of a transaction whose block this member has executed.
+pub(crate) fn whole_result(index: &Index, executed: &Executed) -> Result<Outcome, LookError> {
+    let outcome = index.whole_result(executed)?;
+    outcome.ok_or_else(|| LookError::absent("its whole result"))
+}
+
 /// The proof that `client`'s transaction executed as `executed` says.
 pub(crate) fn transaction(
     index: &Index,
@@ -101,10 +107,7 @@ pub(crate) fn transaction(
     let block = block.ok_or_else(|| LookError::absent("its block"))?;
     let groups = groups(index, &block)?.into_iter();
     let group = { groups }.find(|group| group.digest() == receipt.group);
-    let outcome = Outcome {
-        code: kept.executed.outcome.code,
-        bytes: kept.executed.outcome.bytes.clone(),
-    };
+    let outcome = whole_result(index, &kept.executed)?;
     if outcome.digest() != receipt.outcome {
         return Err(LookError::absent("its whole result"));
     }

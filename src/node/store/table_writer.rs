@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::index::{
     BATCHES, BLOCKS, CERTIFICATES, Index, Kept, META, RESULTS, SEQUENCES, place, row,
 };
+use super::long_results::{self, LongResults};
 use super::receipt_tiles::{ReceiptTiles, TILES};
 use super::result_rows::result_rows;
 use super::state_runs::StateRuns;
@@ -32,6 +33,8 @@ use crate::storage::{Batch, Direction, Position, Range, TableError, Tables};
 const PENDING_MAX: usize = 100_000;
 /// Sealed heights that wait in memory before they are committed though more come.
 const SEALS_MAX: usize = 64;
+/// The size of long results in memory at which they are committed without further delay.
+const LONG_RESULT_BYTES_MAX: usize = 16 << 20;
 
 /// Rows that are given up in one commit; one of results may have 128 KiB.
 const THINNED_AT_ONCE: usize = 256;
@@ -141,6 +144,9 @@ pub(crate) struct TableWriter {
     blocks: VecDeque<Waiting>,
     changes: VecDeque<(Height, Vec<application::Change>)>,
     pending: usize,
+    /// The long results of `blocks` that are not stored yet, and their size.
+    long_results: LongResults,
+    long_result_bytes: usize,
     /// Heights that an expiry may lie ahead.
     span: u64,
     /// Blocks from the lowest on of which something is remembered, each with its highest expiry.
@@ -186,6 +192,8 @@ impl TableWriter {
             blocks: VecDeque::new(),
             changes: VecDeque::new(),
             pending: 0,
+            long_results: LongResults::new(),
+            long_result_bytes: 0,
             span,
             remembered: [remembered].into(),
         })
@@ -256,6 +264,12 @@ impl TableWriter {
             "blocks are applied in order"
         );
         self.pending += kept.len() + 1;
+        for (digest, long) in long_results::of_block(applied) {
+            let bytes = long.outcome.bytes.len();
+            if self.long_results.insert(digest, long).is_none() {
+                self.long_result_bytes += bytes;
+            }
+        }
         self.blocks.push_back(Waiting {
             header,
             digest: applied.digest,
@@ -282,7 +296,9 @@ impl TableWriter {
 
     /// Whether so much waits that it should be committed now.
     pub(crate) fn is_full(&self) -> bool {
-        self.pending >= PENDING_MAX || self.changes.len() >= SEALS_MAX
+        self.pending >= PENDING_MAX
+            || self.changes.len() >= SEALS_MAX
+            || self.long_result_bytes >= LONG_RESULT_BYTES_MAX
     }
 
     /// Commits everything up to the highest sealed height that was applied; gives that height, or
@@ -299,6 +315,8 @@ impl TableWriter {
         let Some(height) = ready.map(|(height, _)| *height).find(is_done) else {
             return Ok(None);
         };
+        long_results::store(&**self.index.tables(), &self.long_results)?;
+        (self.long_results, self.long_result_bytes) = (LongResults::new(), 0);
         let mut batch = Batch::new();
         let (saved, mut register) = (self.saved, None);
         for (name, position) in self.records.drain(..) {
@@ -504,6 +522,7 @@ impl TableWriter {
         let remembered = pruning.floor.minus(self.span);
         let results = remembered.0.to_be_bytes();
         batch.delete_range(RESULTS, Range::between(&[], &results));
+        long_results::prune(&**self.index.tables(), remembered)?;
         self.forget_batches(first)
     }
 

@@ -9,6 +9,7 @@ mod cluster;
 mod damage;
 mod files;
 mod halts;
+mod long_results;
 mod pruned;
 pub(super) mod register;
 mod removal;

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use super::VerifyError;
 use super::files::{Scratch, copy};
 use super::findings::{Findings, Place, log_file};
+use super::long_results;
 use super::receipt_tiles::{self, Span};
 use super::replay::Replay;
 use super::row_differences::{Cursor, Difference};
@@ -25,7 +26,7 @@ use crate::crypto::Digest;
 use crate::membership::register::Register;
 use crate::node::recovery;
 use crate::node::store::index::{
-    BATCHES, BLOCKS, CERTIFICATES, META, RESULTS, RUNS, SEQUENCES, kept, row,
+    BATCHES, BLOCKS, CERTIFICATES, LONG_RESULTS, META, RESULTS, RUNS, SEQUENCES, row,
 };
 use crate::node::store::receipt_tiles::TILES;
 use crate::node::store::result_rows::result_rows;
@@ -123,6 +124,7 @@ pub(super) struct Compare {
     certificates: Cursor,
     certified: BTreeMap<Height, Position>,
     results: Cursor,
+    long_results: long_results::Expected,
     sequences: Cursor,
     batches: Batches,
     found: Vec<Difference>,
@@ -194,6 +196,7 @@ impl Compare {
             certificates: cursor(CERTIFICATES),
             certified: BTreeMap::new(),
             results: cursor(RESULTS),
+            long_results: long_results::Expected::default(),
             sequences: cursor(SEQUENCES),
             batches: Batches::default(),
             found: Vec::new(),
@@ -273,7 +276,7 @@ impl Compare {
                 self.need(position.file, height);
             }
         }
-        for (key, value) in result_rows(height, &kept(applied)) {
+        for (key, value) in result_rows(height, &self.long_results.note(&*self.tables, applied)) {
             let row = (&key[..], &value[..]);
             self.results.expect(&*self.tables, row, &mut self.found);
         }
@@ -471,6 +474,10 @@ impl Compare {
             &mut self.sequences,
         ] {
             cursor.finish(tables, found);
+        }
+        let was_replayed = |height| Some(height) > self.base && height <= self.height;
+        if let Err(error) = self.long_results.compare(tables, was_replayed, found) {
+            found.push(Difference::unreadable(LONG_RESULTS, &error));
         }
         if let Some(base) = self.base {
             findings.note(format!(

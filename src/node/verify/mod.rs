@@ -16,6 +16,7 @@ mod findings;
 mod forgettable;
 mod group;
 mod locate;
+mod long_results;
 mod receipt_tiles;
 mod replay;
 mod row_differences;

@@ -373,7 +373,8 @@ fn a_changed_a_lost_and_an_invented_row_of_every_table_is_found() {
     world.write(&story);
     let height = BLOCKS; // the last sealed height
     let others = recovery::TABLES.into_iter();
-    let others = others.filter(|table| *table != "state");
+    // This ledger has no long results. `node::tests::long_results` changes such rows.
+    let others = others.filter(|table| !["state", "long_results"].contains(table));
     for table in others.chain(["state"]) {
         if table == "state" {
             change(&world, as_first_written);

@@ -70,10 +70,7 @@ impl Common {
             sequence: *sequence,
             index: executed.index,
             client: self.clients.hold(client),
-            outcome: match pack(executed, &mut [0; _]) {
-                packed if is_common(packed) => self.outcomes.hold(packed),
-                packed => self.outcomes.put(packed.to_vec()),
-            },
+            outcome: self.outcomes.hold(pack(executed, &mut [0; _])),
             next: None,
         }
     }
@@ -81,10 +78,7 @@ impl Common {
     /// Ends an entry.
     pub(super) fn release(&mut self, entry: &Entry) {
         self.clients.release::<PublicKey>(entry.client);
-        match is_common(self.outcomes.get(entry.outcome)) {
-            true => self.outcomes.release::<[u8]>(entry.outcome),
-            false => self.outcomes.take(entry.outcome),
-        }
+        self.outcomes.release::<[u8]>(entry.outcome);
     }
 
     /// The name of an entry.
@@ -105,12 +99,6 @@ impl Common {
             outcome_digest,
         }
     }
-}
-
-/// Whether others may well have the same outcome. A longer result is mostly a value of its own, and
-/// looking for its like would cost more than it saves.
-fn is_common(packed: &[u8]) -> bool {
-    packed.len() < HEAD + 8
 }
 
 /// Writes into `room` what is remembered of an outcome: its code, the digest of the whole result,

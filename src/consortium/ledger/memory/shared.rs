@@ -71,14 +71,4 @@ impl<T> Shared<T> {
             }
         }
     }
-
-    /// Keeps a thing for one entry alone: it is not found for another.
-    pub(super) fn put(&mut self, thing: T) -> Number {
-        self.things.put((thing, NonZeroU32::MIN))
-    }
-
-    /// Ends what [`Shared::put`] kept.
-    pub(super) fn take(&mut self, number: Number) {
-        self.things.take(number);
-    }
 }

@@ -1,0 +1,180 @@
+//! Turns stored blocks into a stream of events, in ledger order and without gaps.
+//!
+//! An event can be thousands of times larger than its transaction, because it contains the whole
+//! result. A stream therefore keeps the transactions of a block in their compact stored form, and
+//! turns only a few at a time into events.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::stream;
+use tokio::sync::watch;
+
+use super::responses::outcome;
+use super::retention;
+use crate::api::{Chosen, ChosenEvents, DetailedEvent, Event, EventFilter, Refusal};
+use crate::application::describe::{operation_json, operation_keys};
+use crate::node::handle::{Handle, Parts};
+use crate::node::store::index::Kept;
+use crate::node::store::proofs::{self, LookError};
+
+/// The most transactions of a block that a stream keeps. A larger block is read more than once.
+const TRANSACTIONS_MAX: usize = 8192;
+/// The size of operations and results at which a stream stops preparing events.
+const READY_BYTES: usize = 256 << 10;
+/// What an event counts besides its operation and result, most of it for the operation's JSON.
+const EVENT_BYTES: usize = 1 << 10;
+
+/// An executed transaction that has not been turned into an event yet.
+struct Pending {
+    kept: Kept,
+    operation: Bytes,
+    timestamp_us: u64,
+}
+
+/// The position of one stream.
+struct Cursor {
+    /// The sequence of the first transaction that has not been read from its block.
+    unread: u64,
+    filter: EventFilter,
+    pending: VecDeque<Pending>,
+    ready: VecDeque<Chosen>,
+}
+
+/// One stream.
+struct Tail {
+    handle: Handle,
+    cursor: Cursor,
+    executed: watch::Receiver<u64>,
+    ending: watch::Receiver<bool>,
+}
+
+/// Returns the past and future events from sequence `from` on that `filter` selects.
+pub(crate) fn events(parts: Arc<Parts>, from: u64, filter: EventFilter) -> ChosenEvents {
+    let tail = Tail {
+        cursor: Cursor {
+            unread: from,
+            filter,
+            pending: VecDeque::new(),
+            ready: VecDeque::new(),
+        },
+        executed: parts.shared_status.executed(),
+        ending: parts.shared_status.ending(),
+        handle: Handle { parts },
+    };
+    Box::pin(stream::unfold(Some(tail), |tail| async {
+        match tail?.next().await? {
+            Ok((step, tail)) => Some((Ok(step), Some(tail))),
+            // An error is the last item.
+            Err(refusal) => Some((Err(refusal), None)),
+        }
+    }))
+}
+
+impl Tail {
+    /// Returns the next step, or `None` when the member shuts down.
+    async fn next(mut self) -> Option<Result<(Chosen, Self), Refusal>> {
+        loop {
+            if let Some(step) = self.cursor.ready.pop_front() {
+                return Some(Ok((step, self)));
+            }
+            let mut cursor = self.cursor;
+            let next = cursor.unread - cursor.pending.len() as u64;
+            tokio::select! {
+                grown = self.executed.wait_for(|count| *count > next) => drop(grown.ok()?),
+                _ = self.ending.wait_for(|ends| *ends) => return None,
+            }
+            let needs_block = cursor.pending.is_empty();
+            let advance = move |parts: &Parts| match cursor.advance(parts) {
+                Ok(()) => Ok(cursor),
+                Err(error) => Err(retention::missing_event(parts, next, error)),
+            };
+            let advanced = if needs_block {
+                self.handle.look_at_block(advance)
+            } else {
+                self.handle.look(advance)
+            };
+            match advanced.await {
+                Ok(cursor) => self.cursor = cursor,
+                Err(refusal) => return Some(Err(refusal)),
+            }
+        }
+    }
+}
+
+impl Cursor {
+    /// Prepares at least one step, all from the same block.
+    fn advance(&mut self, parts: &Parts) -> Result<(), LookError> {
+        if self.pending.is_empty() {
+            self.read_block(parts)?;
+        }
+        let (_, register) = parts.shared_status.register();
+        let mut ready_bytes = 0;
+        while ready_bytes < READY_BYTES
+            && let Some(pending) = self.pending.pop_front()
+        {
+            let (kept, operation) = (&pending.kept, &pending.operation);
+            let executed = &kept.executed;
+            let keys = operation_keys(&*parts.application, operation);
+            let signer = register.signer_at(&kept.client, executed.height, executed.index);
+            let signer = signer.name();
+            if !self.filter.takes(&keys, &kept.client, signer.as_deref()) {
+                let last = executed.sequence;
+                self.ready
+                    .pop_back_if(|step| matches!(step, Chosen::Passed { .. }));
+                self.ready.push_back(Chosen::Passed { last });
+                continue;
+            }
+            let result = proofs::whole_result(&parts.index, executed)?;
+            ready_bytes += EVENT_BYTES + operation.len() + result.bytes.len();
+            let event = Event {
+                sequence: executed.sequence,
+                height: executed.height,
+                index: executed.index,
+                client: kept.client,
+                client_sequence: kept.client_sequence,
+                operation: operation_json(&*parts.application, operation),
+                result: outcome(&result),
+            };
+            let event = DetailedEvent::new(event, pending.timestamp_us, signer, &keys);
+            self.ready.push_back(Chosen::Event(Box::new(event)));
+        }
+        Ok(())
+    }
+
+    /// Reads at least one transaction from the block that contains the first unread one.
+    fn read_block(&mut self, parts: &Parts) -> Result<(), LookError> {
+        let from = self.unread;
+        let missing = || LookError::absent(format!("event {from}"));
+        let height = parts.index.height_of(from)?.ok_or_else(missing)?;
+        let block = parts.index.block_at(height)?.ok_or_else(missing)?;
+        let bounds = parts.who.genesis.parameters.bounds();
+        let mut operations = HashMap::new();
+        for group in proofs::groups(&parts.index, &block)? {
+            let digest = group.digest();
+            let transactions = proofs::transactions(&group, &bounds)?;
+            for (index, transaction) in (0u32..).zip(transactions) {
+                operations.insert((digest, index), transaction.operation);
+            }
+        }
+        let results = parts.index.results(height)?;
+        let unread = results.iter().filter(|kept| kept.executed.sequence >= from);
+        let unread = unread.filter_map(|kept| Some((kept, kept.place?)));
+        for (kept, place) in unread.take(TRANSACTIONS_MAX) {
+            // A gap must not look like events that the filter skipped.
+            let is_next = kept.executed.sequence == self.unread;
+            let operation = operations.remove(&place).filter(|_| is_next);
+            self.pending.push_back(Pending {
+                kept: kept.clone(),
+                operation: operation.ok_or_else(missing)?,
+                timestamp_us: block.header.timestamp_us,
+            });
+            self.unread += 1;
+        }
+        if self.pending.is_empty() {
+            return Err(missing());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,196 @@
+//! A long result is stored once, and is still returned whole on every route and after a restart.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use futures_util::{StreamExt, TryStreamExt};
+
+use super::cluster::{client, prepare_as, start, verdict_in, verified_in};
+use crate::api::{self, Host, Page, ProvedAnswers};
+use crate::application::kv::Operation;
+use crate::blocks::proof::Proof;
+use crate::blocks::{Parameters, SignedGroup, Transaction, codec};
+use crate::committee::Height;
+use crate::node::recovery::TABLES;
+use crate::node::store::index::{LONG_RESULTS, RESULTS};
+use crate::node::store::long_results;
+use crate::node::store::result_rows::{decode_results, result_rows};
+use crate::node::{Handle, init};
+use crate::storage::{Batch, Direction, Range, Row, TableOptions, Tables, open_tables};
+
+const VALUE_BYTES: usize = 100_000;
+/// Enough reads to exceed one page of a block.
+const READS: usize = 50;
+const KEYS: [&str; 2] = ["a", "b"];
+
+/// Returns the key and value of the read at `position`. The reads alternate between two keys.
+fn entry(position: usize) -> (&'static str, String) {
+    let key = KEYS[position % KEYS.len()];
+    (key, key.repeat(VALUE_BYTES))
+}
+
+/// Returns a group that writes both values and then reads them.
+fn group(handle: &Handle) -> SignedGroup {
+    let transaction = |position: usize| {
+        let (key, value) = entry(position);
+        let (key, value) = (key.as_bytes(), value.as_bytes());
+        let operation = if position < KEYS.len() {
+            Operation::Put { key, value }
+        } else {
+            Operation::Get { key }
+        };
+        Transaction {
+            sequence: position as u64,
+            expiry: Height(1_000),
+            operation: operation.to_bytes().expect("within bounds").into(),
+        }
+    };
+    let transactions: Vec<_> = (0..KEYS.len() + READS).map(transaction).collect();
+    SignedGroup::sign(&handle.genesis().chain(), &client(), &transactions)
+}
+
+fn assert_whole(route: &str, results: impl IntoIterator<Item = api::Outcome>) {
+    let reads = results.into_iter().skip(KEYS.len()).map(|it| it.value);
+    assert!(reads.eq((0..READS).map(|at| entry(at).1)), "{route}");
+}
+
+/// Submits the group over HTTP, which executes it the first time, and reads its results.
+async fn read_on_every_route(handle: Handle) {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
+    let listener = listener.expect("a free port");
+    let address = listener.local_addr().expect("an address");
+    let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+    let shutdown = async { _ = stopped.await };
+    let server = tokio::spawn(api::serve(listener, Arc::new(handle.clone()), shutdown));
+    let answers: ProvedAnswers = loop {
+        let request = reqwest::Client::new().post(format!("http://{address}/v1/transactions"));
+        let request = request.header("content-type", "application/octet-stream");
+        let response = request.body(codec::encode(&group(&handle))).send().await;
+        let response = response.expect("a response");
+        if response.status() != 429 {
+            break response.json().await.expect("answers");
+        }
+    };
+    drop(stop);
+    server.await.expect("the server stops");
+
+    assert!(answers.proof.expect("a proof").others.is_empty());
+    let done = answers.transactions.into_iter().map(|it| match it {
+        api::Settled::Done(done) => done,
+        api::Settled::Refused(refused) => panic!("{refused:?}"),
+    });
+    let done: Vec<_> = done.collect();
+    let height = done[0].height;
+    assert_whole("submit", done.into_iter().filter_map(|it| it.result));
+
+    let events = handle.events(0).await.expect("a stream");
+    let events = events.take(KEYS.len() + READS).map_ok(|event| event.result);
+    assert_whole(
+        "events",
+        events.try_collect::<Vec<_>>().await.expect("events"),
+    );
+
+    let (mut listed, limit) = (Vec::new(), api::PAGE_TRANSACTIONS_MAX);
+    for is_last in [false, true] {
+        let first = listed.len() as u32;
+        let page = Host::block(&handle, height, Page { first, limit }).await;
+        listed.extend(page.expect("a page").transactions);
+        assert_eq!(listed.len() == KEYS.len() + READS, is_last);
+    }
+    assert_whole("blocks", listed.into_iter().filter_map(|it| it.result));
+
+    let proved = handle.transaction(client().public(), 3, true).await;
+    let Some(Proof::Transaction(proof)) = proved.expect("a transaction").proof else {
+        panic!("no proof of the transaction");
+    };
+    assert!(proof.outcome.bytes == entry(3).1);
+}
+
+async fn run_member(dir: &Path, socket: Option<std::net::TcpListener>) {
+    let node = start(dir, 0, socket).expect("it starts");
+    read_on_every_route(node.handle()).await;
+    node.shutdown().expect("a clean shutdown");
+}
+
+/// Creates a ledger of one member that has executed the group.
+async fn ledger() -> tempfile::TempDir {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut sockets, _) = prepare_as(dir.path(), (1, 0), Parameters::default());
+    run_member(dir.path(), sockets.pop()).await;
+    dir
+}
+
+fn edit_tables(dir: &Path, edit: impl FnOnce(&dyn Tables, &mut Batch)) {
+    let options = TableOptions {
+        tables: TABLES.map(str::to_owned).to_vec(),
+        cache_bytes: 1 << 20,
+    };
+    let path = init::member_dir(dir, 0).join("data/tables");
+    let tables = open_tables(&path, "redb", &options).expect("tables");
+    let mut batch = Batch::new();
+    edit(&*tables, &mut batch);
+    tables.commit(batch).expect("committed");
+    tables.flush().expect("flushed");
+}
+
+fn rows(tables: &dyn Tables, table: &str) -> Vec<Row> {
+    let rows = tables.scan(table, &Range::all(), Direction::Forward, usize::MAX);
+    rows.expect("readable")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_value_that_is_read_many_times_is_stored_once_and_returned_whole() {
+    let dir = ledger().await;
+    edit_tables(dir.path(), |tables, _| {
+        let stored = [RESULTS, LONG_RESULTS]
+            .map(|table| rows(tables, table))
+            .concat();
+        let bytes: usize = stored.iter().map(|(_, row)| row.len()).sum();
+        assert_eq!(bytes / VALUE_BYTES, KEYS.len());
+    });
+    verified_in(init::member_dir(dir.path(), 0));
+    run_member(dir.path(), None).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn whole_results_in_the_rows_of_an_earlier_release_are_read_and_verified() {
+    let dir = ledger().await;
+    edit_tables(dir.path(), |tables, batch| {
+        let stored = rows(tables, RESULTS).into_iter();
+        let stored = stored.flat_map(|(_, row)| decode_results(&row).expect("a row"));
+        let mut kept: Vec<_> = stored.collect();
+        for one in &mut kept[KEYS.len()..] {
+            let whole = long_results::load(tables, &one.executed.outcome_digest);
+            one.executed.outcome = whole.expect("readable").expect("stored");
+        }
+        batch.delete_range(LONG_RESULTS, Range::all());
+        for (key, row) in result_rows(kept[0].executed.height, &kept) {
+            batch.put(RESULTS, key, row);
+        }
+    });
+    verified_in(init::member_dir(dir.path(), 0));
+    run_member(dir.path(), None).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn verify_finds_a_changed_a_lost_and_an_invented_long_result() {
+    let dir = ledger().await;
+    edit_tables(dir.path(), |tables, batch| {
+        let [lost_height, _, lost, (key, mut changed)] =
+            <[Row; 4]>::try_from(rows(tables, LONG_RESULTS)).expect("two rows for each value");
+        batch.delete(LONG_RESULTS, lost_height.0);
+        batch.delete(LONG_RESULTS, lost.0);
+        batch.put(LONG_RESULTS, "invented", lost.1);
+        changed[100] ^= 1;
+        batch.put(LONG_RESULTS, key, changed);
+    });
+    let faults = verdict_in(init::member_dir(dir.path(), 0)).faults;
+    let found = faults.iter().filter_map(|it| it.what.rsplit(": ").next());
+    let expected = [
+        "a result is missing or would be pruned too early",
+        "the key is not that of a result",
+        "the result is missing or does not match its digest",
+    ];
+    assert_eq!(BTreeSet::from_iter(found), expected.into());
+}

@@ -1,0 +1,95 @@
+//! Compares the table of long results with the results that a replay produces.
+
+use std::collections::BTreeMap;
+
+use super::row_differences::Difference;
+use crate::committee::Height;
+use crate::consortium::Applied;
+use crate::crypto::Digest;
+use crate::node::store::index::{Kept, LONG_RESULTS, RESULTS, kept, kept_whole};
+use crate::node::store::long_results::{self, is_long};
+use crate::node::store::result_rows::decode_results;
+use crate::storage::{Direction, Range, TableError, Tables};
+
+/// The number of rows that are read at once. Each can be as long as a value.
+const ROWS_AT_ONCE: usize = 32;
+
+/// The long results that the table must contain, with the last height that returned each.
+#[derive(Default)]
+pub(super) struct Expected(BTreeMap<Digest, Height>);
+
+impl Expected {
+    /// Notes the long results of a block, and returns what the block's own rows must contain.
+    pub(super) fn note(&mut self, tables: &dyn Tables, applied: &Applied) -> Vec<Kept> {
+        let (height, long) = (applied.block.header.height, long_results::of_block(applied));
+        // A table that cannot be read is reported when the rows are compared.
+        if !long.is_empty() && has_whole_results(tables, height).unwrap_or(false) {
+            return kept_whole(applied);
+        }
+        self.0.extend(long.into_keys().map(|it| (it, height)));
+        kept(applied)
+    }
+
+    /// Reports missing, wrong and superfluous results. Nothing is known about a result that was
+    /// last returned by a block that was not replayed, except that it must match its digest.
+    pub(super) fn compare(
+        &self,
+        tables: &dyn Tables,
+        was_replayed: impl Fn(Height) -> bool,
+        found: &mut Vec<Difference>,
+    ) -> Result<(), TableError> {
+        let mut report = |key: &[u8], what| {
+            found.push(Difference::row(LONG_RESULTS, key.to_vec(), what));
+        };
+        for (digest, height) in &self.0 {
+            if long_results::last_height(tables, digest)? < Some(*height) {
+                report(
+                    &digest.0,
+                    "a result is missing or would be pruned too early",
+                );
+            }
+        }
+        let mut range = Range::all();
+        loop {
+            let rows = tables.scan(LONG_RESULTS, &range, Direction::Forward, ROWS_AT_ONCE)?;
+            let Some((last, _)) = rows.last() else {
+                return Ok(());
+            };
+            range.from = [last, &[0][..]].concat();
+            for (key, _) in rows {
+                let Some(digest) = long_results::digest_in(&key) else {
+                    report(&key, "the key is not that of a result");
+                    continue;
+                };
+                let is_intact = long_results::load(tables, &digest)?
+                    .is_some_and(|outcome| outcome.digest() == digest);
+                let is_expected = long_results::last_height(tables, &digest)?
+                    .is_some_and(|last| !was_replayed(last) || self.0.get(&digest) == Some(&last));
+                if !is_intact {
+                    report(&key, "the result is missing or does not match its digest");
+                } else if !is_expected {
+                    report(&key, "the replay does not return the result at that height");
+                }
+            }
+        }
+    }
+}
+
+/// Returns whether an earlier release wrote long results into the rows of the block at `height`.
+fn has_whole_results(tables: &dyn Tables, height: Height) -> Result<bool, TableError> {
+    let mut range = Range::prefix(&height.0.to_be_bytes());
+    loop {
+        let rows = tables.scan(RESULTS, &range, Direction::Forward, ROWS_AT_ONCE)?;
+        let Some((last, _)) = rows.last() else {
+            return Ok(false);
+        };
+        range.from = [last, &[0][..]].concat();
+        let mut kept = rows
+            .iter()
+            .flat_map(|(_, row)| decode_results(row))
+            .flatten();
+        if kept.any(|one| is_long(&one.executed.outcome)) {
+            return Ok(true);
+        }
+    }
+}
