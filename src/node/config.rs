@@ -1,8 +1,7 @@
-//! The settings of one member: `member.toml`, and the environment over it.
+//! The settings of one member, which come from `member.toml` and the environment.
 //!
-//! In: the file, the environment. Out: [`Config`] with every default.
-//! Holds: an unknown key is refused by name; the environment wins over the file.
-//! Elsewhere: flags (`cli`), what is the same for every member (`blocks::Genesis`).
+//! Every setting has a default. An environment variable overrides the file, and an unknown key is
+//! an error. Parameters that must be the same for all members are in `blocks::Genesis` instead.
 
 mod text;
 
@@ -26,52 +25,52 @@ use crate::fsm::PaceOptions;
 use crate::machine::Span;
 use crate::storage::replace_file;
 
-/// The file's name in a member's directory.
+/// The name of the settings file in a member's directory.
 pub const CONFIG_FILE: &str = "member.toml";
-/// What an environment variable starts with that overrides a key.
+/// The prefix of the environment variables that override settings.
 pub const VARIABLE_PREFIX: &str = "CONSORTIUM_";
 
 /// The settings of one member. Every key has a default.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Config {
-    /// Its name, for people; empty: the one in the genesis document.
+    /// The name to display. If it is empty, the name in the genesis file is used.
     pub name: String,
-    /// The genesis document, from the member's directory.
+    /// The path of the genesis file, relative to the member's directory.
     pub genesis: PathBuf,
-    /// Log and tables, from the member's directory.
+    /// The directory for the log, the local database and snapshots, relative to the member's
+    /// directory.
     pub data: PathBuf,
-    /// Where members reach us; port 0 takes a free one.
+    /// The address on which to accept connections from other members. Port 0 selects a free port.
     pub listen_p2p: SocketAddr,
-    /// Where clients reach us; port 0 takes a free one.
+    /// The address of the HTTP API. Port 0 selects a free port.
     pub listen_api: SocketAddr,
-    /// The engine of the tables.
+    /// The storage engine of the local database, `redb` or `sled`.
     pub tables: String,
-    /// How long it waits. In the file these keys stand among the others.
+    /// The timeouts. In the file, these are top-level keys.
     #[serde(flatten)]
     pub timing: Timing,
-    /// What it may use. In the file these keys stand among the others.
+    /// The limits on memory, disk, threads and bandwidth. In the file, these are top-level keys.
     #[serde(flatten)]
     pub resources: Resources,
-    /// What is told on standard error: `error` to `trace`, or a filter by module.
+    /// The log level, from `error` to `trace`, or a filter by module.
     pub log_level: String,
-    /// Whether this member signs JSON operations of anybody who reaches its HTTP address with a
-    /// client key of its own; for `dev`.
+    /// Whether the member signs JSON operations with its own client key for anyone who can reach
+    /// its HTTP API. This is meant for `dev`.
     pub signs_operations: bool,
-    /// Whether this is a member without a seat: it follows the chain, and its identity is no
-    /// founder's.
+    /// Whether this process starts without a seat and follows the chain. This must be true exactly
+    /// if its identity is not a founder's.
     pub observer: bool,
-    /// A later root of trust than the genesis document, for a start that fetches a checkpoint; in
-    /// the file `VIEW:DIGEST`, or empty for none.
+    /// A root of trust that is more recent than the genesis file, which selects the chain to
+    /// bootstrap from. In the file it is written as `VIEW:DIGEST`, or is empty.
     #[serde(with = "pin_text")]
     pub pin: Option<Pin>,
-    /// Whom it speaks with beside what the genesis document says. In the file these keys stand
-    /// among the others.
+    /// The overlay, the observers and the address overrides. In the file, these are top-level keys.
     #[serde(flatten)]
     pub neighbours: Neighbours,
 }
 
-/// The setting `pin` in the file.
+/// Serialises the `pin` setting, with an empty string for `None`.
 mod pin_text {
     use serde::{Deserialize, Deserializer, Serializer};
 
@@ -93,24 +92,26 @@ mod pin_text {
     }
 }
 
-/// What a member may use of its machine.
+/// The limits on a member's use of its machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Resources {
-    /// Memory that the tables may use as a cache, in MiB.
+    /// The size of the local database's cache, in MiB. A larger cache speeds up reads of old blocks
+    /// and results.
     pub tables_cache_mib: u32,
-    /// Length of a log file in MiB.
+    /// The maximum size of a log file, in MiB. The log is pruned in whole files, so smaller files
+    /// free space sooner.
     pub log_file_mib: u32,
-    /// Threads that check signatures; 0: one per processor, at most 8.
+    /// The number of threads that verify signatures. With 0, there is one per processor, up to 8.
     pub verify_threads: usize,
-    /// Whether blocks below the oldest checkpoint that is kept are given up.
+    /// Whether to delete the blocks below the oldest retained checkpoint.
     pub prune: bool,
-    /// Checkpoints that are kept and served to newcomers; at least 1.
+    /// The number of checkpoints to retain and serve to new members. It must be at least 1.
     pub keep_checkpoints: u32,
-    /// Blocks below the oldest of them that are kept besides.
+    /// The number of blocks to retain below the oldest retained checkpoint.
     pub keep_blocks: u64,
-    /// What newcomers together are given a second, and as much what members that lag are given, in
-    /// MiB; at least 1.
+    /// The total bandwidth for serving new members, in MiB per second and at least 1. Members that
+    /// lag have a separate budget of the same size.
     pub serve_mib_per_second: u32,
 }
 
@@ -128,7 +129,7 @@ impl Default for Resources {
     }
 }
 
-/// Keys of which the name does not say enough, and what they mean.
+/// Explanations for the keys whose names are not self-explanatory.
 const MEANINGS: [(&str, &str); 5] = [
     (
         "pin",
@@ -153,17 +154,20 @@ const MEANINGS: [(&str, &str); 5] = [
     ),
 ];
 
-/// How long a member waits before it holds a leader or the network for lost.
+/// The timeouts after which a member replaces the leader or assumes that messages were lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Timing {
-    /// How long a leader may go without progress before anything was measured, in milliseconds.
+    /// How long the leader may make no progress before it is replaced, in milliseconds. It applies
+    /// until block times have been measured, after which the timeout adapts to them.
     pub progress_timeout_first_ms: u64,
-    /// The same, never less, whatever was measured.
+    /// The lower bound of the progress timeout. A lower value replaces a crashed leader sooner, but
+    /// may also replace a healthy one.
     pub progress_timeout_least_ms: u64,
-    /// The same, never more.
+    /// The upper bound of the progress timeout.
     pub progress_timeout_most_ms: u64,
-    /// How long nothing may move before the others are asked where they stand, in milliseconds.
+    /// How long the member waits without progress before it asks the others for their state, in
+    /// milliseconds.
     pub resend_ms: u64,
 }
 
@@ -171,8 +175,8 @@ impl Default for Timing {
     fn default() -> Self {
         Self {
             progress_timeout_first_ms: 2_000,
-            // It outlasts a disk or a scheduler that stands still for 200 ms, and leaves the
-            // rest of 400 ms for the change and the first block of the next leader.
+            // This outlasts a disk or scheduler stall of 200 ms, and still leaves time to replace a
+            // leader and decide its first block within 400 ms.
             progress_timeout_least_ms: 300,
             progress_timeout_most_ms: 60_000,
             resend_ms: 250,
@@ -181,8 +185,8 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// For so many members on one machine. A block costs it the square of their number, and who
-    /// asks again before that is done only adds to it.
+    /// Returns longer timeouts for `members` members that run on one machine. The work per block
+    /// grows with the square of their number, and resending too early would only add to it.
     pub(crate) fn sharing_a_machine(members: usize) -> Self {
         let usual = Self::default();
         let most = usual.progress_timeout_most_ms;
@@ -196,7 +200,7 @@ impl Timing {
         }
     }
 
-    /// Bounds of the progress timeout, as `fsm` takes them.
+    /// Returns the bounds of the progress timeout in the form that `fsm` uses.
     pub fn pace(&self) -> PaceOptions {
         PaceOptions {
             first: Span::from_ms(self.progress_timeout_first_ms),
@@ -205,12 +209,12 @@ impl Timing {
         }
     }
 
-    /// See [`Timing::resend_ms`].
+    /// Returns [`Timing::resend_ms`] as a span.
     pub fn resend(&self) -> Span {
         Span::from_ms(self.resend_ms)
     }
 
-    /// Why these values cannot work on any machine, with the value that does.
+    /// Rejects values that cannot work on any machine. The error gives the valid range.
     fn check(&self) -> Result<(), String> {
         let (first, least, most, resend) = (
             self.progress_timeout_first_ms,
@@ -237,7 +241,7 @@ impl Timing {
                 (least..=most).contains(&first),
                 format!("between progress_timeout_least_ms and _most_ms ({least} to {most})"),
             ),
-            // A message that is lost must be sent again before its leader is blamed for it.
+            // A lost message must be resent before the leader is blamed for it.
             (
                 "resend_ms",
                 resend,
@@ -252,18 +256,18 @@ impl Timing {
     }
 }
 
-/// The longest timeout that may be set, in milliseconds: an hour.
+/// The longest permitted timeout, which is one hour.
 const TIMEOUT_MS_MAX: u64 = 3_600_000;
 
-/// Whom a member speaks with beside what the genesis document says, and how.
+/// The settings for communicating with peers, in addition to those that the ledger lists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Neighbours {
-    /// The overlay that spreads what everybody should know: its name, and perhaps `:NAME=VALUE,…`.
+    /// The name of the gossip overlay, optionally followed by parameters as `:NAME=VALUE,…`.
     pub overlay: String,
-    /// Members without a seat that may connect, at most [`OBSERVERS_MAX`].
+    /// The observers that may connect, at most [`OBSERVERS_MAX`].
     pub observers: Vec<Observer>,
-    /// Other addresses than in the genesis document: a member's name or id, and `host:port`.
+    /// Overrides for members' addresses. Each maps a member's name or id to `host:port`.
     pub peers: BTreeMap<String, String>,
 }
 
@@ -278,7 +282,7 @@ impl Default for Neighbours {
 }
 
 impl Neighbours {
-    /// Where a member is reached: as the settings say, or else at `address`.
+    /// Returns the override for a member's address if there is one, and otherwise `address`.
     pub fn address_of<'a>(&'a self, id: &MemberId, name: &str, address: &'a str) -> &'a str {
         let other = self.peers.get(name);
         let other = other.or_else(|| self.peers.get(&id.to_string()));
@@ -286,19 +290,19 @@ impl Neighbours {
     }
 }
 
-/// A member without a seat, which no genesis document names.
+/// A process that may follow the chain although the ledger does not list it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Observer {
-    /// Its public identity key.
+    /// The observer's public identity key.
     pub key: PublicKey,
-    /// Its name, for people.
+    /// The name to display.
     pub name: String,
-    /// Where it listens, `host:port`.
+    /// The address on which the observer listens, as `host:port`.
     pub address: String,
 }
 
-/// Observers that one member lets in, at most: each holds connections and a share of the pool.
+/// The maximum number of observers per member. Each uses connections and a share of the pool.
 pub const OBSERVERS_MAX: usize = 64;
 
 impl Default for Config {
@@ -322,40 +326,45 @@ impl Default for Config {
     }
 }
 
-/// Why settings are refused. The operator's file or environment is at fault.
+/// An error in the settings file or the environment.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file cannot be read.
+    /// The file cannot be read or written.
     #[error("{path}: {source}")]
     Read {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// A key is unknown or its value is of the wrong kind.
+    /// A key is unknown, or its value is invalid.
     #[error("{place}: {reason}")]
     Refused {
-        /// The file, or the file and the environment.
+        /// The file or environment variable that contains the error.
         place: String,
-        /// What is wrong, with the key.
+        /// The key and what is wrong with it.
         reason: String,
     },
 }
 
 impl Config {
-    /// The settings of the member in `dir`: the file where there is one, then the process's
+    /// Loads the settings of the member in `dir` from its file, if there is one, and from the
     /// environment.
     ///
-    /// Errors: [`ConfigError`].
+    /// # Errors
+    ///
+    /// Fails if the file cannot be read or a setting is invalid.
     pub fn load(dir: &Path) -> Result<Self, ConfigError> {
         let (place, text) = text_in(dir)?;
         Self::parse(&place, &text, |name| std::env::var(name).ok())
     }
 
-    /// As [`Config::load`], from `text` that came from `place`, and `variable` as environment.
+    /// Parses settings from `text`, looking up environment variables with `variable`. `place` names
+    /// the source of the text in errors.
     ///
-    /// Errors: [`ConfigError::Refused`].
+    /// # Errors
+    ///
+    /// Returns [`ConfigError::Refused`] if a setting is invalid.
     pub fn parse(
         place: &str,
         text: &str,
@@ -370,8 +379,7 @@ impl Config {
         Ok(config)
     }
 
-    /// What people must know of who may write in this member's name; none where only processes of
-    /// this machine can.
+    /// Returns a warning if other machines can write to the ledger in this member's name.
     pub fn exposure(&self) -> Option<String> {
         let address = self.listen_api;
         let is_exposed = self.signs_operations && !address.ip().is_loopback();
@@ -387,9 +395,11 @@ impl Config {
         })
     }
 
-    /// Settles the root of trust of the member in `dir`; every other line of its file stays.
+    /// Saves `pin` in the settings file in `dir`, and leaves all other lines unchanged.
     ///
-    /// Errors: [`ConfigError::Read`], of a write as well.
+    /// # Errors
+    ///
+    /// Returns [`ConfigError::Read`] if the file cannot be read or written.
     pub fn settle_pin(dir: &Path, pin: &Pin) -> Result<(), ConfigError> {
         let path = dir.join(CONFIG_FILE);
         let failed = |source| ConfigError::Read {
@@ -400,7 +410,7 @@ impl Config {
         replace_file(&path, text::with_pin(&text, pin).as_bytes()).map_err(failed)
     }
 
-    /// The settings as a file that says what some of them mean.
+    /// Returns the settings as TOML, with comments that explain some of them.
     pub fn explained(&self) -> String {
         let mut text = String::new();
         for line in self.to_toml().lines() {
@@ -415,12 +425,12 @@ impl Config {
         text
     }
 
-    /// The settings as a file.
+    /// Returns the settings as TOML.
     pub fn to_toml(&self) -> String {
         toml::to_string_pretty(self).expect("settings of strings and numbers have a TOML form")
     }
 
-    /// Threads that check signatures.
+    /// Returns the effective number of threads that verify signatures.
     pub fn verify_threads(&self) -> usize {
         let found = std::thread::available_parallelism().map_or(2, |count| count.get());
         match self.resources.verify_threads {
@@ -473,7 +483,8 @@ impl Config {
     }
 }
 
-/// The file of settings of the member in `dir`, and its text; none where there is no file.
+/// Returns the path and the text of the settings file in `dir`. The text is empty if the file does
+/// not exist.
 pub(crate) fn text_in(dir: &Path) -> Result<(String, String), ConfigError> {
     let path = dir.join(CONFIG_FILE);
     let text = match fs::read(&path).and_then(|bytes| Ok(saved_text(&bytes)?)) {

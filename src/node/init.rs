@@ -1,10 +1,9 @@
-//! Makes the directories of a test ledger: keys, genesis document, settings.
+//! Creates the directories of a test ledger, with keys, a genesis file and settings for each
+//! member.
 //!
-//! In: names and addresses. Out: one directory per member.
-//! Holds: every member finds the same genesis document; members that sign for their callers sign
-//! with one client key, so that an id means the same at each; nothing that exists is overwritten.
-//! Elsewhere: keys (`keys`), a ledger of several organisations, whose members make their own
-//! keys (`cli`).
+//! Existing files are never overwritten. If the members sign operations for their callers, they all
+//! get the same client key, so that a transaction id means the same at each of them. Real
+//! organisations generate their own keys instead, with `key generate`.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -17,32 +16,32 @@ use super::keys;
 use crate::blocks::{GENESIS_VERSION, Genesis, Parameters};
 use crate::storage::create_file;
 
-/// The genesis document's name in a member's directory.
+/// The name of the genesis file in a member's directory.
 pub const GENESIS_FILE: &str = "genesis.json";
 
-/// What a test ledger is made of.
+/// The description of a test ledger.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     /// The ledger's name.
     pub name: String,
-    /// Where members and clients reach each member; as many members as addresses.
+    /// The peer address and the HTTP address of each member.
     pub addresses: Vec<(SocketAddr, SocketAddr)>,
-    /// The same of members without a seat.
+    /// The peer address and the HTTP address of each observer.
     pub observers: Vec<(SocketAddr, SocketAddr)>,
-    /// The genesis parameters.
+    /// The parameters in the genesis file.
     pub parameters: Parameters,
-    /// What every member's settings start from.
+    /// The settings on which each member's settings are based.
     pub config: Config,
 }
 
-/// How a test ledger is founded, beside what [`Cluster`] says.
+/// Further options for creating a test ledger, in addition to [`Cluster`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Founding {
-    /// The version of its genesis document.
+    /// The format version of the genesis file.
     pub version: u8,
-    /// What the members and their directories are called, in order, each a single part of a path;
-    /// those without a name here are `member-0` and so on.
+    /// The names of the members and their directories, in order. Each must be a single path
+    /// component. The remaining members are named by their number, as in `member-0`.
     pub names: Vec<String>,
 }
 
@@ -62,27 +61,31 @@ impl Founding {
     }
 }
 
-/// The directory of member `number` below `dir`.
+/// Returns the default directory of member `number` in `dir`.
 pub fn member_dir(dir: &Path, number: usize) -> PathBuf {
     dir.join(format!("member-{number}"))
 }
 
-/// The directory of observer `number` below `dir`.
+/// Returns the directory of observer `number` in `dir`.
 pub fn observer_dir(dir: &Path, number: usize) -> PathBuf {
     dir.join(format!("observer-{number}"))
 }
 
-/// Makes the members of `cluster` in `dir`, and `dir/genesis.json`.
+/// Creates `dir/genesis.json` and a directory in `dir` for each member of `cluster`.
 ///
-/// Errors: [`NodeError::Key`] when a member has keys already, [`NodeError::Genesis`] when the
-/// parameters are wrong, [`NodeError::System`].
+/// # Errors
+///
+/// Returns [`NodeError::Key`] if a member already has keys, [`NodeError::Genesis`] if the
+/// parameters are invalid, and [`NodeError::System`] if a file cannot be written.
 pub fn cluster(dir: &Path, cluster: &Cluster) -> Result<Genesis, NodeError> {
     found(dir, cluster, &Founding::default())
 }
 
-/// As [`cluster`], with names and a version of the caller's.
+/// Like [`cluster`], but with the names and the format version in `founding`.
 ///
-/// Errors: those of [`cluster`].
+/// # Errors
+///
+/// Fails for the same reasons as [`cluster`].
 pub fn found(dir: &Path, cluster: &Cluster, founding: &Founding) -> Result<Genesis, NodeError> {
     let member_dir = |number| dir.join(founding.name(number));
     let mut founders = Vec::new();
@@ -123,7 +126,7 @@ pub fn found(dir: &Path, cluster: &Cluster, founding: &Founding) -> Result<Genes
     }
     for (number, address) in cluster.observers.iter().enumerate() {
         let mut neighbours = cluster.config.neighbours.clone();
-        // Every overlay but the default has observers pass blocks on to one another.
+        // With any overlay except the default, observers forward blocks to each other.
         if neighbours.overlay != Neighbours::default().overlay {
             neighbours.observers.clone_from(&observers);
             neighbours.observers.remove(number);
@@ -144,7 +147,7 @@ pub fn found(dir: &Path, cluster: &Cluster, founding: &Founding) -> Result<Genes
     Ok(genesis)
 }
 
-/// Makes the observers' keys; no document names them, so members are told of them.
+/// Generates the observers' keys, and returns their entries for the members' settings.
 fn observers(dir: &Path, cluster: &Cluster) -> Result<Vec<Observer>, NodeError> {
     let made = cluster.observers.iter().enumerate();
     let made = made.map(|(number, (p2p, _))| {

@@ -1,9 +1,8 @@
-//! Runs a member from its start to its end: its HTTP server answers while it still starts.
+//! Runs a member together with its HTTP server, from startup to shutdown.
 //!
-//! Source: `docs/operate/install.md`. In: a member's settings, a bound listener.
-//! Out: a running member, or word that it was ended first.
-//! Holds: ending a start waits for no network, and for the disk at most [`START_END_MAX`].
-//! Elsewhere: what a start does (`start`), the HTTP server (`api`), exit codes (`cli`).
+//! Starting can take a long time, for example if a checkpoint has to be fetched, so the HTTP server
+//! is available from the beginning and reports the progress. A start can be cancelled. Cancelling
+//! does not wait for the network, and waits for the disk for at most [`START_END_MAX`].
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,25 +23,27 @@ use super::start::{Node, Options};
 use crate::api::{self, Entrance};
 use crate::committee::MemberId;
 
-/// How long threads may take to end.
+/// How long the threads may take to shut down.
 const END_MAX: Duration = Duration::from_secs(6);
-/// How long a start that is ended may take to stop. What stands on the disk then is what a kill
-/// leaves, and the next start goes on from there.
+/// How long a cancelled start may take to stop. Abandoning it after that is as safe as a crash, and
+/// the next start resumes from the data on disk.
 const START_END_MAX: Duration = Duration::from_secs(4);
 
-/// Stack of the thread that starts a member, in bytes: what the first thread of a process has.
+/// The stack size of the thread that starts a member, which matches a typical main thread.
 const STACK_BYTES: usize = 8 << 20;
 
-/// A start, as others see it.
+/// A member's startup, which can be observed and cancelled.
 pub struct Launch {
     progress: Arc<Progress>,
     entrance: Arc<Entrance>,
 }
 
 impl Launch {
-    /// The start of the member that `options` name; nothing is done yet.
+    /// Prepares to start the member in `options`, without starting it yet.
     ///
-    /// Errors: [`NodeError`].
+    /// # Errors
+    ///
+    /// Fails if the genesis file or the identity key cannot be read.
     pub fn new(options: &Options) -> Result<Self, NodeError> {
         let genesis = read_genesis(&options.dir, &options.config)?;
         let id = MemberId::of(&keys::identity(&options.dir)?.public());
@@ -62,19 +63,22 @@ impl Launch {
         })
     }
 
-    /// How far it is.
+    /// Returns the progress of the start.
     pub fn progress(&self) -> &Progress {
         &self.progress
     }
 
-    /// What the door serves from the beginning.
+    /// Returns the backend for the HTTP server, which can be served before the member has started.
     pub fn entrance(&self) -> Arc<Entrance> {
         Arc::clone(&self.entrance)
     }
 
-    /// Starts the member and opens the door's way to it; nothing where `ends` is ready first.
+    /// Starts the member and connects the HTTP backend to it. Returns `None` if `ends` completes
+    /// first.
     ///
-    /// Errors: [`NodeError`]; nothing was voted.
+    /// # Errors
+    ///
+    /// Fails for the same reasons as [`Node::start`]. No vote has been sent in that case.
     pub async fn start(
         &self,
         options: Options,
@@ -82,7 +86,7 @@ impl Launch {
     ) -> Result<Option<Node>, NodeError> {
         let (tell, mut told) = oneshot::channel();
         let progress = Arc::clone(&self.progress);
-        // Not a thread of the runtime, whose end would wait for it.
+        // Use a plain thread, because the runtime would wait for a blocking task at shutdown.
         let starting = move || drop(tell.send(Node::start_under(options, &progress)));
         let builder = thread::Builder::new().name("start".into());
         let builder = builder.stack_size(STACK_BYTES);
@@ -116,12 +120,16 @@ impl Launch {
     }
 }
 
-/// Runs the member in `options.dir` with its HTTP door until SIGTERM or SIGINT, or until something
-/// fails, and ends within ten seconds. `started` is called with the addresses for members and
-/// clients once it takes part.
+/// Runs the member in `options.dir` and its HTTP server until SIGTERM, SIGINT or a failure, and
+/// then shuts down within ten seconds.
 ///
-/// Errors: [`NodeError`]; also where the member has to start again, which `consortium start` does
-/// by itself: it is far behind, or its tables are damaged.
+/// `started` is called with the peer address and the HTTP address once the member is running.
+///
+/// # Errors
+///
+/// Fails if the member cannot start or fails later. It also fails if the member needs a restart
+/// because it is far behind or its local database is damaged. `consortium start` performs that
+/// restart automatically.
 pub async fn run(
     options: Options,
     started: impl FnOnce(SocketAddr, SocketAddr),
@@ -143,7 +151,7 @@ pub async fn run(
     }
     let (close, closed) = oneshot::channel::<()>();
     let closing = async move {
-        closed.await.ok(); // an error says that the member has ended
+        closed.await.ok(); // an error also means that the member has stopped
     };
     let entrance = launch.entrance();
     let sync_request = tokio::spawn(api::serve_from_start_with(door, entrance, idle, closing));
@@ -153,7 +161,7 @@ pub async fn run(
             started(node.p2p_addr(), api_address);
             node.wait().await;
             drop(close);
-            sync_request.await.ok(); // a door that failed has said why
+            sync_request.await.ok(); // the server logs its own errors
             let restarts = node.restarts();
             finish(node).await?;
             return match restarts {
@@ -167,12 +175,12 @@ pub async fn run(
         Err(error) => Err(error),
     };
     drop(close);
-    sync_request.await.ok(); // as above
+    sync_request.await.ok(); // the server logs its own errors
     ended
 }
 
-/// From now on no SIGHUP ends this member: that of a terminal that closes, or of who wants settings
-/// read again. To be called on a runtime.
+/// Ignores SIGHUP from now on, so that neither a closing terminal nor an attempt to reload the
+/// settings stops the member. Must be called within a Tokio runtime.
 pub(crate) fn outlive_hangups() {
     use tokio::signal::unix::{SignalKind, signal};
     let mut hangups = match signal(SignalKind::hangup()) {
@@ -186,7 +194,7 @@ pub(crate) fn outlive_hangups() {
     });
 }
 
-/// Ends a member off the threads of the runtime.
+/// Shuts a member down without blocking the runtime's threads.
 async fn finish(node: Node) -> Result<(), NodeError> {
     let ended = tokio::task::spawn_blocking(move || node.shutdown());
     match timeout(END_MAX, ended).await {
@@ -194,14 +202,14 @@ async fn finish(node: Node) -> Result<(), NodeError> {
         Ok(Err(error)) => Err(NodeError::Failed {
             reason: error.to_string(),
         }),
-        // Everything that was acknowledged is in the log.
+        // No data is lost, because everything that was acknowledged is in the log.
         Err(_) => Err(NodeError::Failed {
             reason: "its threads did not end in time".into(),
         }),
     }
 }
 
-/// Ready at SIGTERM or SIGINT.
+/// Waits for SIGTERM or SIGINT.
 pub(crate) async fn signalled() {
     use tokio::signal::unix::{SignalKind, signal};
     let signals = signal(SignalKind::terminate()).and_then(|terminate| {

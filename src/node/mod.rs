@@ -1,8 +1,12 @@
-//! One member as a process: files, threads, and the driver that obeys the law of `machine`.
+//! A member as a process, which drives the replica with real disks, sockets, threads and clocks.
 //!
-//! In: a member's directory. Out: a running member, [`Handle`]s to it.
-//! Holds: the replica is owned by one thread; nothing after a save leaves before it is durable.
-//! Elsewhere: decisions (`consortium`), what is asked over HTTP (`api`).
+//! [`run`] runs the member in a directory together with its HTTP API. [`Node::start`] starts one
+//! without HTTP, and a [`Handle`] gives access to it. `messages` describes the threads and their
+//! queues.
+//!
+//! Invariants:
+//! - One thread owns the replica.
+//! - An output that follows a save is not executed until that save is durable (see `machine`).
 
 mod archive;
 mod codes;

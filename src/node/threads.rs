@@ -1,10 +1,7 @@
-//! The threads of a member, as a list: what each owns, and whom it tells.
+//! Creates the queues between a member's threads, and starts the threads.
 //!
-//! In: the member's files and what its store gave. Out: a running [`Node`].
-//! Holds: whatever can refuse the start is done before the first thread; the replica's thread
-//! starts last, when everybody whom it tells is there.
-//! Elsewhere: every message and the bound of each queue (`messages`), threads that fail
-//! (`spawner`), what each thread does (the file that has its name).
+//! `messages` describes each thread and its queue. The replica's thread starts last, so that every
+//! thread that it sends to is already running.
 
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
@@ -53,13 +50,12 @@ use crate::consortium::{Command, PrefetchedBlocks};
 use crate::net::{self, Net};
 use crate::storage::{GroupCommit, GroupOptions};
 
-/// The network has a thread for every two processors, up to so many: more would wake each other for
-/// work that one does as fast.
+/// The maximum number of network threads. There is one for every two processors, because more would
+/// spend their time waking each other.
 const NET_THREADS_MAX: usize = 4;
 
-/// Starts every thread of a member; `prefetched` are blocks that came with its checkpoint.
-///
-/// Errors: [`NodeError`]; nothing was voted.
+/// Starts all threads of a member. `prefetched` contains the blocks that were fetched with a
+/// checkpoint. If this fails, no vote has been sent.
 pub(super) fn start(
     files: MemberFiles,
     recovered: Recovered,
@@ -74,7 +70,7 @@ pub(super) fn start(
     let (replica, shared_status) = resume(&files, &options, &index, recovered.restored, clock)?;
     let prepared = overlay::prepare(&options.dir, &config, replica.hosted_overlay())?;
 
-    // Queues, named by who reads them.
+    // The queues. Each sender is named after the thread that receives from it.
     let wakeup = Arc::<Wakeup>::default();
     let (inbox, inputs) = waking_queue(&wakeup, INBOX_MAX);
     let (to_replica, told) = waking_queue(&wakeup, TO_REPLICA_MAX);
@@ -90,7 +86,7 @@ pub(super) fn start(
     let (to_sync_members, member_requests) = sync_queue(Arc::clone(&missed.members));
     let (to_sync_newcomer, newcomer_requests) = sync_queue(Arc::clone(&missed.newcomers));
 
-    // What several threads look at.
+    // The state that several threads share.
     let latest = Arc::new(Latest::new(&*recovered.application));
     let pending_replies = Arc::<PendingReplies>::default();
     let shared_leases = SharedLeases::default();
@@ -122,7 +118,7 @@ pub(super) fn start(
     });
     let carried = successor::folder(&options.dir.join(&config.genesis));
 
-    // Threads that others start: `verify-…`, those of the network, and the log's.
+    // These components start their own threads: the verifiers, the network and the log.
     let verifier = IntakeThreads::start(&checks, &pending_replies, &inbox, config.verify_threads());
     let verifier = Arc::new(verifier.map_err(no_thread)?);
     let submission_queue = verifier.submissions();
@@ -219,7 +215,7 @@ pub(super) fn start(
     threads.start("engine", move || {
         for mut job in jobs {
             job.run();
-            // At the end of the process nobody listens.
+            // The replica may already have stopped during shutdown.
             computed.send(ToReplica::Computed(job)).ok();
         }
     })?;
@@ -349,7 +345,7 @@ impl Hearers {
     }
 }
 
-/// Starts the network. Frames go to `hearers`, and the replica is told when links come and go.
+/// Starts the network. Frames go to `hearers`, and connection events go to the replica.
 fn network(
     files: &MemberFiles,
     (options, overlay): (Options, net::OverlayOptions),
@@ -378,7 +374,7 @@ fn network(
             net::Event::Up(peer) => Command::Connected(MemberId(peer)),
             net::Event::Down(peer) => Command::Disconnected(MemberId(peer)),
         };
-        // At the end of the process nobody listens.
+        // The replica may already have stopped during shutdown.
         to_replica.send(ToReplica::Command(command)).ok();
     };
     let hear = move |frame| hearers.hear(frame);

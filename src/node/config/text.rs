@@ -1,8 +1,6 @@
-//! Settings as people write them: the text of `member.toml`, and variables over it.
+//! Merges the text of `member.toml` with the defaults and the environment.
 //!
-//! Source: TOML 1.0. In: text, the environment. Out: settings, or what is wrong with which key.
-//! Holds: the environment wins over the file; a key is refused with its value or its line.
-//! Elsewhere: what a key means and which values fit together (`config`).
+//! Errors name the offending key and its value, or the line if the text is not valid TOML.
 
 use serde::de::DeserializeOwned;
 use toml::{Table, Value};
@@ -14,8 +12,8 @@ use crate::node::http::api_hosts::ApiHosts;
 use crate::node::http::settings::HttpSettings;
 use crate::node::overlay::settings::OverlaySettings;
 
-/// Every setting: of `variable` as environment, else of `text`, which came from `place`, else its
-/// default.
+/// Returns all settings. Each comes from the environment (`variable`), or else from `text`, or else
+/// from the defaults. `place` names the source of the text in errors.
 pub(in crate::node) fn merged(
     place: &str,
     text: &str,
@@ -41,7 +39,7 @@ pub(in crate::node) fn merged(
     for (key, value) in &mut table {
         let name = format!("{VARIABLE_PREFIX}{}", key.to_uppercase());
         let is_list = value.is_table() || value.is_array();
-        // An empty variable is how compose files write one that is not set.
+        // Compose files pass an unset variable as an empty one.
         let given = variable(&name).filter(|given| !given.is_empty() && !is_list);
         if let Some(given) = given {
             let wanted = match value.is_bool() {
@@ -55,7 +53,7 @@ pub(in crate::node) fn merged(
     Ok(table)
 }
 
-/// Those settings of `table`, which came from `place`, that `T` has.
+/// Deserialises the settings that belong to `T` from `table`.
 pub(in crate::node) fn settled<T: DeserializeOwned>(
     place: &str,
     table: &Table,
@@ -78,7 +76,7 @@ fn defaults() -> Table {
     table
 }
 
-/// `text` as a value of the kind of `known`; nothing where it is none.
+/// Parses `text` as the same type as `known`, or returns `None` if that fails.
 fn typed(known: &Value, text: &str) -> Option<Value> {
     match known {
         Value::Integer(_) => text.parse().map(Value::Integer).ok(),
@@ -91,7 +89,7 @@ fn typed(known: &Value, text: &str) -> Option<Value> {
     }
 }
 
-/// The line that is no TOML, and why.
+/// Describes a TOML syntax error, quoting its line.
 fn at(text: &str, error: &toml::de::Error) -> String {
     let start = error.span().map_or(0, |span| span.start);
     let before = text.get(..start).unwrap_or_default();
@@ -101,7 +99,8 @@ fn at(text: &str, error: &toml::de::Error) -> String {
     format!("line {}, '{line}': {}{hint}", number + 1, error.message())
 }
 
-/// Why the settings of `table` are none, with the key that is at fault: the parser names none.
+/// Describes a deserialisation error. The parser does not name the key, so we find it by trying
+/// each value on its own with the defaults.
 fn blamed<T: DeserializeOwned>(table: &Table, error: &toml::de::Error) -> String {
     let alone = table.iter().find_map(|(key, value)| {
         let mut others = defaults();
@@ -117,9 +116,9 @@ fn blamed<T: DeserializeOwned>(table: &Table, error: &toml::de::Error) -> String
     alone.unwrap_or_else(|| error.message().to_owned())
 }
 
-/// The settings `text` with this pin; every other line stays.
+/// Returns `text` with its `pin` setting replaced, and all other lines unchanged.
 pub(super) fn with_pin(text: &str, pin: &Pin) -> String {
-    // Behind the first head of a table a key would be the table's.
+    // The pin goes first, because a key after a table header would belong to that table.
     let is_pin = |line: &&str| {
         let key = line.split_once('=').map(|(key, _)| key.trim());
         key == Some("pin")

@@ -1,14 +1,16 @@
-//! Forgettable values as files: a folder for each key, a file for each value.
+//! Stores forgettable values as files, with one directory per key and one file per value.
 //!
-//! Source: `docs/use/forgetting.md`. In: salted values, names. Out: the same, or nothing any more.
-//! Holds: a file that has a value's name is whole and durable; what goes is overwritten and synced
-//! first. Elsewhere: what may be here, and that one thread writes to a key (`holdings`).
+//! The caller must make sure that only one thread writes to a key's directory (see `holdings`).
 //!
 //! ```text
-//! 3f/3f…e1/7.9a…0c    version 7 and its salted digest: key length u16, key, salt, value
-//! 3f/3f…e1/5.floor    empty: versions below 5 are gone for good, also from archives
+//! 3f/3f…e1/7.9a…0c    version 7, named with its salted digest: key length (u16), key, salt, value
+//! 3f/3f…e1/5.floor    an empty marker: versions below 5 are permanently erased, also from archives
 //! 3f/3f…e1/work.tmp   a value that is being written or erased
 //! ```
+//!
+//! Invariants:
+//! - A file that has a value's name is complete and durable.
+//! - A value is overwritten and synced before its file is unlinked.
 
 use std::fmt;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -22,15 +24,15 @@ use crate::application::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::application::records::{digest_in, stand_in};
 use crate::crypto::{Digest, Domain, Hasher};
 
-/// The folder in a data directory, and below a chain's name in an archive.
+/// The name of the directory within a data directory, and within a chain's archive.
 pub(crate) const FOLDER: &str = "forgettable";
-/// Bytes of one file, at most.
+/// The maximum size of a file.
 pub(crate) const FILE_BYTES_MAX: usize = 2 + KEY_BYTES_MAX + 32 + VALUE_BYTES_MAX;
 
 /// The most files of one key that are erased before other keys get their turn. Each needs a sync.
 pub(super) const ERASED_AT_ONCE: usize = if cfg!(test) { 8 } else { 256 };
 
-/// A value with all that its stand-in is made of.
+/// A value with its key and salt, from which its stand-in is computed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Salted {
     pub(crate) key: Bytes,
@@ -39,13 +41,13 @@ pub(crate) struct Salted {
 }
 
 impl Salted {
-    /// The digest in its stand-in.
+    /// Returns the salted digest that the stand-in contains.
     pub(crate) fn digest(&self) -> Digest {
         let stand_in = stand_in(&self.key, &self.salt, &self.value);
         digest_in(&stand_in).expect("a stand-in holds a digest")
     }
 
-    /// As it stands in a file, an object or a frame.
+    /// Returns the encoding that is used in files, archive objects and frames.
     pub(crate) fn to_bytes(&self) -> Bytes {
         let length = u16::try_from(self.key.len()).expect("a key is short");
         let parts = [
@@ -57,7 +59,8 @@ impl Salted {
         parts.concat().into()
     }
 
-    /// Reads what [`Salted::to_bytes`] wrote, within the bounds of keys and values.
+    /// Decodes the output of [`Salted::to_bytes`], checking the size limits of the key and the
+    /// value.
     pub(crate) fn from_bytes(bytes: &Bytes) -> Option<Self> {
         let (length, rest) = bytes.split_first_chunk()?;
         let (key, rest) = rest.split_at_checked(u16::from_le_bytes(*length).into())?;
@@ -70,25 +73,25 @@ impl Salted {
         })
     }
 
-    /// As [`Salted::from_bytes`], if they are what their place and their name say.
+    /// Like [`Salted::from_bytes`], but also checks that the result matches `place` and `digest`.
     pub(crate) fn checked(bytes: &Bytes, place: &Place, digest: &Digest) -> Option<Self> {
         let is_it = |found: &Self| Place::of(&found.key) == *place && found.digest() == *digest;
         Self::from_bytes(bytes).filter(is_it)
     }
 }
 
-/// The folder of one key.
+/// The directory of one key, which is named after the key's hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place(pub(crate) Digest);
 
 impl Place {
-    /// That of `key`.
+    /// Returns the directory of `key`.
     pub(crate) fn of(key: &[u8]) -> Self {
         let mut hasher = Hasher::new(Domain::Operation);
         Self(hasher.update(b"forgettable key\0").update(key).finish())
     }
 
-    /// Reads what it is shown as.
+    /// Parses the output of `Display`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let place = Self(text.split_once('/')?.1.parse().ok()?);
         (place.to_string() == text).then_some(place)
@@ -101,19 +104,19 @@ impl fmt::Display for Place {
     }
 }
 
-/// What a file in the folder of a key is.
+/// The name of a file in a key's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Name {
-    /// The value of a version, and its salted digest.
+    /// A value, identified by its version number and salted digest.
     Value(u64, Digest),
-    /// Versions below this one are gone for good.
+    /// A marker that the versions below this number are permanently erased.
     Floor(u64),
-    /// A value on its way in or out.
+    /// A value that is being written or erased.
     Work,
 }
 
 impl Name {
-    /// Reads what it is shown as.
+    /// Parses the output of `Display`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let name = match text.split_once('.')? {
             ("work", "tmp") => Self::Work,
@@ -123,7 +126,7 @@ impl Name {
         (name.to_string() == text).then_some(name)
     }
 
-    /// The highest floor among `names`; 1 where there is none.
+    /// Returns the highest floor among `names`, or 1 if there is none.
     pub(crate) fn floor<'a>(names: impl IntoIterator<Item = &'a Self>) -> u64 {
         let floors = names.into_iter().map(|name| match name {
             Self::Floor(floor) => *floor,
@@ -132,7 +135,7 @@ impl Name {
         floors.max().unwrap_or(1)
     }
 
-    /// Whether it is of no use where versions below `floor` are gone.
+    /// Returns whether this file is obsolete once the versions below `floor` are erased.
     pub(crate) fn is_below(&self, floor: u64) -> bool {
         match self {
             Self::Value(number, _) | Self::Floor(number) => *number < floor,
@@ -151,12 +154,13 @@ impl fmt::Display for Name {
     }
 }
 
-/// A folder of forgettable values; it is made with the first one.
+/// A directory of forgettable values. It is created when the first value is written.
 #[derive(Clone, Debug)]
 pub(crate) struct Files(pub(crate) PathBuf);
 
 impl Files {
-    /// Every place, read as its turn comes; the inner error is a name that is none of ours.
+    /// Lazily lists the directories of all keys. The inner error is a name that we do not
+    /// recognise.
     pub(crate) fn places(&self) -> impl Iterator<Item = io::Result<Result<Place, String>>> {
         let below = |shard: String| match listed(&self.0.join(&shard)) {
             Ok(names) => {
@@ -174,25 +178,24 @@ impl Files {
         failed.into_iter().chain(shards.into_iter().flat_map(below))
     }
 
-    /// What the files at `place` are called, ours or not.
+    /// Returns the names of all files at `place`, including unrecognised ones.
     pub(crate) fn texts(&self, place: &Place) -> io::Result<Vec<String>> {
         listed(&self.folder(place))
     }
 
-    /// Our files at `place`.
+    /// Returns the recognised files at `place`.
     pub(crate) fn names(&self, place: &Place) -> io::Result<Vec<Name>> {
         let texts = self.texts(place)?;
         Ok(texts.iter().filter_map(|text| Name::parse(text)).collect())
     }
 
-    /// Where a file is.
+    /// Returns the path of a file.
     pub(crate) fn path(&self, place: &Place, name: Name) -> PathBuf {
         self.folder(place).join(name.to_string())
     }
 
-    /// The value of a version; none where it is not here, or went meanwhile.
-    ///
-    /// Errors: [`io::ErrorKind::InvalidData`] where the file is not what its name says.
+    /// Reads the value of a version, or returns `None` if it is missing or was erased meanwhile.
+    /// Fails with [`io::ErrorKind::InvalidData`] if the file does not match its name.
     pub(crate) fn read(
         &self,
         place: &Place,
@@ -214,7 +217,7 @@ impl Files {
         }
     }
 
-    /// Makes `salted` the durable value of version `number`.
+    /// Durably stores `salted` as the value of version `number`.
     pub(crate) fn write(&self, number: u64, salted: &Salted) -> io::Result<()> {
         let place = Place::of(&salted.key);
         let (folder, work) = (self.made(&place)?, self.path(&place, Name::Work));
@@ -246,7 +249,7 @@ impl Files {
         Ok(gone.next().is_none())
     }
 
-    /// Overwrites a file, syncs it and unlinks it.
+    /// Overwrites a file with zeros, syncs it and unlinks it.
     pub(crate) fn erase(&self, place: &Place, name: Name) -> io::Result<()> {
         let (path, work) = (self.path(place, name), self.path(place, Name::Work));
         wipe(&work)?;
@@ -254,7 +257,7 @@ impl Files {
             Name::Work => Ok(()),
             Name::Floor(_) => unless_absent(fs::remove_file(path)).map(drop),
             Name::Value(..) => {
-                // Under its own name, zeros would look like damage to whoever reads meanwhile.
+                // Rename first, because a concurrent reader would mistake the zeros for damage.
                 unless_absent(fs::rename(path, &work))?;
                 wipe(&work)
             }
@@ -265,13 +268,13 @@ impl Files {
         self.0.join(place.to_string())
     }
 
-    /// The folder of `place`, which is there for good.
+    /// Returns the directory of `place`, creating it durably if necessary.
     fn made(&self, place: &Place) -> io::Result<PathBuf> {
         let folder = self.folder(place);
         if !folder.is_dir() {
             let mut builder = DirBuilder::new();
             builder.recursive(true).mode(0o700).create(&folder)?;
-            // Another thread may have made those above, and not have synced them yet.
+            // Sync all parents, because another thread may have created them without syncing yet.
             let above = folder.ancestors().skip(1).take(3);
             let mut above = above.filter(|path| !path.as_os_str().is_empty());
             above.try_for_each(sync)?;
@@ -280,7 +283,7 @@ impl Files {
     }
 }
 
-/// The names in `folder`, in order; none where it is not there.
+/// Returns the sorted names in `folder`, or none if it does not exist.
 fn listed(folder: &Path) -> io::Result<Vec<String>> {
     let entries = unless_absent(fs::read_dir(folder))?.into_iter().flatten();
     let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));

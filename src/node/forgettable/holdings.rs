@@ -1,9 +1,11 @@
-//! The forgettable values that this member holds: those that its state wants, and no others.
+//! Keeps the stored forgettable values in step with the application's state.
 //!
-//! Source: `docs/use/forgetting.md`. In: salted values, keys that changed. Out: values, what lacks.
-//! Holds: whoever touches the files of a key has its lock and reads the state only then; since a
-//! key is settled after each change of the state, no late write outlives its version.
-//! Elsewhere: the files (`files`), who settles when (`worker`).
+//! A value is stored only while a retained, unforgotten version refers to it. To *settle* a key is
+//! to erase its obsolete values and to report the missing ones.
+//!
+//! A write could race with a `forget`. To prevent that, a key's files are changed only under its
+//! lock, and the state is read after the lock is taken. Every key is settled after each change to
+//! it, so a late write is either rejected or erased by that step.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,25 +21,25 @@ use crate::application::Reader;
 use crate::application::records::wanted::StandIns;
 use crate::crypto::Digest;
 
-/// Locks, each for the keys that fall on it: so many can wait for the disk side by side.
+/// The number of lock stripes, which is how many keys can wait for the disk concurrently.
 const LOCKS: usize = 32;
 /// The most missing values that are reported for one key. It is one more than the fetcher has room
 /// for, so that the fetcher notices that some are left out.
 const LACKING_MAX: usize = SOUGHT_MAX + 1;
 
-/// Gives the newest state.
+/// A function that returns the newest state.
 pub(crate) type State = Box<dyn Fn() -> Arc<dyn Reader> + Send + Sync>;
 
-/// What there is of a stand-in.
+/// The status of the value that a stand-in refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Found<T> {
-    /// Its bytes are here.
+    /// The value is stored on this member.
     Held(T),
-    /// The state has it, and its bytes have not come yet.
+    /// The state has the stand-in, but the value has not arrived yet.
     Lacking,
-    /// The state has it, and its owner had the bytes erased.
+    /// The state has the stand-in, but its owner has had the value erased.
     Forgotten,
-    /// No kept version of the key has it.
+    /// No retained version of the key has this stand-in.
     Absent,
 }
 
@@ -46,12 +48,12 @@ pub(crate) struct Holdings {
     files: Files,
     state: State,
     locks: [Mutex<()>; LOCKS],
-    /// What the worker is told.
+    /// The worker's queue.
     pub(crate) inbox: Inbox,
 }
 
 impl Holdings {
-    /// Those in `files`, of a member whose newest state `state` gives.
+    /// Creates the holdings for the values in `files`.
     pub(crate) fn new(files: Files, state: State) -> Self {
         Self {
             files,
@@ -61,12 +63,13 @@ impl Holdings {
         }
     }
 
-    /// The newest state.
+    /// Returns the newest state.
     pub(crate) fn state(&self) -> Arc<dyn Reader> {
         (self.state)()
     }
 
-    /// Keeps `salted` if the state wants it; it is durable where that gives [`Found::Held`].
+    /// Stores `salted` if the state refers to it. If the result is [`Found::Held`], the value is
+    /// durable.
     pub(crate) fn take(&self, salted: &Salted) -> io::Result<Found<()>> {
         let (place, digest) = (Place::of(&salted.key), salted.digest());
         let (number, _lock) = match self.lock_wanted(&place, &salted.key, &digest) {
@@ -79,7 +82,7 @@ impl Holdings {
         Ok(Found::Held(()))
     }
 
-    /// The value of `key` whose salted digest is `digest`.
+    /// Returns the value of `key` that has the salted digest `digest`.
     pub(crate) fn read(&self, key: &Bytes, digest: &Digest) -> io::Result<Found<Salted>> {
         let place = Place::of(key);
         let (number, _lock) = match self.lock_wanted(&place, key, digest) {
@@ -94,7 +97,7 @@ impl Holdings {
         Ok(found.map_or(Found::Lacking, Found::Held))
     }
 
-    /// Whether there is a file for this version of `key`.
+    /// Returns whether a file exists for this version of `key`.
     pub(crate) fn has(&self, key: &[u8], (number, digest): (u64, Digest)) -> bool {
         let name = Name::Value(number, digest);
         self.files.path(&Place::of(key), name).exists()
@@ -216,7 +219,7 @@ impl Holdings {
         }
     }
 
-    /// The value of a version; a damaged file is erased, so that it can come again.
+    /// Reads the value of a version. A damaged file is erased, so that it is fetched again.
     fn checked(&self, place: &Place, version: (u64, Digest)) -> io::Result<Option<Salted>> {
         match self.files.read(place, version) {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {

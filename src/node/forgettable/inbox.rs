@@ -1,8 +1,7 @@
-//! What the thread `forgettable` is told: keys that blocks touched, and frames of members.
+//! The queue of the `forgettable` thread, which receives changed keys and peers' frames.
 //!
-//! In: changes from the executor, payloads from the network. Out: [`Mail`].
-//! Holds: nobody who tells waits; a key that finds no room has all keys looked at; no member takes
-//! another one's room. Elsewhere: what is done about it (`worker`).
+//! Senders never block. If the queue of keys overflows, the worker sweeps all keys instead. Each
+//! peer has its own limit on queued frames, so it cannot crowd out the others.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -47,16 +46,16 @@ impl KeyQueue {
     }
 }
 
-/// What waits.
+/// The queued work.
 #[derive(Debug, Default)]
 pub(super) struct Mail {
     pub(super) keys: KeyQueue,
-    /// Whether a key found no room.
+    /// Whether a key was dropped because the queue was full.
     pub(super) has_lost_keys: bool,
     pub(super) frames: BTreeMap<PeerId, Vec<Frame>>,
 }
 
-/// The queue of the worker.
+/// The worker's queue.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     mail: Mutex<Mail>,
@@ -64,13 +63,14 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    /// Takes `payload` in and says so, unless it is for the replica.
+    /// Returns whether `payload` is a valid frame about forgettable values, and queues it if there
+    /// is room.
     pub(crate) fn hear(&self, from: PeerId, payload: &Bytes) -> bool {
         if !payload.starts_with(&MARK) {
             return false;
         }
         let Some(frame) = Frame::from_bytes(payload) else {
-            return false; // It is counted against its sender with other frames that are none.
+            return false; // The verifier then counts it against its sender as malformed.
         };
         let mut mail = self.mail();
         let frames = mail.frames.entry(from).or_default();
@@ -81,7 +81,7 @@ impl Inbox {
         true
     }
 
-    /// Has `keys` settled.
+    /// Queues `keys` to be settled.
     pub(super) fn touch(&self, keys: impl IntoIterator<Item = Bytes>) {
         let mut mail = self.mail();
         for key in keys {
@@ -105,20 +105,21 @@ impl Inbox {
     }
 }
 
-/// Looks at what the executor changed.
+/// Finds the keys of forgettable spaces among the executor's changes.
 pub(crate) struct Watch {
     prefixes: Prefixes,
     holdings: Arc<Holdings>,
 }
 
 impl Watch {
-    /// Watches from the present state of `holdings` on.
+    /// Starts watching from the current state of `holdings`.
     pub(crate) fn new(holdings: Arc<Holdings>) -> Self {
         let prefixes = Prefixes::of(&*holdings.state());
         Self { prefixes, holdings }
     }
 
-    /// Has the keys settled that `changes` touch; readers see those changes already.
+    /// Queues the forgettable keys in `changes`, which must already be visible to readers of the
+    /// state.
     pub(crate) fn changed(&mut self, changes: &[Change]) {
         let keys = self.prefixes.touched(changes);
         if !keys.is_empty() {

@@ -29,34 +29,35 @@ use crate::net::{Lane, Net, PeerId};
 use crate::node::http::readiness::behind_of;
 use crate::node::status::SharedStatus;
 
-/// Between two looks at the time, and at whether the member ends.
+/// The longest wait for work before the thread checks its timers and whether to stop.
 const TICK: Duration = Duration::from_millis(100);
-/// Between two looks at all keys while values are lacking, or the disk fails.
+/// The interval between sweeps while values are missing or the disk is failing.
 const SWEEP_EVERY: Duration = Duration::from_secs(300);
-/// Bytes that one member is given in a second; what it asks beyond them has no answer.
+/// The number of bytes per second that one peer is served. Further requests are ignored.
 const SERVED_BYTES_MAX: usize = 16 << 20;
-/// What an answer counts beside its bytes, so that small ones are not free.
+/// The least that a response is charged on top of its size, so that small ones are not free.
 const ANSWER_CHARGE_BYTES: usize = 8 << 10;
-/// What each microsecond spent on a request counts, so that a quarter of a second uses up a share.
+/// The bytes charged for each microsecond spent on a request. A quarter of a second of work
+/// therefore uses up a peer's allowance for one second.
 const CHARGE_BYTES_PER_US: usize = SERVED_BYTES_MAX / 250_000;
 /// The time after which no further key is settled until newly forgotten values have been erased.
 const SETTLE_SLICE: Duration = Duration::from_millis(50);
 
-/// The thread, before it runs.
+/// The dependencies of the `forgettable` thread.
 pub(crate) struct Worker {
     pub(crate) holdings: Arc<Holdings>,
     pub(crate) net: Arc<Net>,
     pub(crate) shared_status: Arc<SharedStatus>,
     pub(crate) me: MemberId,
-    /// What `restore` left beside the genesis document of a successor.
+    /// The values that `restore` left next to a successor's genesis file.
     pub(crate) carried: Option<Files>,
 }
 
-/// A look at all keys.
+/// A sweep of all forgettable keys that is in progress.
 struct Sweep {
     prefixes: Prefixes,
     from: Bytes,
-    /// Whether it is about erasing too, and so does not wait for room among the sought values.
+    /// Whether the sweep may have values to erase, and therefore does not wait for the fetcher.
     is_urgent: bool,
 }
 
@@ -66,19 +67,19 @@ struct Running {
     /// Changed keys whose forgotten values are erased, but which are not settled yet.
     unsettled: KeyQueue,
     sweep: Option<Sweep>,
-    /// When the last look at all keys ended; none where the next one need not wait.
+    /// When the last sweep ended, or `None` if the next one may start immediately.
     swept: Option<Instant>,
-    /// Whether an urgent look has to follow the present one.
+    /// Whether changed keys may have been missed, which requires an urgent sweep.
     has_lost_keys: bool,
-    /// Whether the disk failed since the last look began.
+    /// Whether a disk operation has failed since the last sweep started.
     has_failed: bool,
     peers: Vec<PeerId>,
-    /// Bytes that members were given, since when.
+    /// The bytes charged to each peer in the current second, and when that second started.
     served: (BTreeMap<PeerId, usize>, Instant),
 }
 
 impl Worker {
-    /// Works until the member ends.
+    /// Runs until the member shuts down.
     pub(crate) fn run(self) {
         if let Some(carried) = &self.carried
             && let Err(error) = successor::take_over(carried, &self.holdings)
@@ -129,7 +130,8 @@ impl Running {
         self.ask();
     }
 
-    /// Looks at the next few of all keys where that is due, and says whether it did.
+    /// Starts a sweep if one is due, and settles its next few keys. Returns whether it made
+    /// progress.
     fn sweep_on(&mut self) -> bool {
         let is_late = self.swept.is_none_or(|at| at.elapsed() >= SWEEP_EVERY);
         let is_urgent = self.has_lost_keys || self.has_failed && is_late;
@@ -202,7 +204,7 @@ impl Running {
                 self.worker.net.send(from, Lane::Bulk, answer);
             }
             Frame::Have(salted) => {
-                // Other bytes have another digest, for which nobody asked.
+                // We compute the digest ourselves, so wrong bytes match no request and are ignored.
                 let digest = salted.digest();
                 if self.fetcher.answered(now, &from, &digest) {
                     let taken = self.worker.holdings.take(&salted);
@@ -223,7 +225,7 @@ impl Running {
         }
         let peers = net.connected();
         if peers.iter().any(|peer| !self.peers.contains(peer)) {
-            self.swept = None; // It may have what nobody else had.
+            self.swept = None; // The new peer may have values that the others lacked.
         }
         self.peers = peers;
         if behind_of(&self.worker.shared_status, self.worker.me).is_some() {

@@ -1,9 +1,8 @@
-//! What clients are told about their submissions.
+//! Builds the responses to submissions and to transaction lookups.
 //!
-//! Source: `src/api/openapi.json`. In: settlements, remembered results.
-//! Out: answers as plain data. Holds: an answer promises what was reached.
-//! Elsewhere: when a submission is settled (`pending_replies`), what a member signs of it
-//! (`signed_reply`), proofs (`proofs`).
+//! A response never claims a higher persistence level than the transaction has reached. A result is
+//! backed either by a certificate and a proof (`group_proof`) or by this member's signature
+//! (`signed_reply`).
 
 use std::collections::BTreeMap;
 
@@ -34,7 +33,7 @@ pub(crate) fn proved(
     let proof = group_proof::bind(parts, group, &mut settlement);
     let words = match wait {
         Wait::Durable => words(parts, &settlement, proof.as_ref()),
-        // There every result comes with a word.
+        // At these levels, `answers` already signs every result.
         Wait::Ordered | Wait::Executed => Vec::new(),
     };
     let results = defer_long_results(handle, &mut settlement);
@@ -75,7 +74,8 @@ fn defer_long_results(
     results
 }
 
-/// Our word on each result that `proof` does not bind, with its place in the group.
+/// Signs a reply for each result that `proof` does not cover, and returns it with its index in the
+/// group.
 fn words(
     parts: &Parts,
     settlement: &Settlement,
@@ -96,13 +96,14 @@ fn words(
     unbound.filter_map(word).collect()
 }
 
-/// Whether the answer needs a look at the disk.
+/// Returns whether a transaction had already executed earlier, so that building the response reads
+/// from disk.
 pub(crate) fn is_old(settlement: &Settlement) -> bool {
     let mut all = settlement.transactions.iter();
     all.any(|(_, settled)| matches!(settled, Settled::Answered(Verdict::Repeated(_), _)))
 }
 
-/// One answer for each transaction of a settled group.
+/// Returns one response for each transaction of a settled group.
 pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answers {
     let Settlement {
         transactions,
@@ -172,7 +173,7 @@ fn done(
     block: Option<Digest>,
     (persistence, certificate): (Wait, Option<Certificate>),
 ) -> api::Submitted {
-    // Once it is durable the certificate says more than our word.
+    // A durable result has a certificate, which is stronger than one member's signature.
     let is_durable = persistence == Wait::Durable;
     let reply = (!is_durable).then(|| reply(parts, &client, sequence, executed));
     api::Submitted {
@@ -182,14 +183,14 @@ fn done(
         index: Some(executed.index),
         block,
         result: Some(responses::outcome(&executed.outcome)),
-        // Whoever waited for less got more.
+        // The transaction has executed, even if the client only waited for it to be ordered.
         persistence: persistence.max(Wait::Executed),
         certificate,
         reply,
     }
 }
 
-/// What is remembered of a transaction, with its proof where that is asked for.
+/// Returns the remembered result of a transaction, with a proof if `with_proof` is set.
 pub(crate) fn transaction(
     parts: &Parts,
     name: (PublicKey, u64),
@@ -202,7 +203,7 @@ pub(crate) fn transaction(
         executed.height
     );
     let missing = |error: LookError| retention::missing(parts, &what, executed.height, error);
-    // What is remembered is told though its block was given up; only the proof needs it.
+    // The result can be returned even if its block was pruned. Only the proof needs the block.
     let block = match proofs::header_digest(&parts.index, executed.height).map_err(missing) {
         Ok(digest) => Some(digest),
         Err(Refusal::Pruned { .. }) if !with_proof => None,

@@ -23,7 +23,7 @@ use crate::node::store::proofs::{self, LookError};
 const TRANSACTIONS_MAX: usize = 8192;
 /// The size of operations and results at which a stream stops preparing events.
 const READY_BYTES: usize = 256 << 10;
-/// What an event counts besides its operation and result, most of it for the operation's JSON.
+/// The estimated size of an event besides its operation and result, mostly the operation's JSON.
 const EVENT_BYTES: usize = 1 << 10;
 
 /// An executed transaction that has not been turned into an event yet.

@@ -1,9 +1,12 @@
-//! Binds the results of a group that was answered to the certificate beside them.
+//! Proves the results of a submitted group against the certificate in the response.
 //!
-//! Source: `docs/reference/formats.md`, receipts. In: what became of a group. Out: a [`GroupProof`]
-//! and its certificate. Holds: a transaction is in the path only where its leaf in the log is the
-//! one that the client rebuilds, so what another group executed before is left out and named.
-//! Elsewhere: the log (`receipt_log`), the answer (`answers`).
+//! The client rebuilds the receipt of each transaction from its own group and the results. A
+//! [`GroupProof`] then shows that these receipts are in the receipt log of a certified header.
+//! Receipts are described in `docs/reference/formats.md`.
+//!
+//! The proof covers a transaction only if the client can rebuild its exact leaf. For example, a
+//! transaction that executed earlier as part of another group has a different leaf. The proof lists
+//! such transactions in `others`.
 
 use std::collections::BTreeSet;
 
@@ -16,24 +19,26 @@ use crate::node::handle::Parts;
 use crate::node::intake::pending_replies::{Settled, Settlement};
 use crate::node::store::proofs::LookError;
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::binding";
 
-/// Blocks between a result and the certificate that covers it, at most; below them a nearer
-/// certificate is looked for.
+/// The largest distance in blocks between the results that one proof covers. The rest of the
+/// proof's allowance of headers is left for the path to the certificate.
 const NEAR: u64 = GROUP_HEADERS_MAX as u64 / 2;
 
-/// The leaf that the client rebuilds.
+/// A leaf of the receipt log, as the client will rebuild it.
 struct Leaf {
-    /// Place in the group.
+    /// The transaction's index in the group.
     at: u32,
     height: Height,
     sequence: u64,
     hash: Digest,
 }
 
-/// What binds `settlement` of the group with the digest `group`; nothing where nothing of it can be
-/// bound. The settlement then names the certificate that does.
+/// Returns a proof for the results in `settlement`, or `None` if none of them can be proved.
+/// `group` is the digest of the group.
+///
+/// On success, the settlement's certificate is replaced with the one that the proof leads to.
 pub(crate) fn bind(
     parts: &Parts,
     group: &Digest,
@@ -58,7 +63,7 @@ pub(crate) fn bind(
                 path,
             })
         }
-        // The client asks for the proof of each, or others.
+        // The client can request a proof for each transaction, or ask other members.
         Err(error) => {
             tracing::debug!(target: LOG_TARGET, %error, "an answer without a proof");
             None
@@ -101,7 +106,7 @@ fn executed(settled: &Settled) -> Option<&Executed> {
     }
 }
 
-/// A certificate at or not far above `height`.
+/// Returns a certificate at or shortly above `height`, preferring `held`.
 fn near(parts: &Parts, held: &Certificate, height: Height) -> Option<Certificate> {
     if held.ballot.height.0 <= height.0 + NEAR / 2 {
         return Some(held.clone());
@@ -109,7 +114,8 @@ fn near(parts: &Parts, held: &Certificate, height: Height) -> Option<Certificate
     parts.index.certificate_from(height).ok().flatten()
 }
 
-/// Places in the group of what a path proves, the headers that lead to its root, and the path.
+/// The indexes of the proved transactions in the group, the headers that lead to the certified
+/// root, and the Merkle path.
 type Proved = (BTreeSet<u32>, Vec<Header>, Vec<Digest>);
 
 fn prove(

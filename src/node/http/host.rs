@@ -1,9 +1,8 @@
-//! A member as its HTTP server sees it.
+//! Implements [`api::Host`] for a running member.
 //!
-//! Source: `src/api/openapi.json`. In: decoded requests. Out: plain data, or a refusal.
-//! Holds: what reads the disk runs off the server's threads; an answer promises what was reached.
-//! Elsewhere: HTTP (`api`), what became of submissions (`answers`), blocks and events as data
-//! (`http::responses`), proofs (`proofs`).
+//! The `api` module decodes HTTP requests and calls these methods, most of which delegate to the
+//! neighbouring modules. Work that reads from disk runs on a blocking thread, so that it does not
+//! stall the HTTP server.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,7 +25,7 @@ use crate::node::handle::{Handle, Parts};
 use crate::node::intake::pending_replies::{Promise, Refused};
 use crate::node::store::proofs::LookError;
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::host";
 
 /// Limits how many requests decode a whole block at once. A request of a few bytes can need tens
@@ -85,7 +84,7 @@ impl api::Host for Handle {
         Box::pin(async move {
             let retained = match retention::recent(&self.parts) {
                 Some(retained) => retained,
-                // The first time there is nothing to answer from memory.
+                // Nothing is cached before the first measurement.
                 None => {
                     let look = |parts: &Parts| retention::retained(parts);
                     let measure = move |parts: &Parts| look(parts).map_err(|e| not_found(e.into()));
@@ -236,7 +235,7 @@ impl api::Host for Handle {
     }
 
     fn behind(&self) -> Option<String> {
-        // A state that is not the ledger's is nobody's answer either.
+        // A halted member must not serve reads either, because its state has diverged.
         let halted = self.parts.shared_status.halted();
         halted.or_else(|| behind(&self.parts))
     }
@@ -265,7 +264,7 @@ impl Handle {
         })
     }
 
-    /// Runs something that reads the disk off the door's threads.
+    /// Runs `look`, which may read from disk, on a blocking thread.
     pub(crate) fn look<T: Send + 'static>(
         &self,
         look: impl FnOnce(&Parts) -> Result<T, Refusal> + Send + 'static,
@@ -281,7 +280,7 @@ impl Handle {
     }
 }
 
-/// What is waited for.
+/// Converts the API's persistence level to the replica's.
 fn promise(wait: Wait) -> Promise {
     match wait {
         Wait::Ordered => Promise::Ordered,
@@ -290,7 +289,7 @@ fn promise(wait: Wait) -> Promise {
     }
 }
 
-/// A refusal of the submission queue or of the replica.
+/// Converts a rejection by the submission queue or the replica to an API error.
 fn refusal(refused: Refused) -> Refusal {
     let text = refused.to_string();
     match refused {
@@ -309,7 +308,8 @@ fn refusal(refused: Refused) -> Refusal {
     }
 }
 
-/// A look that found nothing.
+/// Converts a failed lookup to an API error. A storage error is logged, and its details are not
+/// sent to the client.
 pub(crate) fn not_found(error: LookError) -> Refusal {
     match error {
         LookError::Absent { what } => Refusal::NotFound { what },

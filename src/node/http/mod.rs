@@ -1,6 +1,7 @@
-//! What a member answers over HTTP, as plain data.
+//! Builds the data that a member returns over HTTP.
 //!
-//! Elsewhere: routes, limits and sockets (`api`), what becomes of a submission (`intake`).
+//! Routing, request limits and sockets are in `api`, which reaches these modules through the trait
+//! implemented in `host`. Submissions are passed on to `intake`.
 
 pub(super) mod answers;
 pub(super) mod api_hosts;

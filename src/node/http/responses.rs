@@ -24,17 +24,17 @@ use crate::node::store::view_chain::{self, Opened};
 /// The size of operations and results at which a page of a block ends. It exceeds the size of the
 /// blocks that a correct leader proposes, so usually only long results shorten a page.
 const PAGE_TRANSACTIONS_BYTES: usize = 4 << 20;
-/// Bytes of evidence on one page, unless a single piece has more.
+/// The most bytes of evidence on one page. A single larger item is still returned.
 const PAGE_EVIDENCE_BYTES: usize = 256 << 10;
-/// Bytes of encoded steps on one page, unless a single one has more.
+/// The most bytes of encoded view steps on one page. A single larger step is still returned.
 const PAGE_STEPS_BYTES: usize = 512 << 10;
 
-/// A result.
+/// Converts a transaction's result to its API form.
 pub(crate) fn outcome(outcome: &Outcome) -> api::Outcome {
     api::Outcome::new(outcome.code, &outcome.bytes)
 }
 
-/// What the state holds under `key`, asked in the key-value machine's encoding.
+/// Returns the value of `key`, which is queried in the encoding of the key-value application.
 pub(crate) fn lookup(reader: &dyn Reader, key: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
     let malformed = |reason: String| Refusal::Malformed { reason };
     let request = Operation::Get { key }.to_bytes();
@@ -47,7 +47,7 @@ pub(crate) fn lookup(reader: &dyn Reader, key: &[u8]) -> Result<Option<Vec<u8>>,
     })
 }
 
-/// The value of `key` after `height`.
+/// Builds the response for an uncertified read of `key` at `height`.
 pub(crate) fn value(key: &[u8], value: Option<&[u8]>, height: Height) -> Value {
     let (key, _) = Encoding::write(key);
     let written = value.map(Encoding::write);
@@ -62,7 +62,7 @@ pub(crate) fn value(key: &[u8], value: Option<&[u8]>, height: Height) -> Value {
     }
 }
 
-/// The block at `height` with one page of its transactions.
+/// Returns the block at `height` with one page of its transactions.
 pub(crate) fn block(parts: &Parts, height: Height, page: api::Page) -> Result<api::Block, Refusal> {
     let genesis = Block {
         header: parts.who.genesis.header(),
@@ -97,7 +97,7 @@ pub(crate) fn block(parts: &Parts, height: Height, page: api::Page) -> Result<ap
     })
 }
 
-/// As [`block`], with its time and the signers' names.
+/// Returns the same as [`block`], with the block's time and the names of the transactions' signers.
 pub(crate) fn detailed_block(
     parts: &Parts,
     height: Height,
@@ -110,7 +110,8 @@ pub(crate) fn detailed_block(
     let places: HashMap<_, _> = results.iter().map(place).collect();
     let (_, register) = parts.shared_status.register();
     Ok(api::DetailedBlock::new(block, |transaction| {
-        // A key may get or lose its name within a block; what did not execute has no place.
+        // A key can gain or lose its name within a block, so the name depends on the transaction's
+        // index. A transaction that did not execute has no index, and 0 is used.
         let index = places.get(&(transaction.client, transaction.sequence));
         let index = index.copied().unwrap_or_default();
         register
@@ -119,7 +120,7 @@ pub(crate) fn detailed_block(
     }))
 }
 
-/// Who sits in a view, by seat.
+/// Returns the members of a view's committee in seat order.
 fn committee(parts: &Parts, opened: Opened) -> Result<Vec<MemberId>, LookError> {
     let founders = parts.who.genesis.founders.iter();
     match opened.view {
@@ -128,7 +129,7 @@ fn committee(parts: &Parts, opened: Opened) -> Result<Vec<MemberId>, LookError> 
     }
 }
 
-/// One page of the view chain.
+/// Returns one page of the chain of views.
 pub(crate) fn views(parts: &Parts, from: ViewId, limit: u32) -> Result<api::Views, LookError> {
     let index = &parts.index;
     let certified = parts.shared_status.newest_certified();
@@ -201,7 +202,7 @@ fn page_of(
     Ok((count, shown))
 }
 
-/// The register, where it stands behind the newest block.
+/// Returns the membership register as of the newest block.
 pub(crate) fn membership(parts: &Parts, history: bool) -> Membership {
     let (height, register) = parts.shared_status.register();
     let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
@@ -275,7 +276,7 @@ fn history_entry((place, entry): (u64, &Entry)) -> HistoryEntry {
     }
 }
 
-/// One page of the faults that are kept; it ends after [`PAGE_EVIDENCE_BYTES`].
+/// Returns one page of the stored evidence of faults, limited by [`PAGE_EVIDENCE_BYTES`].
 pub(crate) fn faults(parts: &Parts, page: api::Page) -> api::Faults {
     let kept = parts.shared_status.faults();
     let mut shown: Vec<api::FaultEntry> = Vec::new();

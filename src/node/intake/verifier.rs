@@ -1,11 +1,13 @@
-//! Checks signatures: of short frames where they are read, of other frames and of clients' groups
-//! on threads of their own.
+//! Validates peers' frames and clients' groups, and verifies their signatures.
 //!
-//! In: frames in order per member and lane; submissions.
-//! Out: checked inputs for the replica, many at a time.
-//! Holds: nothing unchecked reaches the replica; what one member sends on one lane keeps its order;
-//! every queue has a bound and makes its source wait or gives the work back.
-//! Elsewhere: what is checked (`consortium::FrameChecker`, `blocks`), sockets (`net`).
+//! The work is spread over several threads, which verify signatures in batches. A short frame on
+//! the votes lane is checked directly on the network's thread, because a handoff would cost more.
+//!
+//! Invariants:
+//! - Only verified inputs reach the replica.
+//! - One peer's frames on one lane stay in order.
+//! - Every queue is bounded. If one is full, a peer has to wait and a client is told that we are
+//!   busy.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -30,18 +32,19 @@ use crate::node::messages::{FRAMES_MAX, Inputs, SUBMISSIONS_MAX, Submission};
 use crate::node::replica::executor::Latest;
 use crate::node::replica::wakeup::WakingSender;
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::ears";
 
-/// Frames that are checked before the replica is told.
+/// The maximum number of frames that are verified and passed to the replica together.
 const FRAMES_AT_ONCE: usize = 64;
-/// A frame of the votes' lane up to this length is checked where it is read: a vote, or a proposal
-/// of little. Waking a thread for it costs more.
+/// Frames on the votes lane up to this size, such as votes and small proposals, are verified on the
+/// network's thread.
 const SHORT_BYTES_MAX: usize = 2048;
-/// Signatures that are checked together.
+/// The maximum number of clients' signatures that are verified together.
 const SIGNATURES_AT_ONCE: usize = 256;
 
-/// Frames that were dropped, by sender: those whom the network lets in.
+/// The number of invalid frames from each peer. Only listed peers can connect, which bounds its
+/// size.
 #[derive(Debug, Default)]
 pub(crate) struct DroppedFrames(Mutex<BTreeMap<MemberId, u64>>);
 
@@ -51,33 +54,33 @@ impl DroppedFrames {
         *counts.entry(*from).or_default() += 1;
     }
 
-    /// Frames dropped, by sender; who never sent a bad one is left out.
+    /// Returns the count for each peer that has sent an invalid frame.
     pub(crate) fn read(&self) -> BTreeMap<MemberId, u64> {
         let counts = self.0.lock();
         counts.unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-/// What frames and groups are checked against.
+/// Everything that is needed to validate frames and groups.
 pub(crate) struct Checks {
-    /// Formats, bounds and signatures, in the present view.
+    /// Checks formats, limits and signatures for the current view.
     frame_checker: RwLock<Arc<FrameChecker>>,
-    /// The keys of its seats.
+    /// The current committee's keys, decompressed for faster verification.
     seat_keys: RwLock<UnpackedKeys>,
-    /// Operations, by their bytes.
+    /// An instance of the application that is used only to validate operations.
     application: Box<dyn Application>,
-    /// Frames that were dropped.
+    /// The counts of invalid frames.
     dropped: Arc<DroppedFrames>,
-    /// Signatures that were found to hold.
+    /// The signatures that have already been verified.
     signature_cache: SignatureCache,
-    /// Whether the ledger is of version 2.
+    /// Whether the ledger has format 2, and therefore supports `Act` operations.
     knows_acts: bool,
     /// The state in which the reads of submitted groups are estimated.
     state: Option<Arc<Latest>>,
 }
 
 impl Checks {
-    /// Checks with `frame_checker` until another view begins.
+    /// Creates the checks for the view of `frame_checker`.
     pub(crate) fn new(
         frame_checker: FrameChecker,
         application: Box<dyn Application>,
@@ -94,7 +97,7 @@ impl Checks {
         }
     }
 
-    /// The same for the ledger of `genesis`, which may know more operations than version 1.
+    /// Enables the operations that the format of `genesis` supports.
     pub(crate) fn of_ledger(self, genesis: &Genesis) -> Self {
         let knows_acts = genesis.knows_acts();
         Self { knows_acts, ..self }
@@ -117,7 +120,7 @@ impl Checks {
         sizes.fold(0, usize::saturating_add)
     }
 
-    /// From here on frames are those of `view`.
+    /// Switches to `view`.
     pub(crate) fn enter(&self, view: View) {
         *self
             .seat_keys
@@ -142,7 +145,7 @@ impl Checks {
         )
     }
 
-    /// Checks a frame but for the signatures that no earlier frame brought.
+    /// Validates a frame, and returns it with the signatures that still have to be verified.
     fn open(
         &self,
         frame_checker: &FrameChecker,
@@ -166,13 +169,14 @@ impl Checks {
         Ok(opened)
     }
 
-    /// Our own vote comes back in certificates: it was signed here, so it holds.
+    /// Caches our own vote's signature, because it will come back in certificates.
     pub(crate) fn note_own(&self, vote: &Vote) {
         let check = vote.check(&self.frame_checker().view);
         self.signature_cache.note(check.iter().map(Check::name));
     }
 
-    /// Checks frames, of whom each came: what the replica hears of them.
+    /// Verifies frames, each given with its sender, and returns the resulting inputs for the
+    /// replica.
     pub(crate) fn hear(&self, frames: impl IntoIterator<Item = (MemberId, Bytes)>) -> Inputs {
         let frame_checker = self.frame_checker();
         let (mut senders, mut opened) = (Vec::new(), Vec::new());
@@ -197,7 +201,7 @@ impl Checks {
         inputs
     }
 
-    /// Checks the signatures of frames that are otherwise sound.
+    /// Verifies the signatures of frames that are otherwise valid.
     fn judge(
         &self,
         frame_checker: &FrameChecker,
@@ -230,7 +234,7 @@ impl Checks {
         transactions.all(|one| self.check(&one.operation, Application::check).is_ok())
     }
 
-    /// Whether the bytes are an operation of the ledger itself or of the application.
+    /// Checks that `operation` is a valid operation of the ledger or of the application.
     fn check(
         &self,
         operation: &[u8],
@@ -241,7 +245,7 @@ impl Checks {
                 Ok(_) if !self.knows_acts => {
                     return Err("a ledger of format 1 does not know this operation".into());
                 }
-                // No vote hands the application what it would not let into a block.
+                // An operation that is proposed for a vote must be as valid as a direct one.
                 Ok(Act::MoveApplication(moved)) => return self.check(&moved, by_application),
                 Ok(Act::ListClient(..) | Act::StrikeClient(_) | Act::MoveAbsence(_)) => {
                     return Ok(());
@@ -254,7 +258,7 @@ impl Checks {
         by_application(&*self.application, operation).map_err(|error| error.reason)
     }
 
-    /// Batches that ride in a proposal are checked as those that travel alone.
+    /// Applies the checks for a separate batch to the batches that are inline in a proposal.
     fn admits_inline(
         &self,
         frame_checker: &FrameChecker,
@@ -279,7 +283,7 @@ impl Checks {
         Ok(true)
     }
 
-    /// Decodes a group and checks everything but its signature.
+    /// Decodes and validates a group, and returns it with its unverified signature.
     fn open_group(&self, signed: &SignedGroup) -> Result<(Group, Check), Refused> {
         let frame_checker = self.frame_checker();
         let (group, check) = signed.open(frame_checker.view.chain(), &frame_checker.bounds)?;
@@ -298,14 +302,14 @@ fn seat_keys(view: &View) -> UnpackedKeys {
     UnpackedKeys::new(view.seats().iter().filter_map(|seat| seat.key))
 }
 
-/// The way to one thread that checks frames.
+/// The queue of one thread that verifies frames.
 struct FrameQueue {
     frames: SyncSender<Inbound>,
-    /// Frames that went in and have not reached the replica's queue.
+    /// The number of frames that were queued here and have not reached the replica's inbox yet.
     open: Arc<AtomicUsize>,
 }
 
-/// Where frames and submissions go in.
+/// The queues of the verifier threads.
 pub(crate) struct IntakeThreads {
     checks: Arc<Checks>,
     inbox: WakingSender<Inputs>,
@@ -315,10 +319,8 @@ pub(crate) struct IntakeThreads {
 }
 
 impl IntakeThreads {
-    /// Starts `threads` threads for each of votes, bulk and submissions. They end when this and
-    /// every sender of submissions are dropped, or the replica is gone.
-    ///
-    /// Errors: the system gave no thread.
+    /// Starts `threads` threads each for the votes lane, the bulk lane and submissions. They stop
+    /// when their senders are dropped or the replica has stopped.
     pub(crate) fn start(
         checks: &Arc<Checks>,
         pending_replies: &Arc<PendingReplies>,
@@ -359,41 +361,42 @@ impl IntakeThreads {
         })
     }
 
-    /// Takes a frame in; waits while the member's queue is full. For the network's threads.
+    /// Accepts a frame from a network thread. Blocks while the queue for its sender is full.
     pub(crate) fn hear(&self, frame: Inbound) {
         let threads = match frame.lane {
             Lane::Votes => &self.votes,
             Lane::Bulk => &self.bulk,
         };
-        // One member's frames of one lane always meet the same thread, so they keep their order.
+        // One peer's frames on one lane always go to the same thread, which keeps them in order.
         let queue = &threads[usize::from(frame.from.as_bytes()[0]) % threads.len()];
         let is_short = frame.lane == Lane::Votes && frame.payload.len() <= SHORT_BYTES_MAX;
         if is_short && queue.open.load(Ordering::Acquire) == 0 {
             let inputs = self
                 .checks
                 .hear([(MemberId(frame.from), frame.payload.clone())]);
-            // The network does not wait for the replica: where that has no room, the thread does.
+            // The network must not wait for the replica. If the inbox is full, the verifier thread
+            // takes over.
             if inputs.is_empty() || self.inbox.try_send(inputs).is_ok() {
                 return;
             }
         }
         queue.open.fetch_add(1, Ordering::AcqRel);
-        // At the end of the process nobody listens, and a frame is a loss that protocols bear.
+        // This fails only during shutdown, and the protocols tolerate a lost frame.
         queue.frames.send(frame).ok();
     }
 
-    /// Where submissions go in.
+    /// Returns the queue for submissions.
     pub(crate) fn submissions(&self) -> SubmissionQueue {
         SubmissionQueue(self.submissions.clone())
     }
 }
 
-/// Where clients' groups go in.
+/// The queue for clients' submissions.
 #[derive(Clone)]
 pub(crate) struct SubmissionQueue(pub(crate) SyncSender<Submission>);
 
 impl SubmissionQueue {
-    /// Takes a group in, or answers that there is no room.
+    /// Queues a submission, or responds that the member is busy or shutting down.
     pub(crate) fn submit(&self, submission: Submission) {
         if let Err(refused) = self.0.try_send(submission) {
             let (submission, why) = match refused {
@@ -423,8 +426,8 @@ fn listen(
     }
 }
 
-/// Drops a frame; gives what the replica learns from it: whom it convicts, or who stands in another
-/// view than we.
+/// Drops an invalid frame. Returns a command if it proves a fault, or shows that its sender is in
+/// another view.
 fn refuse(
     checks: &Checks,
     frame_checker: &FrameChecker,
@@ -471,7 +474,7 @@ fn admit(
                 submission.reply.send(Err(Refused::BadSignature)).ok();
                 continue;
             }
-            // It comes back inside the proposal that orders it.
+            // The signature will come back inside the proposal that orders this group.
             checks.signature_cache.note([check.name()].into_iter());
             let (signed, promise) = (submission.group, submission.promise);
             if pending_replies.wait(&group, promise, submission.reply) {
@@ -486,8 +489,9 @@ fn admit(
     }
 }
 
-/// Waits for submissions and takes what is there; whoever waits holds the others up, who would
-/// find nothing. Nothing at the end.
+/// Waits for a submission, and returns it with any others that are queued. Returns `None` at
+/// shutdown. Holding the lock while waiting is harmless, because the other threads would find
+/// nothing either.
 fn next_submissions(waiting: &Mutex<Receiver<Submission>>) -> Option<Vec<Submission>> {
     let waiting = waiting.lock().unwrap_or_else(PoisonError::into_inner);
     let first = waiting.recv().ok()?;

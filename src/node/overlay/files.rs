@@ -1,8 +1,8 @@
-//! Files of the overlay in a member's folder: its tags, and what it keeps between two lives.
+//! The overlay's files in a member's directory: its tags, and the state that it keeps across
+//! restarts.
 //!
-//! In: tags, bytes. Out: the same, later. Holds: a file is there whole or not at all, and no more
-//! of it is read than its bound; what the overlay kept never stops a start.
-//! Elsewhere: the keyring (`keys::keyring_file`), who writes when (`keeper`, `cli`).
+//! Files are replaced atomically, and reads are limited in size. An unreadable state file is
+//! ignored, so it never prevents a start.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -15,16 +15,14 @@ use crate::membership::{KEPT_BYTES_MAX, Tags};
 use crate::node::config::ConfigError;
 use crate::storage::replace_file;
 
-/// One JSON object of names and values.
+/// The file of tags, which contains one JSON object.
 const TAGS_FILE: &str = "tags.json";
-/// Bytes of it that are read, at most: the largest tags, however they are escaped and encoded.
+/// The maximum size of that file. It is enough for the largest tags in any escaping and encoding.
 const TAGS_FILE_BYTES_MAX: usize = 16 << 10;
-/// The overlay's own bytes.
+/// The file of the overlay's persistent state.
 const KEPT_FILE: &str = "overlay.kept";
 
-/// The tags of the member in `dir`; none without a file.
-///
-/// Errors: [`ConfigError`].
+/// Reads the tags in `dir`. There are none if the file does not exist.
 pub(crate) fn read_tags(dir: &Path) -> Result<Tags, ConfigError> {
     let path = dir.join(TAGS_FILE);
     let text = read(&path, TAGS_FILE_BYTES_MAX).and_then(|bytes| Ok(saved_text(&bytes)?));
@@ -38,9 +36,7 @@ pub(crate) fn read_tags(dir: &Path) -> Result<Tags, ConfigError> {
     }
 }
 
-/// Replaces the tags of the member in `dir`.
-///
-/// Errors: [`ConfigError::Read`], of a write.
+/// Replaces the tags in `dir`. A failed write is reported as [`ConfigError::Read`].
 pub(crate) fn write_tags(dir: &Path, tags: &Tags) -> Result<(), ConfigError> {
     let path = dir.join(TAGS_FILE);
     let text = serde_json::to_string_pretty(tags).expect("names and values have a JSON form");
@@ -48,14 +44,14 @@ pub(crate) fn write_tags(dir: &Path, tags: &Tags) -> Result<(), ConfigError> {
         .map_err(|source| ConfigError::Read { path, source })
 }
 
-/// What the overlay of the member in `dir` kept, if that can be read.
+/// Returns the overlay's persistent state, if it can be read.
 pub(super) fn read_kept(dir: &Path) -> Option<Bytes> {
     read(&dir.join(KEPT_FILE), KEPT_BYTES_MAX)
         .ok()
         .map(Bytes::from)
 }
 
-/// Replaces it. Errors: what the system said, or it is too long.
+/// Replaces the overlay's persistent state. Fails if it is too large or cannot be written.
 pub(super) fn write_kept(dir: &Path, bytes: &[u8]) -> io::Result<()> {
     match bytes.len() <= KEPT_BYTES_MAX {
         true => replace_file(&dir.join(KEPT_FILE), bytes),

@@ -1,9 +1,7 @@
-//! The tables at a start: what they hold, or empty ones where they cannot be used.
+//! Opens the local database at startup, and loads the ledger and the application from it.
 //!
-//! In: the data directory. Out: the ledger and the application as the tables have them.
-//! Holds: tables that do not fit their header are made anew; the log and the snapshots have
-//! everything.
-//! Elsewhere: where a start begins (`beginning`), writing the tables (`store::table_writer`).
+//! A database that is damaged or does not match its own header is replaced by an empty one, because
+//! the log and the snapshots can rebuild it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +23,7 @@ use crate::node::store::result_rows::{decode_results, expiry};
 use crate::node::store::table_writer::{Files, STANDING, Standing, remembered_from};
 use crate::storage::{Direction, Position, Range, TableError, TableOptions, Tables, open_tables};
 
-/// Every table.
+/// The names of all tables.
 pub(crate) const TABLES: [&str; 10] = [
     index::META,
     index::BLOCKS,
@@ -39,9 +37,7 @@ pub(crate) const TABLES: [&str; 10] = [
     index::LONG_RESULTS,
 ];
 
-/// Opens the tables, and gives what they hold. Damaged ones make way for empty ones.
-///
-/// Errors: [`NodeError`].
+/// Opens the database and loads its state. A damaged database is replaced by an empty one.
 pub(super) fn open(opening: &Opening<'_>) -> Result<(Arc<dyn Tables>, Start), NodeError> {
     opening.progress.enter(BootstrapStage::Open);
     let dir = opening.store.tables_dir();
@@ -49,12 +45,12 @@ pub(super) fn open(opening: &Opening<'_>) -> Result<(Arc<dyn Tables>, Start), No
         let start = load(opening, &*tables)?;
         Ok((tables, start))
     });
-    // Tables of which a part was read say nothing against themselves.
+    // A cancelled read also fails, and must not be mistaken for damage.
     opening.progress.go_on()?;
     let why = match found {
         Ok((tables, Ok(start))) => return Ok((tables, start)),
         Ok((tables, Err(why))) => {
-            drop(tables); // Whoever closes them writes into their folder.
+            drop(tables); // Closing writes to the directory, so do that before removing it.
             why
         }
         Err(TableError::Damaged { place, what }) => format!("{place}: {what}"),
@@ -74,7 +70,7 @@ fn open_engine(opening: &Opening<'_>, dir: &Path) -> Result<Arc<dyn Tables>, Tab
     Ok(Arc::from(open_tables(dir, engine, &options)?))
 }
 
-/// The start at genesis.
+/// Returns the state at genesis.
 pub(super) fn fresh(opening: &Opening<'_>) -> Start {
     let (mut application, mut ledger) = (opening.application(), Ledger::genesis(opening.genesis));
     if let Some(carried) = opening.carried {
@@ -94,7 +90,7 @@ pub(super) fn fresh(opening: &Opening<'_>) -> Start {
     }
 }
 
-/// What the tables hold; as inner error why they cannot be used.
+/// Loads the state from the database. The inner error says why the database is unusable.
 fn load(opening: &Opening<'_>, tables: &dyn Tables) -> Result<Result<Start, String>, TableError> {
     let Some(row) = tables.get(index::META, STANDING)? else {
         return Ok(Ok(fresh(opening)));
@@ -157,7 +153,7 @@ fn load(opening: &Opening<'_>, tables: &dyn Tables) -> Result<Result<Start, Stri
     }))
 }
 
-/// The register as the tables have it; none where it never changed.
+/// Loads the register, or returns `None` if it has not changed since genesis.
 fn register(
     tables: &dyn Tables,
     chain: &Digest,
@@ -177,13 +173,13 @@ fn register(
         let piece = tables.get(index::META, key)?;
         rows[1].extend_from_slice(&piece.unwrap_or_default());
     }
-    // A row that is missing among others is empty here, which is no row's form.
+    // If only some rows are missing, they stay empty and fail to decode.
     let register = Register::from_rows(chain, rows.each_ref().map(Vec::as_slice));
     Ok(register.map(Some))
 }
 
-/// What the ledger remembers after `tip`, from the results of the heights that can matter, and the
-/// highest expiry of it; read as long as `go_on` says so.
+/// Loads the transactions that are unexpired at `tip`, and returns them with their highest expiry.
+/// Stops if `go_on` returns false.
 pub(crate) fn remembered(
     tables: &dyn Tables,
     (tip, parameters): (&Height, &Parameters),
@@ -205,7 +201,7 @@ pub(crate) fn remembered(
         from = last.clone();
         from.push(0);
         for (_, row) in rows {
-            // Most rows hold nothing that counts any more.
+            // Most rows contain only expired transactions, so skip them without decoding.
             if expiry(&row).is_some_and(|expiry| expiry < *tip) {
                 continue;
             }

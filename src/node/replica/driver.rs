@@ -1,10 +1,13 @@
-//! The thread that owns the replica and obeys the law of `machine`.
+//! The `replica` thread, which feeds the replica its inputs and executes its outputs.
 //!
-//! Source: `src/machine.rs`. In: checked inputs many at a time, what became durable, timers.
-//! Out: sends, groups of records for the log, news for the other threads.
-//! Holds: outputs are carried out in order; nothing but bulk leaves after a save that is not
-//! durable; a failed save ends the process and is never tried again.
-//! Elsewhere: the queue that holds this (`save_barrier`), decisions (`consortium`).
+//! It works in turns. Each turn handles the queued inputs and the expired timers, and then submits
+//! one group of records to the log and one batch of news to the notifier. Many inputs therefore
+//! share one sync and one wake-up.
+//!
+//! Invariants (see `machine` and `save_barrier`):
+//! - Outputs are executed in order.
+//! - Only bulk messages may overtake a save that is not durable yet.
+//! - A failed save stops the member, and is never retried.
 
 mod overlay;
 
@@ -30,35 +33,36 @@ use crate::node::messages::{ApplicationWork, Inputs, KeyWork, News, SyncRequest,
 use crate::node::status::SharedStatus;
 use crate::storage::LogError;
 
-/// Inputs that are handled before what they caused goes out.
+/// The maximum number of inputs in one turn.
 const TURN_INPUTS_MAX: usize = 512;
-/// How long the thread sleeps when no timer is armed.
+/// The longest time for which the thread sleeps.
 const SLEEP_MAX: Duration = Duration::from_millis(500);
-/// How long records wait for the log that nothing else waits for: what follows may need a sync, and
-/// one serves both.
+/// How long records are held back if no output waits for them, so that they can share a sync with
+/// later ones.
 const LINGER: Span = Span::from_ms(10);
-/// Positions of nameless records that are kept back from the notifier, at most.
+/// The maximum number of unindexed records, such as votes, that are saved before the notifier is
+/// told.
 const NEWS_HELD_MAX: usize = 256;
 
-/// What the driver hands out to. A trait, so that a test sees what leaves and when.
+/// The destinations of the driver's outputs. It is a trait so that tests can observe their order.
 pub(crate) trait Ports {
-    /// Sends a frame.
+    /// Sends `frame`, which is the encoded `message`.
     fn send(&mut self, to: &[MemberId], message: &Message, frame: Bytes);
-    /// Sends a frame of the overlay, as a datagram where it `may_be_lost` and that works.
+    /// Sends an overlay message, by UDP if it `may_be_lost` and UDP works.
     fn send_overlay(&mut self, to: MemberId, message: &Message, may_be_lost: bool);
-    /// Whether `member` runs our overlay.
+    /// Returns whether `member` runs our overlay.
     fn shares_overlay(&self, member: &MemberId) -> bool;
-    /// Appends a group; its number comes back as [`ToReplica::Durable`].
+    /// Appends a group of records to the log, which responds with [`ToReplica::Durable`].
     fn save(&mut self, number: u64, records: Vec<(u8, Bytes)>);
-    /// Gives up log files below this number.
+    /// Deletes the log files below this number.
     fn prune(&mut self, before: u64);
-    /// Hands work to the application.
+    /// Passes work to the `executor` thread.
     fn execute(&mut self, work: ApplicationWork);
-    /// Has a heavy engine compute; the job comes back as [`ToReplica::Computed`].
+    /// Passes a job to the `engine` thread, which returns it in [`ToReplica::Computed`].
     fn compute(&mut self, job: Job);
-    /// Answers a member from the disk.
+    /// Passes a peer's request to a thread that serves it from disk.
     fn serve(&mut self, member: MemberId, sync_request: SyncRequest);
-    /// Makes a key, or takes one over and erases what it must.
+    /// Passes work to the `keys` thread.
     fn keys(&mut self, work: KeyWork);
     /// Follows a change of the register.
     fn meet(&mut self, before: &Register, register: &Register);
@@ -67,34 +71,34 @@ pub(crate) trait Ports {
     fn tend_membership(&mut self, now: Time, replica: &Consortium) -> Vec<MemberId>;
     /// Returns whether the removal of `member` has taken effect.
     fn is_former(&self, member: &MemberId) -> bool;
-    /// Tells the notifier.
+    /// Passes news to the notifier.
     fn tell(&mut self, news: Vec<News>);
 }
 
-/// Where everything comes in.
+/// The driver's input queues.
 pub(crate) struct Sources {
-    /// Checked frames and submissions.
+    /// Verified frames and submissions.
     pub(crate) inbox: Receiver<Inputs>,
-    /// Our own threads.
+    /// Messages from our own threads.
     pub(crate) to_replica: Receiver<ToReplica>,
-    /// Wakes the driver when something came into either.
+    /// Wakes the driver when either queue receives something.
     pub(crate) wakeup: Arc<Wakeup>,
 }
 
-/// The replica with its law.
+/// The replica, with the timers and the save barrier that drive it.
 pub(crate) struct Driver<P> {
     replica: Consortium,
     outbox: Outbox<Consortium>,
     barrier: SaveBarrier,
-    /// When records that nothing waits for go to the log all the same.
+    /// The deadline for submitting the records that no output is waiting for.
     lingers_until: Option<Time>,
     timers: Timers<Timer>,
     clock: Clock,
     ports: P,
     overlay: OverlayPorts,
-    /// Who the network speaks with by the register, as it was looked at last.
+    /// The register from which the current peers were derived.
     register: Arc<Register>,
-    /// Every other member by it, and the observers that the settings name.
+    /// The recipients of a broadcast: all other members in that register, and our observers.
     others: Vec<MemberId>,
     observers: Vec<MemberId>,
     shared_status: Arc<SharedStatus>,
@@ -103,7 +107,8 @@ pub(crate) struct Driver<P> {
 }
 
 impl<P: Ports> Driver<P> {
-    /// Drives `replica`; no register names the `observers`.
+    /// Creates the driver. `observers` come from the settings, because the register does not list
+    /// them.
     pub(crate) fn new(
         replica: Consortium,
         observers: Vec<MemberId>,
@@ -130,9 +135,8 @@ impl<P: Ports> Driver<P> {
         }
     }
 
-    /// Runs until told to end.
-    ///
-    /// Errors: the log failed; nothing that waited for it left.
+    /// Runs until it is told to stop. If the log fails, it returns the error without releasing any
+    /// output that was waiting for the log.
     pub(crate) fn run(mut self, sources: &Sources) -> Result<(), LogError> {
         sources.wakeup.own();
         self.replica.use_engine_thread();
@@ -149,7 +153,7 @@ impl<P: Ports> Driver<P> {
                 Drained::Nothing if self.tend_membership() => self.finish_turn(),
                 Drained::Nothing => {
                     let timer = self.timers.next().filter(|_| !self.barrier.is_full());
-                    // What has no room in the log waits for an answer of it.
+                    // If the log has no room, its next response wakes us, so no deadline is needed.
                     let lingers = self.lingers_until.filter(|_| self.barrier.has_room());
                     let deadline = [timer, lingers].into_iter().flatten().min();
                     let sleep = deadline.map_or(SLEEP_MAX, |at| self.clock.until(at));
@@ -166,13 +170,13 @@ impl<P: Ports> Driver<P> {
         }
     }
 
-    /// Whether what is gathered has waited long enough for company.
+    /// Returns whether the held-back records should now be submitted.
     fn is_late(&self) -> bool {
         let is_over = |at: Time| self.clock.now() >= at;
         self.barrier.has_room() && self.lingers_until.is_some_and(is_over)
     }
 
-    /// Hands one group to the log, where something waits for it or it `is_late`.
+    /// Submits the gathered records to the log if an output waits for them or `is_late` is true.
     fn save(&mut self, is_late: bool) {
         if let Some(group) = self.barrier.take_group(is_late) {
             self.lingers_until = None;
@@ -183,7 +187,7 @@ impl<P: Ports> Driver<P> {
         }
     }
 
-    /// Takes in what waits, so that one sync and one wake-up serve all of it.
+    /// Handles the queued inputs, up to the limit of one turn, and then the expired timers.
     fn drain(&mut self, sources: &Sources) -> Result<Drained, LogError> {
         self.replica.set_wall(self.clock.now(), Clock::wall());
         let mut count = 0;
@@ -199,7 +203,7 @@ impl<P: Ports> Driver<P> {
                 Err(TryRecvError::Disconnected) => return Ok(Drained::End),
                 Err(TryRecvError::Empty) => {}
             }
-            // The log stalls: what others want waits in their bounded queues until it moves.
+            // The log is stalled. Leave external inputs in their bounded queues as backpressure.
             if self.barrier.is_full() {
                 return Ok(Drained::of(count));
             }
@@ -224,7 +228,7 @@ impl<P: Ports> Driver<P> {
             ToReplica::End => return Ok(true),
             ToReplica::Recall(client, sequence, reply) => {
                 let known = self.replica.ledger().executed(&client, sequence);
-                // Whoever asked may have gone.
+                // The caller may have stopped waiting.
                 reply.send(known).ok();
             }
             ToReplica::Command(command) => self.handle(Input::Command(command)),
@@ -278,7 +282,7 @@ impl<P: Ports> Driver<P> {
         self.obey(now);
     }
 
-    /// Carries the outbox out.
+    /// Passes the replica's outputs through the save barrier, and updates the timers.
     fn obey(&mut self, now: Time) {
         for output in self.outbox.drain() {
             match output {
@@ -286,7 +290,7 @@ impl<P: Ports> Driver<P> {
                 Output::Send { to, message } => {
                     self.barrier.send(to, message, &mut self.leaving);
                 }
-                // Admitted: nobody is told before more becomes of it.
+                // Clients are not told about admission to the pool, only about later stages.
                 Output::Emit(Event::Submitted(_, Ok(()))) => {}
                 Output::Emit(event) => self.barrier.emit(event, &mut self.leaving),
                 Output::Arm { timer, after } => self.timers.arm(now, timer, after),
@@ -296,7 +300,7 @@ impl<P: Ports> Driver<P> {
         self.carry_out();
     }
 
-    /// Hands out what the barrier let through.
+    /// Executes the outputs that the barrier has released.
     fn carry_out(&mut self) {
         for leaving in std::mem::take(&mut self.leaving) {
             match leaving {
@@ -351,7 +355,7 @@ impl<P: Ports> Driver<P> {
         }
     }
 
-    /// Looks whether the register changed, and with it whom we speak with.
+    /// Updates the peers if the register has changed.
     fn meet(&mut self) {
         let register = self.replica.ledger().register();
         if Arc::ptr_eq(register, &self.register) {
@@ -371,7 +375,8 @@ impl<P: Ports> Driver<P> {
         !restricted.is_empty()
     }
 
-    /// One group for the log, one message for the notifier, one look for operators.
+    /// Ends a turn: submits records to the log, sends news to the notifier and publishes the
+    /// status.
     fn finish_turn(&mut self) {
         self.meet();
         self.tend_membership();
@@ -389,15 +394,15 @@ impl<P: Ports> Driver<P> {
 }
 
 impl<P> Driver<P> {
-    /// Whether the notifier should be woken: where votes became durable interests nobody before the
-    /// next block does.
+    /// Returns whether to wake the notifier. The positions of saved votes alone can wait until the
+    /// next block.
     fn is_news(&self) -> bool {
         let is_plain = |news: &News| matches!(news, News::Saved(Name::Nameless, _));
         self.news.len() >= NEWS_HELD_MAX || !self.news.iter().all(is_plain)
     }
 }
 
-/// Every member but ourselves, and the observers.
+/// Returns all other members and the observers.
 fn others(register: &Register, observers: &[MemberId], replica: &Consortium) -> Vec<MemberId> {
     let members = register.members().filter(|(_, member)| member.is_met());
     let all = members.map(|(id, _)| id).chain(observers);
@@ -405,7 +410,7 @@ fn others(register: &Register, observers: &[MemberId], replica: &Consortium) -> 
     others.into_iter().collect()
 }
 
-/// What a look into the queues and at the timers found.
+/// Whether a turn handled some inputs, found none, or was told to stop.
 enum Drained {
     Some,
     Nothing,
@@ -421,7 +426,8 @@ impl Drained {
     }
 }
 
-/// Hands `wanted` to a bounded queue; drops it when that is full, for members ask again.
+/// Sends `wanted` to a bounded queue, and drops it if the queue is full. Use this only for work
+/// that will be requested again.
 pub(crate) fn offer<T>(queue: &SyncSender<T>, wanted: T) {
     match queue.try_send(wanted) {
         Ok(()) | Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => {}

@@ -1,9 +1,10 @@
-//! Where things are: blocks, certificates, batches and results, in tables and in memory.
+//! Looks up blocks, certificates, batches and results.
 //!
-//! In: what became durable or was applied. Out: positions, results.
-//! Holds: what is not in the tables yet is in memory; nothing here is needed to be safe, for
-//! all of it can be rebuilt from the log. Elsewhere: the log (`storage`), when memory goes into
-//! tables (`table_writer`).
+//! The index maps heights and digests to positions in the log, and stores each block's results. New
+//! entries stay in memory until `table_writer` has committed them to the local database. Entries
+//! only move from memory to the database, so a lookup that checks memory first cannot miss one.
+//!
+//! Safety does not depend on the index, because it can be rebuilt from the log.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -27,46 +28,47 @@ use crate::storage::{
     Direction, LogError, LogReader, Options as LogOptions, Position, Range, TableError, Tables,
 };
 
-/// What filters of the log call this module, wherever it stands.
+/// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::index";
 
 /// The number of rows of results that are read at once. Each has up to 128 KiB.
 const RESULT_ROWS_AT_ONCE: usize = 64;
 
-/// Heights to log positions.
+/// The table that maps a height to its block's position in the log.
 pub(crate) const BLOCKS: &str = "blocks";
-/// Heights to log positions.
+/// The table that maps a height to its certificate's position in the log.
 pub(crate) const CERTIFICATES: &str = "certificates";
-/// Batch digests to log positions.
+/// The table that maps a batch's digest to its position in the log.
 pub(crate) const BATCHES: &str = "batches";
-/// (Height, piece) to what executed there.
+/// The table that maps a height and a row number to transaction results (see `result_rows`).
 pub(crate) const RESULTS: &str = "results";
 /// The whole bytes of the results that [`RESULTS`] truncates (see `long_results`).
 pub(crate) const LONG_RESULTS: &str = "long_results";
-/// The first ledger sequence of a block to its height.
+/// The table that maps the first sequence number in a block to the block's height.
 pub(crate) const SEQUENCES: &str = "sequences";
-/// (Run, row) to the application's entries.
+/// The table that maps a run and a row number to the application's entries (see `state_runs`).
 pub(crate) const RUNS: &str = "runs";
-/// The application's entries, a row each, as the first format had them; its first merge empties it.
+/// The table in which the first format stored one application entry per row. The first merge
+/// empties it.
 pub(crate) const STATE: &str = "state";
-/// Where the tables stand.
+/// The table that describes the state of the database as a whole.
 pub(crate) const META: &str = "meta";
 
-/// One executed or repeated transaction of a block, as it is kept.
+/// The stored result of a transaction that a block executed or repeated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Kept {
-    /// The client.
+    /// The client's key.
     pub(crate) client: PublicKey,
-    /// Its sequence.
+    /// The sequence number that the client chose.
     pub(crate) client_sequence: u64,
     /// Where it executed, and its result. [`Index::whole_result`] completes a truncated one.
     pub(crate) executed: Executed,
-    /// The group that holds it, and its place there; none where it repeats an earlier one.
+    /// The digest of its group and its index there, or `None` if it repeats an earlier transaction.
     pub(crate) place: Option<(Digest, u32)>,
 }
 
 impl Kept {
-    /// The receipt of an executed transaction; none where it repeats an earlier one.
+    /// Returns the transaction's receipt, or `None` if it repeats an earlier transaction.
     pub(crate) fn receipt(&self) -> Option<Receipt> {
         let (group, index) = self.place?;
         Some(Receipt {
@@ -118,31 +120,31 @@ pub(crate) fn kept_whole(applied: &Applied) -> Vec<Kept> {
     kept
 }
 
-/// Why something that should be here is not. The disk is at fault.
+/// A storage failure during a lookup.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum IndexError {
-    /// The tables failed.
+    /// The local database failed.
     #[error(transparent)]
     Tables(#[from] TableError),
     /// The log failed.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// A row or a record is not as it was written.
+    /// A row or a log record is damaged.
     #[error("{what} is damaged: {reason}")]
     Damaged {
-        /// Which.
+        /// The item that is damaged.
         what: String,
-        /// What is wrong.
+        /// A description of the damage.
         reason: String,
     },
 }
 
-/// What is not in the tables yet.
+/// The entries that are not in the local database yet.
 #[derive(Default)]
 struct Recent {
     blocks: BTreeMap<Height, Position>,
     certificates: BTreeMap<Height, Position>,
-    /// Certificates that are on their way to the log.
+    /// The certificates that are not durable in the log yet.
     unsaved: BTreeMap<Height, Certificate>,
     batches: HashMap<Digest, Position>,
     results: BTreeMap<Height, Arc<Vec<Kept>>>,
@@ -150,11 +152,11 @@ struct Recent {
     sequences: BTreeMap<u64, Height>,
 }
 
-/// The index; every thread may ask.
+/// The index, which any thread can query.
 pub(crate) struct Index {
     tables: Arc<dyn Tables>,
     log: LogReader,
-    /// How long files of the log are.
+    /// The options that determine the sizes of the log files.
     files: LogOptions,
     recent: RwLock<Recent>,
     trail: Trail,
@@ -163,8 +165,8 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    /// The index of `tables` over a log with files of so many bytes, with what `snapshot_store`
-    /// keeps of blocks that were pruned.
+    /// Creates the index over `tables` and a log whose files have at most `file_bytes` bytes.
+    /// `snapshot_store` provides the reconfiguration blocks that have been pruned from the log.
     pub(crate) fn new(
         tables: Arc<dyn Tables>,
         (log, file_bytes): (LogReader, u32),
@@ -184,32 +186,32 @@ impl Index {
         }
     }
 
-    /// What is kept beside the log.
+    /// Returns the store of snapshots and of the view chain.
     pub(crate) fn snapshot_store(&self) -> &Arc<SnapshotStore> {
         &self.snapshot_store
     }
 
-    /// Behind the last record of the log.
+    /// Returns the position after the last record in the log.
     pub(crate) fn log_end(&self) -> Position {
         self.log.end()
     }
 
-    /// The lowest block that the log has; the next one above the tip where it has none.
+    /// Returns the height of the lowest block in the log, or `None` if it has no blocks.
     pub(crate) fn first_block(&self) -> Result<Option<Height>, IndexError> {
-        // What waits in memory first: meanwhile it may go into the tables, and is found twice.
+        // Check memory first, because an entry may move to the database meanwhile.
         let recent = self.read().blocks.keys().next().copied();
         let stored = self.first_row(BLOCKS)?.map(Height);
         Ok([stored, recent].into_iter().flatten().min())
     }
 
-    /// The lowest sequence of which the block is in the log.
+    /// Returns the lowest sequence number whose block is still in the log.
     pub(crate) fn first_sequence(&self) -> Result<Option<u64>, IndexError> {
-        let recent = self.read().sequences.keys().next().copied(); // first, as above
+        let recent = self.read().sequences.keys().next().copied(); // memory first, as above
         let stored = self.first_row(SEQUENCES)?;
         Ok([stored, recent].into_iter().flatten().min())
     }
 
-    /// The lowest key of a table whose keys are numbers.
+    /// Returns the lowest key of a table whose keys are numbers.
     fn first_row(&self, table: &str) -> Result<Option<u64>, IndexError> {
         let all = Range::all();
         let rows = self.tables.scan(table, &all, Direction::Forward, 1)?;
@@ -217,10 +219,13 @@ impl Index {
         Ok(key.map(u64::from_be_bytes))
     }
 
-    /// What the ledger remembered behind the block at `height`, by place in the receipt log; every
-    /// block up to there was noted, and an expiry lies at most `span` blocks ahead.
+    /// Returns the transactions that the ledger remembered after the block at `height`, in receipt
+    /// order.
+    ///
+    /// All blocks up to `height` must be in the index. `span` is how many blocks ahead an expiry
+    /// may be.
     pub(crate) fn remembered(&self, height: Height, span: u64) -> Result<ByPlace, IndexError> {
-        // What waits in memory first: meanwhile it may go into the tables, and is found twice.
+        // Check memory first, because an entry may move to the database meanwhile.
         let recent: Vec<Arc<Vec<Kept>>> = {
             let recent = self.read();
             let upto = recent.results.range(..=height);
@@ -250,22 +255,22 @@ impl Index {
         Ok(memory)
     }
 
-    /// The tables.
+    /// Returns the local database.
     pub(crate) fn tables(&self) -> &Arc<dyn Tables> {
         &self.tables
     }
 
-    /// Where blocks are that made views.
+    /// Returns the cache of the heights of reconfiguration blocks.
     pub(crate) fn trail(&self) -> &Trail {
         &self.trail
     }
 
-    /// The receipt log, for proofs.
+    /// Returns the receipt log, from which proofs are built.
     pub(crate) fn receipt_log(&self) -> &ReceiptLog {
         &self.receipts
     }
 
-    /// Notes where a record stands.
+    /// Records the position of a durable log record.
     pub(crate) fn saved(&self, name: log_records::Name, position: Position) {
         let mut recent = self.write();
         match name {
@@ -279,13 +284,13 @@ impl Index {
         }
     }
 
-    /// Notes a certificate that is not saved yet; others may ask for it.
+    /// Records a certificate that is not durable yet, so that peers can already fetch it.
     pub(crate) fn certified(&self, certificate: &Certificate) {
         let height = certificate.ballot.height;
         self.write().unsaved.insert(height, certificate.clone());
     }
 
-    /// Notes what a block gave.
+    /// Records the results of an applied block.
     pub(crate) fn applied(&self, applied: &Applied, kept: Arc<Vec<Kept>>) {
         let height = applied.block.header.height;
         let long_results = long_results::of_block(applied);
@@ -299,8 +304,8 @@ impl Index {
         self.receipts.applied(applied);
     }
 
-    /// Drops from memory what the tables hold now: every record at or before `saved`, every result
-    /// at or below `height`.
+    /// Removes the entries that the database now contains from memory: the records up to `saved`,
+    /// and the results up to `height`.
     pub(crate) fn committed(&self, saved: Position, height: Height) {
         let mut recent = self.write();
         recent.blocks.retain(|_, position| *position > saved);
@@ -311,7 +316,7 @@ impl Index {
         recent.sequences.retain(|_, at| *at > height);
     }
 
-    /// The block at `height`; none where it was not applied here.
+    /// Returns the block at `height`, or `None` if it has not been applied or has been pruned.
     pub(crate) fn block_at(&self, height: Height) -> Result<Option<Block>, IndexError> {
         match self.kept_record(self.block_place(height)?)? {
             None => Ok(self.step(height)?.map(|step| Block {
@@ -323,12 +328,12 @@ impl Index {
         }
     }
 
-    /// The certificate of the lowest height from `height` on that has one.
+    /// Returns the first certificate at or above `height`.
     pub(crate) fn certificate_from(
         &self,
         height: Height,
     ) -> Result<Option<Certificate>, IndexError> {
-        // What waits in memory first: meanwhile it may go into the tables, and is found twice.
+        // Check memory first, because an entry may move to the database meanwhile.
         let (recent, unsaved) = {
             let recent = self.read();
             let first = recent.certificates.range(height..).next();
@@ -350,7 +355,7 @@ impl Index {
             ))
         });
         let first = [stored, recent].into_iter().flatten().min();
-        // A step that was kept may stand below all that the log has.
+        // The view chain may have a certificate that is lower than any in the log.
         let steps = self.snapshot_store.steps();
         let step = steps.iter().map(|(at, _)| *at).find(|at| *at >= height);
         if let Some(at) = step.filter(|at| first.is_none_or(|(first, _)| *at <= first)) {
@@ -369,13 +374,13 @@ impl Index {
         Ok(self.position(recent, BLOCKS, &height.0.to_be_bytes())?)
     }
 
-    /// Where a batch stands in the log.
+    /// Returns the position of a batch in the log.
     pub(crate) fn batch_place(&self, digest: &Digest) -> Result<Option<Position>, TableError> {
         let recent = self.read().batches.get(digest).copied();
         self.position(recent, BATCHES, digest.as_bytes())
     }
 
-    /// The bytes of a batch.
+    /// Returns the encoded batch with this digest.
     pub(crate) fn batch_of(&self, digest: &Digest) -> Result<Option<Bytes>, IndexError> {
         match self.kept_record(self.batch_place(digest)?)? {
             None => Ok(None),
@@ -384,7 +389,7 @@ impl Index {
         }
     }
 
-    /// What executed or repeated at `height`.
+    /// Returns the results of the transactions that were executed or repeated at `height`.
     pub(crate) fn results(&self, height: Height) -> Result<Arc<Vec<Kept>>, IndexError> {
         if let Some(kept) = self.read().results.get(&height) {
             return Ok(Arc::clone(kept));
@@ -434,8 +439,8 @@ impl Index {
         Ok(whole.map(|one| one.outcome.clone()))
     }
 
-    /// The height of the block that holds the transaction at `sequence`; the caller knows that it
-    /// executed.
+    /// Returns the height of the block that executed the transaction at `sequence`. The caller must
+    /// know that this transaction exists.
     pub(crate) fn height_of(&self, sequence: u64) -> Result<Option<Height>, IndexError> {
         let recent = {
             let recent = self.read();
@@ -451,14 +456,14 @@ impl Index {
         Ok(height.map(|bytes| Height(u64::from_be_bytes(bytes))))
     }
 
-    /// The record at `position`.
+    /// Reads the log record at `position`.
     pub(crate) fn record(&self, position: Position) -> Result<Record, IndexError> {
         let (kind, bytes) = self.log.read(position)?;
         let decoded = log_records::decode(kind, &bytes);
         decoded.map_err(|error| damaged(format!("the record at {position}"), error))
     }
 
-    /// The record at `position`, unless it was given up meanwhile.
+    /// Reads the log record at `position`, or returns `None` if it has just been pruned.
     fn kept_record(&self, position: Option<Position>) -> Result<Option<Record>, IndexError> {
         match position.map(|position| self.record(position)).transpose() {
             Err(IndexError::Log(LogError::Pruned { .. })) => Ok(None),
@@ -517,14 +522,14 @@ impl Archive for Index {
     fn shorter(&self, from: Height) -> Option<Height> {
         let taken = self.snapshot_store.newest()?.taken;
         let file_bytes = u64::from(self.files.file_bytes);
-        // The first files are shorter than the others: together they count as so many of those.
+        // The first log files are smaller, so convert the position to a number of full-size files.
         let count = |place: Position| self.files.bytes_below(place.file) / file_bytes;
         let file = |height| Ok(self.block_place(height)?.map(count));
         told(serve::shorter(from, &taken, file_bytes, file))
     }
 }
 
-/// A disk that cannot be read is told to the operator; whoever asked hears nothing.
+/// Logs a storage error, and treats the item as missing.
 fn told<T>(found: Result<Option<T>, IndexError>) -> Option<T> {
     found.unwrap_or_else(|error| {
         tracing::error!(target: LOG_TARGET, %error, "the archive cannot be read");
@@ -532,14 +537,14 @@ fn told<T>(found: Result<Option<T>, IndexError>) -> Option<T> {
     })
 }
 
-/// The row of a position.
+/// Encodes a log position as a row.
 pub(crate) fn row(position: Position) -> Vec<u8> {
     let mut row = position.file.to_be_bytes().to_vec();
     row.extend_from_slice(&position.offset.to_be_bytes());
     row
 }
 
-/// The position of a row.
+/// Decodes a log position from a row.
 pub(crate) fn place(row: &[u8]) -> Option<Position> {
     let (file, offset) = row.split_at_checked(8)?;
     Some(Position {
@@ -548,7 +553,7 @@ pub(crate) fn place(row: &[u8]) -> Option<Position> {
     })
 }
 
-/// What [`IndexError::Damaged`] says.
+/// Builds an [`IndexError::Damaged`].
 pub(super) fn damaged(what: String, reason: impl ToString) -> IndexError {
     IndexError::Damaged {
         what,

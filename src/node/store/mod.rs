@@ -1,6 +1,8 @@
-//! What a member keeps: the index of its log, its tables, its snapshots, and who writes them.
+//! A member's stored data: the index of its log, its local database and its snapshots.
 //!
-//! Elsewhere: the log and the tables themselves (`storage`), what a start reads (`recovery`).
+//! The log is the source of truth. The local database (called `tables` in the code) is written some
+//! time later, and can be rebuilt from the log and the snapshots. `storage` implements the log and
+//! the database engines, and `recovery` reads them at startup.
 
 pub(super) mod checkpointer;
 pub(super) mod disk_usage;

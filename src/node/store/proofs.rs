@@ -1,8 +1,7 @@
-//! Makes offline proofs from what a member keeps.
+//! Builds offline proofs of transactions and state from a member's stored data.
 //!
-//! In: tables, recent results, a certified header. Out: [`TransactionProof`] and [`StateProof`].
-//! Holds: a proof that is given verifies against the genesis document.
-//! Elsewhere: their format and check (`blocks::proof`).
+//! Each proof includes the view chain, so it can be verified with only the genesis file.
+//! `blocks::proof` defines the formats and verifies them.
 
 use super::index::{Index, IndexError, Kept};
 use super::view_chain::{self, Opened};
@@ -15,16 +14,16 @@ use crate::consortium::{Block, Executed};
 use crate::crypto::{Digest, PublicKey};
 use crate::node::status::Certified;
 
-/// Why there is no proof, or no block to show. The disk is at fault where it says so.
+/// The reason why a proof or a block is unavailable.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LookError {
-    /// The disk.
+    /// The storage failed.
     #[error(transparent)]
     Index(#[from] IndexError),
-    /// It is not here, or not yet; nobody's fault.
+    /// The item has been pruned or does not exist yet. This is not a fault.
     #[error("{what} is not here")]
     Absent {
-        /// What.
+        /// The missing item.
         what: String,
     },
 }
@@ -35,7 +34,7 @@ impl LookError {
     }
 }
 
-/// The groups of a block as their clients signed them, in order.
+/// Returns the signed groups of a block, in order.
 pub(crate) fn groups(index: &Index, block: &Block) -> Result<Vec<SignedGroup>, LookError> {
     let mut groups = Vec::new();
     for batch in block.body.batches() {
@@ -57,7 +56,7 @@ pub(crate) fn groups(index: &Index, block: &Block) -> Result<Vec<SignedGroup>, L
     Ok(groups)
 }
 
-/// The transactions of a signed group that stands in a block.
+/// Decodes the transactions of a group from a stored block.
 pub(crate) fn transactions(
     group: &SignedGroup,
     bounds: &Bounds,
@@ -76,7 +75,7 @@ pub(crate) fn whole_result(index: &Index, executed: &Executed) -> Result<Outcome
     outcome.ok_or_else(|| LookError::absent("its whole result"))
 }
 
-/// The proof that `client`'s transaction executed as `executed` says.
+/// Builds the proof that the transaction of `client` executed as `executed` describes.
 pub(crate) fn transaction(
     index: &Index,
     certified: &Certified,
@@ -122,7 +121,8 @@ pub(crate) fn transaction(
     })
 }
 
-/// The proof of `key` under `certified`, which has a state root; `map` is the application's path.
+/// Builds the proof of `key` under `certified`, which must have a state root. `map` is the
+/// application's Merkle path.
 pub(crate) fn state(
     index: &Index,
     certified: &Certified,
@@ -138,7 +138,7 @@ pub(crate) fn state(
     })
 }
 
-/// The steps from genesis to the view that certified.
+/// Returns the view chain from genesis to the view that signed `certified`.
 fn steps(index: &Index, certified: &Certified) -> Result<Vec<Step>, LookError> {
     let opened = Opened::of(&certified.header);
     let most = (STEPS_MAX, PROOF_STEPS_BYTES_MAX);
@@ -151,7 +151,7 @@ fn steps(index: &Index, certified: &Certified) -> Result<Vec<Step>, LookError> {
     }
 }
 
-/// The digest of the header at `height`.
+/// Returns the digest of the header at `height`.
 pub(crate) fn header_digest(index: &Index, height: Height) -> Result<Digest, LookError> {
     let block = index.block_at(height)?;
     let block = block.ok_or_else(|| LookError::absent(format!("block {height}")))?;

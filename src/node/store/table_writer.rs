@@ -1,9 +1,12 @@
-//! Writes what was applied into the tables, one sealed height at a time.
+//! Commits applied blocks to the local database, and prunes it.
 //!
-//! In: durable records, applied blocks, the application's changes.
-//! Out: one atomic commit for everything up to a sealed height.
-//! Holds: the tables are never ahead of what the log holds durably; all tables are at one height.
-//! Elsewhere: the log, which is the truth (`storage`), reading (`index`), the start (`recovery`).
+//! Three streams arrive independently: durable log records, applied blocks, and the application's
+//! changes at each sealed height. They are buffered, and everything up to a sealed height is then
+//! written in one atomic commit. The writer also tracks which log files are still needed.
+//!
+//! Invariants:
+//! - The database is never ahead of the durable log.
+//! - All tables are at the same height.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -29,31 +32,30 @@ use crate::crypto::Digest;
 use crate::membership::register::Register;
 use crate::storage::{Batch, Direction, Position, Range, TableError, Tables};
 
-/// Changes that wait in memory before they are committed though more come.
+/// The number of buffered changes that forces a commit.
 const PENDING_MAX: usize = 100_000;
-/// Sealed heights that wait in memory before they are committed though more come.
+/// The number of buffered sealed heights that forces a commit.
 const SEALS_MAX: usize = 64;
 /// The size of long results in memory at which they are committed without further delay.
 const LONG_RESULT_BYTES_MAX: usize = 16 << 20;
 
-/// Rows that are given up in one commit; one of results may have 128 KiB.
+/// The number of rows that one commit deletes. It is small because a row of results can have 128
+/// KiB.
 const THINNED_AT_ONCE: usize = 256;
-/// Such commits between two flushes.
+/// The number of such commits between two flushes.
 const PIECES_UNFLUSHED_MAX: u64 = 64;
-/// Rows of batches that are looked at together.
+/// The number of batch rows that are scanned at once.
 const BATCHES_AT_ONCE: usize = 4096;
 
-/// The row of [`META`] that says where the tables stand.
+/// The key of the row in [`META`] that contains the [`Standing`].
 pub(crate) const STANDING: &[u8] = b"standing";
 
-/// The row of [`META`] that says from which height on rows of [`RESULTS`] hold transactions that
-/// are remembered: a start reads these alone.
+/// The key of the row in [`META`] that gives the lowest height whose [`RESULTS`] may contain an
+/// unexpired transaction. Startup reads results only from that height on.
 pub(crate) const REMEMBERED: &[u8] = b"remembered";
 
-/// The height that [`REMEMBERED`] names in tables that stand at `tip`; without it, as far back as
-/// what expires within `span` blocks may have executed.
-///
-/// Errors: what the tables said.
+/// Returns the lowest height whose results may be unexpired at `tip`. This is [`REMEMBERED`], but
+/// never more than `span` blocks below `tip`.
 pub(crate) fn remembered_from(
     tables: &dyn Tables,
     tip: Height,
@@ -64,56 +66,58 @@ pub(crate) fn remembered_from(
     Ok(Height(height.unwrap_or_default()).max(tip.minus(span)))
 }
 
-/// Where the tables stand.
+/// The metadata that describes how far the local database has been written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Standing {
-    /// The ledger, aside from what it remembers.
+    /// The ledger's state, except for the remembered transactions.
     pub(crate) parts: Parts,
-    /// The last record of the log that the tables know, file and offset.
+    /// The file and offset of the last log record that the database covers.
     pub(crate) saved: (u64, u32),
-    /// Logged batches that no applied block names.
+    /// The *open* batches, which are in the log but not in any applied block, with their positions.
     pub(crate) open: Vec<(Digest, (u64, u32))>,
-    /// Log files, each with the highest block that needs it.
+    /// The log files, each with the highest block that needs it.
     pub(crate) needed: Vec<(u64, Height)>,
-    /// The snapshot that the tables were filled from, and its receipts: rows below are not here.
+    /// The height and the number of receipts of the snapshot that the database was restored from.
+    /// It has no rows for earlier blocks.
     pub(crate) base: (Height, u64),
-    /// A start reads the log from this file on: whatever it needs of lower ones and the tables do
-    /// not hold is saved again there.
+    /// The first log file that startup must read. Everything that startup needs from earlier files
+    /// is either in the database or has been saved again.
     pub(crate) settled: u64,
-    /// Rows of blocks up to this height, with so many receipts, were given up or never here. It is
-    /// said before they go, so a kill in between leaves more of them than it says and never fewer.
+    /// The height and the number of receipts up to which rows have been pruned or never existed. It
+    /// is committed before the rows are deleted, so a crash can leave extra rows but no missing
+    /// ones.
     pub(crate) pruned: (Height, u64),
 }
 
 impl Standing {
-    /// The last record of the log that the tables know.
+    /// Returns the position of the last log record that the database covers.
     pub(crate) fn saved(&self) -> Position {
         let (file, offset) = self.saved;
         Position { file, offset }
     }
 }
 
-/// An applied block that is not in the tables.
+/// An applied block that has not been committed yet.
 struct Waiting {
     header: Header,
     digest: Digest,
     is_checkpoint: bool,
-    /// Where views stand behind it, if it changed that.
+    /// The state of the views after this block, if the block changed it.
     views: Option<Box<Views>>,
     snapshots: Snapshots,
     kept: Arc<Vec<Kept>>,
     nodes: Arc<Vec<Digest>>,
-    /// Each with whether it is named, and not in the block itself.
+    /// The block's batches, each with whether it is referred to by digest instead of being inline.
     batches: Vec<(Digest, bool)>,
     register: Option<Arc<Register>>,
 }
 
-/// What the tables know of log files, and what a start found in them.
+/// The bookkeeping with which a [`TableWriter`] starts, from the database and the log scan.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Files {
-    /// Logged batches that no applied block names.
+    /// See [`Standing::open`].
     pub(crate) open: BTreeMap<Digest, Position>,
-    /// Log files, each with the highest block that needs it.
+    /// See [`Standing::needed`].
     pub(crate) needed: BTreeMap<u64, Height>,
     /// See [`Standing::base`].
     pub(crate) base: (Height, u64),
@@ -121,13 +125,13 @@ pub(crate) struct Files {
     pub(crate) settled: u64,
     /// See [`Standing::pruned`].
     pub(crate) pruned: (Height, u64),
-    /// The highest expiry of what is remembered; none where nobody looked.
+    /// The highest expiry of the remembered transactions, or `None` if it is unknown.
     pub(crate) expiry: Option<Height>,
-    /// Bytes of the application's entries that were read.
+    /// The number of bytes of application entries that startup read.
     pub(crate) state_bytes: u64,
 }
 
-/// The writer of the tables.
+/// The only writer of the local database while the member runs.
 pub(crate) struct TableWriter {
     index: Arc<Index>,
     receipts: ReceiptTree<ReceiptTiles>,
@@ -135,7 +139,7 @@ pub(crate) struct TableWriter {
     parts: Parts,
     saved: Position,
     open: BTreeMap<Digest, Position>,
-    /// Log files, each with the highest block that needs it.
+    /// The log files, each with the highest block that needs it.
     needed: BTreeMap<u64, Height>,
     base: (Height, u64),
     settled: u64,
@@ -147,16 +151,15 @@ pub(crate) struct TableWriter {
     /// The long results of `blocks` that are not stored yet, and their size.
     long_results: LongResults,
     long_result_bytes: usize,
-    /// Heights that an expiry may lie ahead.
+    /// How many blocks ahead a transaction's expiry may be.
     span: u64,
-    /// Blocks from the lowest on of which something is remembered, each with its highest expiry.
+    /// The blocks from the lowest one that has an unexpired transaction, each with its highest
+    /// expiry.
     remembered: VecDeque<(Height, Height)>,
 }
 
 impl TableWriter {
-    /// Goes on from where the tables of `index` stand.
-    ///
-    /// Errors: what the tables said.
+    /// Creates a writer that continues from the current state of the database in `index`.
     pub(crate) fn new(
         index: Arc<Index>,
         span: u64,
@@ -199,7 +202,7 @@ impl TableWriter {
         })
     }
 
-    /// Notes a durable record.
+    /// Records a durable log record.
     pub(crate) fn saved(&mut self, name: Name, position: Position) {
         assert!(position >= self.saved, "records become durable in order");
         self.saved = position;
@@ -214,8 +217,8 @@ impl TableWriter {
         }
     }
 
-    /// See [`Standing::settled`]: whatever was saved again for it was noted before. Never above the
-    /// file of the newest record, which a start must read.
+    /// Advances [`Standing::settled`] to `file`, but not beyond the file of the newest record. The
+    /// records that were saved again must already have been passed to `saved`.
     pub(crate) fn settle(&mut self, file: u64) {
         self.settled = self.settled.max(file.min(self.saved.file));
     }
@@ -225,16 +228,15 @@ impl TableWriter {
         self.settled
     }
 
-    /// The lowest log file that anything needs; nothing where no block was pruned.
+    /// Returns the lowest log file that is still needed, or `None` if no block has been pruned.
     pub(crate) fn first_file(&self) -> Option<u64> {
         let open = self.open.values().map(|position| position.file);
         let files = self.needed.keys().copied().chain(open);
         (self.pruned.0 > Height(0)).then(|| files.fold(self.settled, u64::min))
     }
 
-    /// Makes durable where the tables stand, though a process that was killed wrote it.
-    ///
-    /// Errors: what the tables said.
+    /// Makes the current [`Standing`] durable. A previous process may have committed it and been
+    /// killed before flushing.
     pub(crate) fn affirm(&mut self) -> Result<(), TableError> {
         if let Some(row) = self.index.tables().get(META, STANDING)? {
             let mut batch = Batch::new();
@@ -249,12 +251,12 @@ impl TableWriter {
         self.index.tables().damage()
     }
 
-    /// The log file of the newest record that was noted.
+    /// Returns the log file of the newest record.
     pub(crate) fn newest_file(&self) -> u64 {
         self.saved.file
     }
 
-    /// Notes an applied block, whose record is durable.
+    /// Buffers an applied block, whose log record must be durable.
     pub(crate) fn applied(&mut self, applied: &Applied, kept: Arc<Vec<Kept>>) {
         let header = applied.block.header.clone();
         let last = self.blocks.back().map_or(&self.parts.tip, |w| &w.header);
@@ -288,29 +290,28 @@ impl TableWriter {
         });
     }
 
-    /// Notes what the application changed up to the sealed `height`.
+    /// Buffers the application's changes up to the sealed `height`.
     pub(crate) fn changed(&mut self, height: Height, changes: Vec<application::Change>) {
         self.pending += changes.len();
         self.changes.push_back((height, changes));
     }
 
-    /// Whether so much waits that it should be committed now.
+    /// Returns whether so much is buffered that it should be committed now.
     pub(crate) fn is_full(&self) -> bool {
         self.pending >= PENDING_MAX
             || self.changes.len() >= SEALS_MAX
             || self.long_result_bytes >= LONG_RESULT_BYTES_MAX
     }
 
-    /// Commits everything up to the highest sealed height that was applied; gives that height, or
-    /// nothing when there is none.
-    ///
-    /// Errors: what the tables said; the tables stand where they stood.
+    /// Commits everything up to the highest sealed height that has been applied, and returns that
+    /// height. Returns `None` if there is no such height. After an error, the database is
+    /// unchanged.
     pub(crate) fn commit(&mut self) -> Result<Option<Height>, TableError> {
         let Some(top) = self.blocks.back().map(|block| block.header.height) else {
             return Ok(None);
         };
         let ready = self.changes.iter().rev();
-        // What a successor starts from is there at height 0, and no block stands there.
+        // A successor's initial state is buffered at height 0, which has no block to commit.
         let is_done = |height: &Height| *height > Height(0) && *height <= top;
         let Some(height) = ready.map(|(height, _)| *height).find(is_done) else {
             return Ok(None);
@@ -366,15 +367,11 @@ impl TableWriter {
     }
 
     /// See [`StateRuns::tidy`].
-    ///
-    /// Errors: what the tables said.
     pub(crate) fn tidy(&mut self) -> Result<(), TableError> {
         self.runs.tidy(&**self.index.tables())
     }
 
-    /// Makes what was committed durable.
-    ///
-    /// Errors: what the tables said; the process must end.
+    /// Makes the commits so far durable. After an error, the member must stop.
     pub(crate) fn flush(&self) -> Result<(), TableError> {
         self.index.tables().flush()
     }
@@ -403,7 +400,7 @@ impl TableWriter {
         self.receipts.adopt(&block.nodes);
         for (digest, is_named) in &block.batches {
             let position = match self.open.remove(digest) {
-                // A block below named it too, as a faulty leader may have it.
+                // An earlier block also referred to this batch, which a faulty leader can cause.
                 None if *is_named => self.index.batch_place(digest)?,
                 open => open,
             };
@@ -434,16 +431,14 @@ impl TableWriter {
         Ok(())
     }
 
-    /// The block at `height` needs log file `file`.
+    /// Records that the block at `height` needs the log file `file`.
     fn need(&mut self, file: u64, height: Height) {
         let needed = self.needed.entry(file).or_default();
         *needed = height.max(*needed);
     }
 
-    /// Gives up rows of blocks up to a height; gives the first log file that is still needed, or
-    /// nothing where the tables do not stand above that height.
-    ///
-    /// Errors: what the tables said; the tables stand where they stood.
+    /// Deletes the rows of blocks up to the floor, and returns the first log file that is still
+    /// needed. Returns `None` if the database has not reached the floor yet.
     pub(crate) fn prune(&mut self, pruning: &Pruning) -> Result<Option<u64>, TableError> {
         let (floor, before, held) = (pruning.floor, pruning.before, &pruning.held);
         if self.parts.tip.height < floor {
@@ -452,12 +447,13 @@ impl TableWriter {
         let waiting: BTreeSet<Digest> = { self.blocks.iter() }
             .flat_map(|block| block.batches.iter().map(|(digest, _)| *digest))
             .collect();
-        // What the pool holds stays; the rest nobody will order any more.
+        // Keep the open batches that the pool still holds. The other old ones will never be
+        // ordered.
         let is_wanted = |digest: &Digest, at: &mut Position| {
             at.file >= before || held.contains(digest) || waiting.contains(digest)
         };
         self.open.retain(is_wanted);
-        // One of them may name again what a block below the floor did.
+        // An uncommitted block may refer to a batch that a pruned block also referred to.
         let named = self.blocks.iter().flat_map(|block| {
             let named = block.batches.iter().filter(|(_, is_named)| *is_named);
             named.map(|(digest, _)| (*digest, block.header.height))
@@ -471,7 +467,7 @@ impl TableWriter {
         let used = self.needed.iter().filter(|(_, height)| **height > floor);
         let open = self.open.values().map(|position| position.file);
         let files = used.map(|(file, _)| *file).chain(open);
-        // What a start reads stays: of lower files all that counts is saved again.
+        // Never delete a file that startup reads.
         let first = files.fold(before.min(self.settled), u64::min);
         self.needed.retain(|file, _| *file >= first);
         self.pruned = self.pruned.max((floor, pruning.receipts));
@@ -489,9 +485,11 @@ impl TableWriter {
         Ok(Some(first))
     }
 
-    /// Gives up most rows, each table from its lowest on. A start between two commits misses none:
-    /// the checkpoint above is durable. Events go before their blocks: what is refused as pruned is
-    /// told by the lowest event.
+    /// Deletes most of the pruned rows in several commits, from the lowest key up.
+    ///
+    /// A crash between commits is safe, because the checkpoint above the floor is durable. Sequence
+    /// numbers are deleted before their blocks, because the lowest one determines which events are
+    /// reported as pruned.
     fn thin(&self, pruning: &Pruning) -> Result<(), TableError> {
         let above = pruning.floor.next().0;
         let remembered = pruning.floor.minus(self.span).0;
@@ -506,7 +504,8 @@ impl TableWriter {
         thin_out(&**self.index.tables(), ranges)
     }
 
-    /// The rows that go.
+    /// Adds the deletion of the remaining pruned rows to `batch`, and deletes the rows of pruned
+    /// batches.
     fn forget(&self, pruning: &Pruning, first: u64, batch: &mut Batch) -> Result<(), TableError> {
         let above = pruning.floor.next().0.to_be_bytes();
         batch.delete_range(BLOCKS, Range::between(&[], &above));
@@ -518,7 +517,7 @@ impl TableWriter {
             "what goes was written before"
         );
         batch.delete_range(TILES, ReceiptTiles::forgotten(pruning.receipts));
-        // Snapshots that are still to be cut, all of them above the floor, need what they remember.
+        // Future snapshots need the results that are still unexpired above the floor.
         let remembered = pruning.floor.minus(self.span);
         let results = remembered.0.to_be_bytes();
         batch.delete_range(RESULTS, Range::between(&[], &results));
@@ -526,7 +525,7 @@ impl TableWriter {
         self.forget_batches(first)
     }
 
-    /// The rows of batches in log files below `first`, in pieces.
+    /// Deletes the rows of batches in the log files below `first`, in several commits.
     fn forget_batches(&self, first: u64) -> Result<(), TableError> {
         let tables = self.index.tables();
         let mut from = Vec::new();
@@ -547,8 +546,8 @@ impl TableWriter {
     }
 }
 
-/// Removes most rows of ranges in pieces, so that no commit grows with them; what is left, less
-/// than one piece of each, goes with a commit of the caller.
+/// Deletes most rows of `ranges` in commits of bounded size. Fewer than `THINNED_AT_ONCE` rows
+/// remain in each range, and the caller must delete those.
 pub(crate) fn thin_out<'a>(
     tables: &dyn Tables,
     ranges: impl IntoIterator<Item = (&'a str, Range)>,

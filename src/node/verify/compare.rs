@@ -1,9 +1,8 @@
-//! Compares the tables with what the replay gives at their height.
+//! Compares the local database with the rows that replaying the log would produce.
 //!
-//! In: a copy of the tables, every record and applied block of the log.
-//! Out: every row that differs. Holds: each table is compared both ways: no row is missing, none
-//! is too many, none differs. Elsewhere: the bytes of the tables' files (`storage`), how rows come
-//! about (`table_writer`).
+//! It works on a copy of the database, because opening one can modify it. Each table is compared in
+//! both directions, so missing, extra and differing rows are all found. `store::table_writer`
+//! defines which rows should exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -37,25 +36,23 @@ use crate::storage::{
 };
 
 const CACHE_BYTES: u64 = 64 << 20;
-/// How findings name the tables where no file of them is meant.
+/// The path that findings use if they do not concern a particular database file.
 const FOLDER: &str = "tables";
 
-/// What looking at the tables' files gave.
+/// The result of checking the database's files.
 pub(super) enum Opened {
-    /// Whole: rows can be compared.
+    /// The files are intact, so the rows can be compared.
     Ready(Box<Compare>),
-    /// Not whole: findings say where.
+    /// The files are damaged, and the findings say where.
     Damaged,
-    /// There are none.
+    /// There is no database.
     Absent,
-    /// They do not say where they stand: somebody was ended while they were filled from a snapshot.
+    /// The database has no metadata, because restoring it from a snapshot was interrupted.
     Unfilled,
 }
 
-/// Checks the tables' files and opens a copy of them; a start fills them again where there is a
-/// snapshot.
-///
-/// Errors: only when they cannot be read or copied.
+/// Checks the database's files, and opens a copy of them. Fails only if they cannot be read or
+/// copied.
 pub(super) fn open(
     (dir, has_snapshot): (&Path, bool),
     scratch: &Scratch,
@@ -77,7 +74,7 @@ pub(super) fn open(
     };
     if !report.problems.is_empty() {
         for problem in report.problems {
-            // Where an engine failed and no file is named, it is the engine's own.
+            // If a problem names only the engine, attribute it to that engine's file.
             let file = match &problem.file[..] {
                 "redb" => "tables.redb".into(),
                 _ => problem.file,
@@ -113,10 +110,10 @@ pub(super) fn open(
     }
 }
 
-/// The tables and how far the replay has come through them.
+/// The database, and how far the comparison has got.
 pub(super) struct Compare {
     tables: Box<dyn Tables>,
-    /// None where nothing was committed yet.
+    /// `None` if nothing has been committed yet.
     standing: Option<Standing>,
     saved: Position,
     height: Height,
@@ -128,28 +125,28 @@ pub(super) struct Compare {
     sequences: Cursor,
     batches: Batches,
     found: Vec<Difference>,
-    /// The snapshot that the replay went on from: rows that follow from what is below it are not
+    /// The height up to which blocks are not replayed. Rows that result from executing them are not
     /// compared.
     base: Option<Height>,
-    /// Log files, each with the highest block that needs it.
+    /// The log files, each with the highest block that needs it.
     needed: BTreeMap<u64, Height>,
-    /// The register and the edge of the receipt log where the tables stand, once the replay came
-    /// there.
+    /// The register and the receipt log's frontier at the database's height, once the replay has
+    /// reached it.
     reached: Option<(Arc<Register>, Frontier)>,
 }
 
-/// Batches up to the record that the tables know.
+/// The batches in the part of the log that the database covers.
 #[derive(Default)]
 struct Batches {
     logged: BTreeMap<Digest, Position>,
-    /// Logged again, or behind the block that names it. Whether the tables held such a batch open
-    /// depends on whether that block was in them when the record came.
+    /// The batches that were logged twice, or after a block that contains them. Whether the
+    /// database lists such a batch as open depends on timing, so we do not check it.
     late: BTreeSet<Digest>,
-    /// Named by a block before any record of theirs.
+    /// The batches that a block contained before they were logged.
     inlined: BTreeSet<Digest>,
-    /// Logged, and named by no block up to the tables' height.
+    /// The logged batches that no block up to the database's height refers to.
     open: BTreeSet<Digest>,
-    /// Named by blocks that are kept.
+    /// The batches of retained blocks.
     needed: BTreeSet<Digest>,
 }
 
@@ -162,7 +159,7 @@ impl Batches {
         self.open.insert(digest);
     }
 
-    /// A block names it; where it was logged, if it was open.
+    /// Records that a block refers to this batch. Returns its position if it was open.
     fn named(&mut self, digest: Digest) -> Option<Position> {
         let was_open = self.open.remove(&digest);
         let position = self.logged.get(&digest).copied();
@@ -174,7 +171,7 @@ impl Batches {
 }
 
 impl Compare {
-    /// Before the first row; as inner error why the tables say nothing.
+    /// Starts a comparison. The inner error says why the database's metadata is unusable.
     fn new(tables: Box<dyn Tables>) -> Result<Result<Self, String>, TableError> {
         let standing: Option<Standing> = match tables.get(META, STANDING)? {
             None => None,
@@ -205,8 +202,9 @@ impl Compare {
             reached: None,
         };
         if floor > Height(0) {
-            // The log file that has them may be kept for later ones, and a kill may have left rows.
-            // A certificate that opened the view is saved again though its block is gone.
+            // Skip the pruned heights. The log may still contain their records, and a crash may
+            // have left their rows. The certificate that started the view is also saved again after
+            // its block is gone.
             let above = floor.next().0.to_be_bytes();
             compare.blocks.start_at(&above);
             compare.certificates.start_at(&above);
@@ -215,7 +213,7 @@ impl Compare {
         Ok(Ok(compare))
     }
 
-    /// The replay goes on from a snapshot and stands there: blocks up to it are not replayed.
+    /// Continues from the snapshot at which `replay` now is.
     pub(super) fn rebase(&mut self, replay: &Replay, findings: &mut Findings) {
         let tip = replay.ledger().tip();
         self.skip(tip.height, tip.receipts.size);
@@ -223,7 +221,8 @@ impl Compare {
         self.tell(tip.height, findings);
     }
 
-    /// What follows from executing blocks up to `height`, with so many receipts, is not compared.
+    /// Skips the rows that result from executing the blocks up to `height`, which have `receipts`
+    /// receipts.
     fn skip(&mut self, height: Height, receipts: u64) {
         if self.base.is_some_and(|base| base >= height) {
             return;
@@ -233,14 +232,14 @@ impl Compare {
         self.sequences.start_at(&receipts.to_be_bytes());
     }
 
-    /// The height of the snapshot that the tables were filled from.
+    /// Returns the height of the snapshot that the database was restored from.
     pub(super) fn filled(&self) -> Height {
         self.standing
             .as_ref()
             .map_or(Height(0), |standing| standing.base.0)
     }
 
-    /// A record of the log, in order.
+    /// Handles the next record of the log.
     pub(super) fn record(&mut self, name: Name, position: Position) {
         if position > self.saved {
             return;
@@ -255,14 +254,14 @@ impl Compare {
                 let row = (&key[..], &value[..]);
                 self.blocks.expect(&*self.tables, row, &mut self.found);
             }
-            // It may be saved again before log files are given up: the last one counts.
+            // A certificate may be saved again before pruning, and the last copy counts.
             Name::Certificate(height) => drop(self.certified.insert(height, position)),
             Name::Batch(digest) => self.batches.logged(digest, position),
             Name::Nameless => {}
         }
     }
 
-    /// An applied block, in order; the ledger and the application stand behind it.
+    /// Handles the next applied block. `replay` must be at the state after it.
     pub(super) fn applied(&mut self, applied: &Applied, replay: &Replay, findings: &mut Findings) {
         let height = applied.block.header.height;
         if height > self.height {
@@ -289,7 +288,7 @@ impl Compare {
         self.tell(height, findings);
     }
 
-    /// The ledger and the application stand at `height`.
+    /// Compares the state if `height` is the database's height.
     fn stand(&mut self, height: Height, replay: &Replay, findings: &mut Findings) {
         if height != self.height {
             return;
@@ -302,7 +301,7 @@ impl Compare {
         self.reached = Some((Arc::clone(ledger.register()), edge));
     }
 
-    /// A block for which a snapshot stands: it is not executed.
+    /// Handles a block that is not executed because a snapshot covers it.
     pub(super) fn passed(&mut self, height: Height, body: &Body) {
         if height > self.height || height <= self.floor() {
             return;
@@ -318,7 +317,7 @@ impl Compare {
         *needed = height.max(*needed);
     }
 
-    /// The application's entries.
+    /// Compares the application's entries.
     fn state(&mut self, replay: &Replay) {
         let found = match state_runs::entries(&*self.tables) {
             Ok(found) => found,
@@ -333,7 +332,7 @@ impl Compare {
         cursor.finish(&*self.tables, &mut self.found);
     }
 
-    /// Where the tables say that the ledger stands.
+    /// Compares the ledger's state in the metadata.
     fn parts(&self, ledger: &Ledger, findings: &mut Findings) {
         let Some(Standing { parts, .. }) = &self.standing else {
             return;
@@ -365,7 +364,7 @@ impl Compare {
         }
     }
 
-    /// The transactions that a start would remember.
+    /// Compares the remembered transactions that a start would load.
     fn memory(&self, ledger: &Ledger, findings: &mut Findings) {
         let place = Place::Height(self.height);
         let mut add = |what: String| {
@@ -395,7 +394,7 @@ impl Compare {
         }
     }
 
-    /// Hands over what was found in rows about `height`.
+    /// Reports the differences found so far, at `height` unless a row's key gives its own height.
     fn tell(&mut self, height: Height, findings: &mut Findings) {
         for difference in self.found.drain(..) {
             let named = match (difference.table, &difference.key) {
@@ -407,8 +406,8 @@ impl Compare {
         }
     }
 
-    /// Where the tables and a start from them begin must be kept; the newest snapshot is at
-    /// `newest`.
+    /// Checks the metadata about snapshots, pruning and the settled log file. The newest trusted
+    /// snapshot is at `newest`.
     fn beginnings(&self, newest: Height, findings: &mut Findings) {
         let (base, receipts) = self.standing.as_ref().map_or((Height(0), 0), |s| s.base);
         if base > newest || (base == Height(0) && receipts != 0) {
@@ -432,7 +431,8 @@ impl Compare {
         }
     }
 
-    /// The log ended behind the record at `end`; the newest snapshot that is kept has this height.
+    /// Finishes the comparison. The log's last record is at `end`, and the newest trusted snapshot
+    /// is at `newest`.
     pub(super) fn finish(
         mut self,
         end: Position,
@@ -500,7 +500,7 @@ impl Compare {
         self.tell(self.height, findings);
     }
 
-    /// The receipt log.
+    /// Compares the receipt log.
     fn tiles(&mut self, edge: &Frontier, findings: &mut Findings) {
         let standing = self.standing.as_ref();
         let (base, receipts) = standing.map_or((Height(0), 0), |standing| standing.base);
@@ -521,14 +521,15 @@ impl Compare {
 
     fn meta(&mut self, register: &Register) {
         let mut cursor = Cursor::new(META, Range::all());
-        // Its rows stand before the other one, and only once it changed, or came by a snapshot.
+        // The register's rows sort first. They exist only if it has changed or came from a
+        // snapshot.
         if register.is_touched() || self.filled() > Height(0) {
             for (key, value) in register.to_table_rows() {
                 let row = (key, &value[..]);
                 cursor.expect(&*self.tables, row, &mut self.found);
             }
         }
-        // What was read by them shows whether they are right.
+        // These rows were already checked indirectly, by comparing the data that they point to.
         for name in [REMEMBERED, NAMED] {
             match self.tables.get(META, name) {
                 Ok(None) => {}
@@ -537,7 +538,7 @@ impl Compare {
             }
         }
         if let Some(standing) = &self.standing {
-            // Its fields were compared; here only other rows matter.
+            // Its fields have been compared, so here we only look for extra rows.
             let value = codec::encode(standing);
             let row = (STANDING, &value[..]);
             cursor.expect(&*self.tables, row, &mut self.found);
@@ -553,7 +554,7 @@ impl Compare {
         for (digest, position) in &self.batches.logged {
             let value = row(*position);
             let row = (&digest.as_bytes()[..], &value[..]);
-            // What a snapshot stands for may have been left out when the tables were filled.
+            // Restoring a snapshot omits the rows of the batches that it makes unnecessary.
             let is_named = self.batches.needed.contains(digest) || open.contains(digest);
             let is_due = self.filled() == Height(0) || is_named;
             if position.file >= kept && is_due {
@@ -575,7 +576,7 @@ impl Compare {
         let open: BTreeMap<Digest, (u64, u32)> = standing.open.iter().copied().collect();
         let Batches { logged, late, .. } = &self.batches;
         let missing = { self.batches.open.iter() }
-            // Pruning forgets those that nobody will order any more.
+            // Pruning drops the open batches that will never be ordered.
             .filter(|digest| is_whole && !open.contains_key(digest));
         let extra = open.iter().filter(|(digest, (file, offset))| {
             let (file, offset) = (*file, *offset);
@@ -589,8 +590,8 @@ impl Compare {
         }
     }
 
-    /// The log file from which on every batch has its row: of lower ones pruning may have taken it,
-    /// though the file is there still.
+    /// Returns the first log file whose batches must all have rows. Pruning may have deleted the
+    /// rows of earlier files that still exist.
     fn kept_from(&self) -> u64 {
         let Some(standing) = self.standing.as_ref().filter(|s| s.pruned.0 > Height(0)) else {
             return 0;
@@ -602,7 +603,7 @@ impl Compare {
         files.chain(open).fold(standing.settled, u64::min)
     }
 
-    /// The block up to which rows were given up, or never were here.
+    /// Returns the height up to which rows were pruned or never existed.
     fn floor(&self) -> Height {
         let standing = self.standing.as_ref();
         standing.map_or(Height(0), |standing| standing.pruned.0)

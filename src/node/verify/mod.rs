@@ -1,11 +1,14 @@
-//! Verifies a member's directory: every file below `data/`, by replaying the log from genesis.
+//! Verifies a member's directory offline, by replaying its log and checking every file in `data/`.
 //!
-//! In: a member's directory, its genesis document. Out: [`Verdict`].
-//! Holds: nothing in the directory is written, copies go to the system's folder for temporary
-//! files; every fault names a file and a height; memory is bounded by the application's state, by
-//! batches that no block names yet (up to a bound) and by a few dozen bytes per batch.
-//! Elsewhere: frames and their checksums (`storage`), what follows from a block
-//! (`consortium::ledger`).
+//! The replay starts from genesis, or from a certified snapshot if the log has been pruned. `walk`
+//! reads the log, `replay` executes the blocks, and `compare` checks the local database against the
+//! result.
+//!
+//! Invariants:
+//! - Nothing in the directory is written. Copies go to the system's temporary directory.
+//! - Every fault names a file and a height.
+//! - Memory use is limited to the application's state, a bounded cache of batches, and a few dozen
+//!   bytes per batch.
 
 mod archive;
 mod batches;
@@ -53,112 +56,112 @@ use crate::committee::{Height, ViewError};
 use crate::crypto::{Digest, PublicKey};
 use crate::storage::{LogError, ObjectsError, Store, TableError};
 
-/// What is verified.
+/// The options for verifying a member's directory.
 pub struct VerifyDir<'a> {
     /// The member's directory.
     pub dir: PathBuf,
-    /// The chain.
+    /// The genesis file of the chain.
     pub genesis: Genesis,
-    /// Told how many bytes of the log are done, and how many there are.
+    /// Receives the number of bytes processed and the total.
     pub progress: &'a mut dyn FnMut(u64, u64),
 }
 
-/// What was found. The names are those of the interface.
+/// The result of a verification. The field names are also those of the JSON output.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Verdict {
-    /// Whether there is no fault.
+    /// Whether no fault was found.
     pub ok: bool,
     /// What makes a block final: its `certificate`, or a `probabilistic` group engine.
     pub finality: &'static str,
-    /// The highest block that the log holds and that follows from genesis.
+    /// The height of the last block that was verified.
     pub height: Height,
-    /// Its header's digest.
+    /// The digest of that block's header.
     pub digest: Digest,
-    /// The digest of the application's state after it.
+    /// The digest of the application's state after that block.
     pub state_digest: Digest,
-    /// Blocks that were read.
+    /// The number of blocks read.
     pub blocks: u64,
-    /// Views that the blocks made, view 0 counted.
+    /// The number of views, including view 0.
     pub views: u64,
-    /// Checkpoint blocks that were read.
+    /// The number of checkpoint blocks read.
     pub checkpoints: u64,
-    /// Signatures that were checked.
+    /// The number of signatures verified.
     pub signatures: u64,
-    /// How long it took.
+    /// The duration of the verification.
     pub seconds: f64,
-    /// Everything that is wrong, at most [`FAULTS_MAX`].
+    /// The faults, at most [`FAULTS_MAX`].
     pub faults: Vec<Fault>,
-    /// What is worth knowing and no fault.
+    /// Observations that are not faults.
     pub notes: Vec<String>,
 }
 
-/// Something that is not as it must be.
+/// A fault that a verification found.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Fault {
-    /// The file, from the member's directory.
+    /// The path of the file, relative to the member's directory.
     pub file: String,
-    /// The block that it is in; the one under way there where it is in no block; the last one that
-    /// holds where the file is of no block.
+    /// The block that contains the fault. For another log record it is the next block, and for a
+    /// file that belongs to no block it is the last valid one.
     pub height: u64,
     /// What is wrong, and where in the file.
     pub what: String,
 }
 
-/// Faults that are told; what is beyond is counted in a note.
+/// The maximum number of reported faults. A note gives the number of further ones.
 pub const FAULTS_MAX: usize = 1000;
 
-/// Why there is no verdict. Nothing was changed in the directory.
+/// The reason why a verification could not be carried out. Nothing was changed in the directory.
 #[derive(Debug, thiserror::Error)]
 pub enum VerifyError {
-    /// The member's settings are wrong; the operator's fault.
+    /// The member's settings are invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// There is nothing to verify; the operator named another directory.
+    /// The directory has no data to verify.
     #[error("{dir} holds no data of a member")]
     NoData {
-        /// The data directory.
+        /// The expected data directory.
         dir: PathBuf,
     },
-    /// The genesis document is wrong; the operator's fault.
+    /// The genesis file is invalid.
     #[error(transparent)]
     Genesis(#[from] GenesisError),
-    /// No application has the name in the genesis document.
+    /// The application that the genesis file names is not available.
     #[error(transparent)]
     Application(#[from] RegistryError),
-    /// The state that the ledger starts from is missing or another one.
+    /// The initial state of a successor ledger is missing or does not match the genesis file.
     #[error(transparent)]
     Carried(#[from] PredecessorStateError),
     /// The archive cannot be read.
     #[error(transparent)]
     Objects(#[from] ObjectsError),
-    /// The archive has nothing of the chain; the operator named another one.
+    /// The archive contains nothing of this chain.
     #[error("the archive holds nothing of chain {chain}")]
     NothingArchived {
-        /// The chain of the genesis document.
+        /// The chain id of the genesis file.
         chain: Digest,
     },
-    /// A running member's log could not be read; stop it, or try again.
+    /// The log of a running member could not be read. Stop the member, or try again.
     #[error("{process} runs on {dir}, and its log cannot be read meanwhile: {source}")]
     Running {
-        /// Who.
+        /// A description of the member's process.
         process: String,
         /// The data directory.
         dir: PathBuf,
-        /// What the log said.
+        /// The error from reading the log.
         source: LogError,
     },
-    /// The log's folder cannot be read.
+    /// The log's directory cannot be read.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// The tables' folder cannot be read, or not be copied.
+    /// The local database cannot be read or copied.
     #[error(transparent)]
     Tables(#[from] TableError),
-    /// The system failed.
+    /// A file operation failed.
     #[error("{path}: {source}")]
     Io {
-        /// What was touched.
+        /// The path of the file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
 }
@@ -169,46 +172,54 @@ impl From<ViewError> for VerifyError {
     }
 }
 
-/// Verifies the directory of a member, running or not.
+/// Verifies a member's directory.
 ///
-/// On a running member a consistent prefix of the log is read and the tables are left alone; the
-/// notes say so and name the process. Errors: [`VerifyError`].
+/// If the member is running, a consistent prefix of the log is verified and the local database is
+/// skipped. A note says so and names the process.
+///
+/// # Errors
+///
+/// Fails if the directory cannot be read. Invalid data is not an error, and is reported in the
+/// [`Verdict`].
 pub fn verify_dir(options: VerifyDir<'_>) -> Result<Verdict, VerifyError> {
     look(options).map(|(verdict, _)| verdict)
 }
 
-/// As [`verify_dir`], and what it shows of the whole membership.
+/// Like [`verify_dir`], but also returns the statistics of the group engine.
 pub(crate) fn verify_group(options: VerifyDir<'_>) -> Result<(Verdict, GroupSeen), VerifyError> {
     look(options).map(|(verdict, walked)| (verdict, walked.group))
 }
 
-/// What a ledger leaves to its successor.
+/// What a successor ledger inherits from this one.
 #[derive(Debug)]
 pub struct Legacy {
-    /// Where it ended, as the successor names it.
+    /// The end of this ledger, as the successor's genesis file refers to it.
     pub predecessor: Predecessor,
-    /// The newest height with a certificate.
+    /// The height of the newest certificate.
     pub certified: Height,
-    /// Whether a process writes to the directory.
+    /// Whether a member was running on the directory.
     pub is_running: bool,
-    /// The parameters, as they were changed by vote.
+    /// The parameters, including the changes made by vote.
     pub parameters: Parameters,
-    /// Consensus keys that the chain certifies or has seated: they are of no use in a successor.
+    /// The consensus keys that this ledger has certified or seated. A successor must not reuse
+    /// them.
     pub keys: BTreeSet<PublicKey>,
-    /// The state and the names that were used.
+    /// The application's state and the names of the unexpired transactions.
     pub carried: PredecessorState,
 }
 
-/// As [`verify_dir`], and what the ledger leaves to a successor.
+/// Like [`verify_dir`], but also returns the state that a successor would inherit.
 ///
-/// Errors: [`VerifyError`].
+/// # Errors
+///
+/// Fails for the same reasons as [`verify_dir`].
 pub fn verify_legacy(options: VerifyDir<'_>) -> Result<(Verdict, Legacy), VerifyError> {
     let genesis = options.genesis.clone();
     let (verdict, walked) = look(options)?;
     Ok((verdict, legacy(&genesis, &walked)))
 }
 
-/// What the ledger that was walked leaves to a successor.
+/// Extracts what a successor would inherit from the replayed ledger.
 fn legacy(genesis: &Genesis, walked: &Walked) -> Legacy {
     let (ledger, application) = (walked.replay.ledger(), walked.replay.application());
     let (carried, register) = (PredecessorState::of(ledger, application), ledger.register());
@@ -237,7 +248,7 @@ fn legacy(genesis: &Genesis, walked: &Walked) -> Legacy {
     }
 }
 
-/// The verdict, and what the replay led to.
+/// Verifies a directory, and returns the verdict and the replayed state.
 fn look(options: VerifyDir<'_>) -> Result<(Verdict, Walked), VerifyError> {
     let started = Instant::now();
     let VerifyDir {
@@ -256,14 +267,14 @@ fn look(options: VerifyDir<'_>) -> Result<(Verdict, Walked), VerifyError> {
     let is_running = Store::is_owned(&data);
     let (mut verdict, mut walked) = look.verdict(is_running, progress)?;
     if !is_running && !verdict.ok && Store::is_owned(&data) {
-        // It was started meanwhile and wrote while we read: what was found may be its writing.
+        // The member was started while we were reading, so its writes may have looked like faults.
         (verdict, walked) = look.verdict(true, progress)?;
     }
     verdict.seconds = started.elapsed().as_secs_f64();
     Ok((verdict, walked))
 }
 
-/// What the member in `dir` is checked against, and the name of its data directory.
+/// Returns the context for verifying the member in `dir`, and the name of its data directory.
 fn context(dir: &Path, genesis: Genesis) -> Result<(Context, PathBuf), VerifyError> {
     let config = Config::load(dir)?;
     let data = dir.join(&config.data);
@@ -282,12 +293,12 @@ fn context(dir: &Path, genesis: Genesis) -> Result<(Context, PathBuf), VerifyErr
     Ok((context, config.data))
 }
 
-/// One look at a directory.
+/// The paths and context of one verification.
 struct Look<'a> {
     context: &'a Context,
     dir: &'a Path,
     data: &'a Path,
-    /// The data directory as faults name it.
+    /// The data directory's path as it appears in faults.
     name: &'a Path,
 }
 
@@ -339,7 +350,7 @@ impl Look<'_> {
         Ok((verdict, walked))
     }
 
-    /// Checks the tables' files, and opens a copy of them when they are whole.
+    /// Checks the local database's files, and opens a copy if they are intact.
     fn tables(
         &self,
         scratch: &Scratch,
@@ -376,7 +387,7 @@ impl Look<'_> {
     }
 }
 
-/// The verdict on what was read; the names of `findings` are those of files in `folder`.
+/// Builds the verdict. The paths in `findings` are relative to `folder`.
 fn settle(context: &Context, walked: &Walked, findings: Findings, folder: &Path) -> Verdict {
     let (found, mut notes) = findings.into_parts();
     let tip = walked.height;
