@@ -418,7 +418,7 @@ fn a_member_that_bootstraps_says_how_far_it_is_and_ends_when_told() {
         assert_eq!(running.end(name), Some(0));
         let talk = fs::read_to_string(place.talk(member)).expect("its talk");
         assert!(talk.contains("ended before it took part"), "{talk}");
-        assert!(!talk.contains("left behind"), "{talk}");
+        assert!(!talk.contains("being abandoned"), "{talk}");
     }
     let killed = place.launch(member, &[]);
     bootstrapping(&place, member, "walk");
@@ -609,7 +609,7 @@ fn what_cannot_be_meant_is_refused() {
     )
     .expect("written");
     let words = ["config", "check", "--dir", MEMBERS[0]];
-    refused(&place, &words, 1, "keep_checkpoints is at least 1");
+    refused(&place, &words, 1, "keep_checkpoints must be at least 1");
     let verify = ["checkpoint", "verify", "--dir", MEMBERS[0]];
     fs::write(&path, text).expect("written");
     refused(&place, &verify, 2, "--genesis is required");

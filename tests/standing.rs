@@ -147,7 +147,7 @@ fn a_hangup_ends_no_member() {
     }
     place.until("it says why it goes on", || {
         let said = fs::read_to_string(place.talk(MEMBERS[0])).expect("its talk");
-        said.contains("settings are read at a start alone")
+        said.contains("restart the member to reload its settings")
             .then_some(())
     });
     assert_eq!(member.end("TERM"), Some(0));

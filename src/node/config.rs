@@ -133,24 +133,25 @@ impl Default for Resources {
 const MEANINGS: [(&str, &str); 5] = [
     (
         "pin",
-        "VIEW:DIGEST of a view that people hold for true: the block that opened it, as verify \
-         --views prints it; a newcomer follows no other chain",
+        "a trusted view and the block that started it, as VIEW:DIGEST (see verify --views); the \
+         member follows no other chain",
     ),
     (
         "prune",
-        "whether blocks below the oldest checkpoint that is kept are given up; false keeps all",
+        "whether to delete the blocks below the oldest retained checkpoint; false retains all \
+         blocks",
     ),
     (
         "keep_checkpoints",
-        "certified snapshots that are kept and served to newcomers, at least 1",
+        "the number of certified snapshots to retain and serve to new members, at least 1",
     ),
     (
         "keep_blocks",
-        "blocks below the oldest of them that are kept besides",
+        "the number of blocks to retain below the oldest retained checkpoint",
     ),
     (
         "serve_mib_per_second",
-        "what newcomers together are given a second, at least 1; consensus goes first anyway",
+        "the total bandwidth for serving new members, at least 1; consensus always has priority",
     ),
 ];
 
@@ -251,7 +252,7 @@ impl Timing {
         ];
         match rules.into_iter().find(|(_, _, holds, _)| !holds) {
             None => Ok(()),
-            Some((key, value, _, works)) => Err(format!("{key} = {value}: {works} works")),
+            Some((key, value, _, works)) => Err(format!("{key} = {value}: it must be {works}")),
         }
     }
 }
@@ -385,11 +386,11 @@ impl Config {
         let is_exposed = self.signs_operations && !address.ip().is_loopback();
         is_exposed.then(|| {
             format!(
-                "signs_operations = true, and {address} is no loopback address: whoever reaches it \
-                 writes to the ledger in this member's name, without a key. Unless that is wanted, \
-                 set signs_operations = false, or listen_api = \"127.0.0.1:{port}\"; in a \
-                 container publish the port to the host alone, as in docker run \
-                 -p 127.0.0.1:{port}:{port}",
+                "signs_operations = true, and {address} is not a loopback address, so anyone who \
+                 can reach it can write to the ledger in this member's name without a key. If you \
+                 do not want that, set signs_operations = false or listen_api = \
+                 \"127.0.0.1:{port}\". In a container, publish the port to the host only, as in \
+                 docker run -p 127.0.0.1:{port}:{port}",
                 port = address.port()
             )
         })
@@ -443,32 +444,33 @@ impl Config {
         let rules: [(bool, &str); 7] = [
             (
                 (8..=1024).contains(&self.resources.log_file_mib),
-                "log_file_mib is between 8 and 1024",
+                "log_file_mib must be between 8 and 1024",
             ),
             (
                 self.resources.verify_threads <= 64,
-                "verify_threads is at most 64",
+                "verify_threads must be at most 64",
             ),
             (
                 (1..=65_536).contains(&self.resources.tables_cache_mib),
-                "tables_cache_mib is between 1 and 65536",
+                "tables_cache_mib must be between 1 and 65536",
             ),
             (
                 self.resources.keep_checkpoints > 0,
-                "keep_checkpoints is at least 1: newcomers start from one, and so does this \
-                 member once blocks were pruned",
+                "keep_checkpoints must be at least 1, because new members start from a checkpoint, \
+                 and so does this member once it has pruned blocks",
             ),
             (
                 self.resources.serve_mib_per_second > 0,
-                "serve_mib_per_second is at least 1: newcomers start from what members give them",
+                "serve_mib_per_second must be at least 1, because new members fetch their state \
+                 from the others",
             ),
             (
                 self.neighbours.observers.len() <= OBSERVERS_MAX,
-                "observers are at most 64",
+                "observers can have at most 64 entries",
             ),
             (
                 !self.data.as_os_str().is_empty(),
-                "data is the name of a folder",
+                "data must be the path of a directory",
             ),
         ];
         let broken = rules.into_iter().find(|(holds, _)| !holds);

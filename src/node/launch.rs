@@ -92,14 +92,14 @@ impl Launch {
         let builder = builder.stack_size(STACK_BYTES);
         builder.spawn(starting).map_err(no_thread)?;
         let lost = |_| NodeError::Failed {
-            reason: "the start ended without a word".into(),
+            reason: "the startup thread exited unexpectedly".into(),
         };
         let started = tokio::select! {
             started = &mut told => started.map_err(lost)?,
             () = ends => {
                 self.progress.end();
                 let Ok(Ok(started)) = timeout(START_END_MAX, told).await else {
-                    tracing::warn!("the start does not stop in time, and is left behind");
+                    tracing::warn!("startup did not stop in time, so it is being abandoned");
                     return Ok(None);
                 };
                 started
@@ -166,7 +166,7 @@ pub async fn run(
             finish(node).await?;
             return match restarts {
                 true => Err(NodeError::Failed {
-                    reason: "the next start mends what this member lacks: start it again".into(),
+                    reason: "this member must restart to recover its data: start it again".into(),
                 }),
                 false => Ok(()),
             };
@@ -185,11 +185,13 @@ pub(crate) fn outlive_hangups() {
     use tokio::signal::unix::{SignalKind, signal};
     let mut hangups = match signal(SignalKind::hangup()) {
         Ok(hangups) => hangups,
-        Err(error) => return tracing::warn!(%error, "SIGHUP cannot be waited for, and ends this"),
+        Err(error) => {
+            return tracing::warn!(%error, "cannot handle SIGHUP, so it will stop this member");
+        }
     };
     tokio::spawn(async move {
         while hangups.recv().await.is_some() {
-            tracing::info!("SIGHUP: this member goes on; settings are read at a start alone");
+            tracing::info!("ignoring SIGHUP; restart the member to reload its settings");
         }
     });
 }
@@ -204,7 +206,7 @@ async fn finish(node: Node) -> Result<(), NodeError> {
         }),
         // No data is lost, because everything that was acknowledged is in the log.
         Err(_) => Err(NodeError::Failed {
-            reason: "its threads did not end in time".into(),
+            reason: "the member's threads did not stop in time".into(),
         }),
     }
 }
@@ -218,12 +220,12 @@ pub(crate) async fn signalled() {
     });
     match signals {
         Err(error) => {
-            tracing::warn!(%error, "signals cannot be waited for");
+            tracing::warn!(%error, "cannot handle SIGTERM and SIGINT");
             std::future::pending().await
         }
         Ok((mut terminate, mut interrupt)) => tokio::select! {
-            _ = terminate.recv() => tracing::info!("SIGTERM: this member ends"),
-            _ = interrupt.recv() => tracing::info!("SIGINT: this member ends"),
+            _ = terminate.recv() => tracing::info!("SIGTERM: shutting down"),
+            _ = interrupt.recv() => tracing::info!("SIGINT: shutting down"),
         },
     }
 }

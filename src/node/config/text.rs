@@ -44,7 +44,7 @@ pub(in crate::node) fn merged(
         if let Some(given) = given {
             let wanted = match value.is_bool() {
                 true => "not true or false",
-                false => "no number",
+                false => "not a number",
             };
             let typed = typed(value, &given);
             *value = typed.ok_or_else(|| refused(&name, format!("'{given}' is {wanted}")))?;

@@ -210,7 +210,7 @@ impl Files {
         bounded.read_to_end(&mut bytes)?;
         match Salted::checked(&bytes.into(), place, &digest) {
             None if path.exists() => {
-                let what = "its bytes are not those of the digest in its name";
+                let what = "the contents do not match the digest in the name";
                 Err(io::Error::new(io::ErrorKind::InvalidData, what))
             }
             found => Ok(found),

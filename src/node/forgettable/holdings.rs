@@ -224,7 +224,10 @@ impl Holdings {
         match self.files.read(place, version) {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 let name = Name::Value(version.0, version.1);
-                tracing::warn!(%place, %name, "a damaged forgettable value is fetched again");
+                tracing::warn!(
+                    %place, %name,
+                    "a forgettable value is damaged and will be fetched again"
+                );
                 self.files.erase(place, name).map(|()| None)
             }
             other => other,

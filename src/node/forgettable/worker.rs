@@ -85,7 +85,11 @@ impl Worker {
             && let Err(error) = successor::take_over(carried, &self.holdings)
         {
             let folder = carried.0.display();
-            tracing::warn!(%error, %folder, "forgettable values stay where nothing erases them");
+            tracing::warn!(
+                %error, %folder,
+                "cannot import the predecessor's forgettable values; `forget` will not erase the \
+                 copies that remain in this directory"
+            );
         }
         let mut running = Running {
             worker: self,
@@ -249,8 +253,8 @@ impl Running {
         {
             tracing::error!(
                 %error,
-                "forgettable values cannot be kept or erased: mend data/forgettable or its disk; \
-                 it is tried again within five minutes"
+                "cannot store or erase forgettable values. Check data/forgettable and its disk. \
+                 The member will retry within five minutes"
             );
         }
         done.ok()

@@ -137,7 +137,7 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
             }
             Settled::Answered(Verdict::Conflict, _) => refused(Refusal::Conflict),
             Settled::Answered(Verdict::Expired, _) => refused(Refusal::Expired {
-                reason: "it was ordered too late, or its expiry lies too far ahead".into(),
+                reason: "the transaction's expiry height has passed or is too far ahead".into(),
             }),
             Settled::Answered(Verdict::Busy, _) => refused(Refusal::Busy {
                 retry_after_ms: 1_000,
@@ -199,7 +199,7 @@ pub(crate) fn transaction(
 ) -> Result<api::Transaction, Refusal> {
     let (client, sequence) = name;
     let what = format!(
-        "the block of transaction {sequence} of {client}, {}",
+        "block {}, which contains transaction {sequence} of {client},",
         executed.height
     );
     let missing = |error: LookError| retention::missing(parts, &what, executed.height, error);
@@ -219,7 +219,7 @@ pub(crate) fn transaction(
     let proof = match (&covering, with_proof) {
         (_, false) => None,
         (None, true) => {
-            let what = "a certificate that covers it".into();
+            let what = "a certificate that covers the transaction".into();
             return Err(Refusal::NotFound { what });
         }
         (Some(newest), true) => {

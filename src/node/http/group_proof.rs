@@ -65,7 +65,7 @@ pub(crate) fn bind(
         }
         // The client can request a proof for each transaction, or ask other members.
         Err(error) => {
-            tracing::debug!(target: LOG_TARGET, %error, "an answer without a proof");
+            tracing::debug!(target: LOG_TARGET, %error, "responding without a group proof");
             None
         }
     }
@@ -137,11 +137,14 @@ fn prove(
     let Some((bound, path)) = found else {
         return Ok(None);
     };
-    let path = path.map_err(|error| LookError::absent(format!("its path: {error}")))?;
+    let path = path
+        .map_err(|error| LookError::absent(format!("the Merkle path of the receipts ({error})")))?;
     let lowest = bound.iter().map(|leaf| leaf.height).min();
     let below = lowest.unwrap_or(top).minus(1);
     if top.0 - below.0 >= GROUP_HEADERS_MAX as u64 {
-        return Err(LookError::absent("a certificate that is near enough"));
+        return Err(LookError::absent(
+            "a certificate close enough to the results",
+        ));
     }
     let between = (below.0..top.0).map(|height| header(parts, Height(height)));
     let mut headers = between.collect::<Result<Vec<_>, _>>()?;

@@ -273,7 +273,7 @@ impl Handle {
         Box::pin(async move {
             let looked = tokio::task::spawn_blocking(move || look(&parts)).await;
             looked.unwrap_or_else(|_| {
-                let reason = "a look at the disk was cut off".into();
+                let reason = "a read from disk was interrupted".into();
                 Err(Refusal::Failed { reason })
             })
         })

@@ -243,7 +243,7 @@ impl Checks {
         if register::is_own(operation) {
             match Act::from_bytes(operation) {
                 Ok(_) if !self.knows_acts => {
-                    return Err("a ledger of format 1 does not know this operation".into());
+                    return Err("a ledger of format 1 does not support this operation".into());
                 }
                 // An operation that is proposed for a vote must be as valid as a direct one.
                 Ok(Act::MoveApplication(moved)) => return self.check(&moved, by_application),

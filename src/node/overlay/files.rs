@@ -29,7 +29,7 @@ pub(crate) fn read_tags(dir: &Path) -> Result<Tags, ConfigError> {
     match text {
         Ok(text) => json::parse(text.as_bytes()).map_err(|error| ConfigError::Refused {
             place: path.display().to_string(),
-            reason: format!("{error}; mend it or delete it"),
+            reason: format!("{error}; fix the file or delete it"),
         }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Tags::default()),
         Err(source) => Err(ConfigError::Read { path, source }),

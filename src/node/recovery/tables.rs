@@ -134,7 +134,9 @@ fn load(opening: &Opening<'_>, tables: &dyn Tables) -> Result<Result<Start, Stri
         .state
         .is_none_or(|root| application.retain(tip.height.0, &root));
     if !is_same {
-        return Ok(Err("the state is not that of its header".into()));
+        return Ok(Err(
+            "the stored state does not match the state root in its header".into(),
+        ));
     }
     Ok(Ok(Start {
         ledger,

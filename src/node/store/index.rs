@@ -324,7 +324,10 @@ impl Index {
                 body: Body::Reconfiguration(step.body),
             })),
             Some(Record::Block(block)) => Ok(Some(block)),
-            Some(_) => Err(damaged(format!("block {height}"), "another record")),
+            Some(_) => Err(damaged(
+                format!("block {height}"),
+                "the log has a different kind of record at its position",
+            )),
         }
     }
 
@@ -364,7 +367,10 @@ impl Index {
         match self.kept_record(first.map(|(_, position)| position))? {
             None => Ok(unsaved),
             Some(Record::Certificate(certificate)) => Ok(Some(certificate)),
-            Some(_) => Err(damaged("a certificate".into(), "another record")),
+            Some(_) => Err(damaged(
+                "a certificate".into(),
+                "the log has a different kind of record at its position",
+            )),
         }
     }
 
@@ -385,7 +391,10 @@ impl Index {
         match self.kept_record(self.batch_place(digest)?)? {
             None => Ok(None),
             Some(Record::Batch(bytes)) => Ok(Some(bytes)),
-            Some(_) => Err(damaged(format!("batch {digest}"), "another record")),
+            Some(_) => Err(damaged(
+                format!("batch {digest}"),
+                "the log has a different kind of record at its position",
+            )),
         }
     }
 
@@ -532,7 +541,7 @@ impl Archive for Index {
 /// Logs a storage error, and treats the item as missing.
 fn told<T>(found: Result<Option<T>, IndexError>) -> Option<T> {
     found.unwrap_or_else(|error| {
-        tracing::error!(target: LOG_TARGET, %error, "the archive cannot be read");
+        tracing::error!(target: LOG_TARGET, %error, "cannot read stored blocks");
         None
     })
 }

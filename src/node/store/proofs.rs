@@ -21,7 +21,7 @@ pub(crate) enum LookError {
     #[error(transparent)]
     Index(#[from] IndexError),
     /// The item has been pruned or does not exist yet. This is not a fault.
-    #[error("{what} is not here")]
+    #[error("{what} is not available on this member")]
     Absent {
         /// The missing item.
         what: String,
@@ -146,7 +146,8 @@ fn steps(index: &Index, certified: &Certified) -> Result<Vec<Step>, LookError> {
     match steps.len() as u64 == opened.view.0 {
         true => Ok(steps),
         false => Err(LookError::absent(
-            "room for so many views in one file: its certificate and GET /v1/views prove it",
+            "a single proof file for so many views (use the certificate with GET /v1/views \
+             instead)",
         )),
     }
 }

@@ -514,7 +514,7 @@ impl TableWriter {
         batch.delete_range(SEQUENCES, Range::between(&[], &receipts));
         assert!(
             pruning.receipts <= self.parts.frontier.size(),
-            "what goes was written before"
+            "only committed receipts are pruned"
         );
         batch.delete_range(TILES, ReceiptTiles::forgotten(pruning.receipts));
         // Future snapshots need the results that are still unexpired above the floor.

@@ -188,7 +188,7 @@ fn settings_that_are_printed_with_their_meaning_read_back_and_none_leaves_newcom
     for key in ["keep_checkpoints", "serve_mib_per_second"] {
         let error = Config::parse("member.toml", &format!("{key} = 0"), |_| None);
         let error = error.expect_err("newcomers find nothing").to_string();
-        let least = format!("{key} is at least 1");
+        let least = format!("{key} must be at least 1");
         assert!(error.contains(&least), "{error}");
     }
 }

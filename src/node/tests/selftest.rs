@@ -41,22 +41,22 @@ fn timeouts_that_no_machine_could_run_are_refused_with_key_value_and_what_works(
     for (text, told) in [
         (
             "progress_timeout_least_ms = 0",
-            "progress_timeout_least_ms = 0: at least 1",
+            "progress_timeout_least_ms = 0: it must be at least 1",
         ),
         (
             "progress_timeout_first_ms = 100",
-            "progress_timeout_first_ms = 100: between",
+            "progress_timeout_first_ms = 100: it must be between",
         ),
         (
             "progress_timeout_most_ms = 1000",
-            "progress_timeout_first_ms = 2000: between",
+            "progress_timeout_first_ms = 2000: it must be between",
         ),
         (
             "progress_timeout_most_ms = 100",
-            "progress_timeout_most_ms = 100: between",
+            "progress_timeout_most_ms = 100: it must be between",
         ),
-        ("progress_timeout_most_ms = 3600001", "3600000 works"),
-        ("resend_ms = 0", "resend_ms = 0: at least 1"),
+        ("progress_timeout_most_ms = 3600001", "and 3600000"),
+        ("resend_ms = 0", "resend_ms = 0: it must be at least 1"),
         (
             "resend_ms = 500",
             "less than progress_timeout_least_ms (300)",

@@ -99,8 +99,8 @@ pub(super) fn open(
         Ok(Ok(compare)) => {
             if !report.is_sealed {
                 findings.note(
-                    "the tables were not closed in good order: every row was checked, space that \
-                     holds no row was not",
+                    "the local database was not closed cleanly: every row was checked, but its \
+                     unused space was not",
                 );
             }
             Ok(Opened::Ready(Box::new(compare)))
@@ -177,7 +177,7 @@ impl Compare {
             None => None,
             Some(row) => match codec::decode(&row, codec::ENCODED_BYTES_MAX) {
                 Ok(standing) => Some(standing),
-                Err(error) => return Ok(Err(format!("table {META}, where it stands: {error}"))),
+                Err(error) => return Ok(Err(format!("table {META}, metadata: {error}"))),
             },
         };
         let start = Position { file: 0, offset: 0 };
@@ -359,7 +359,7 @@ impl Compare {
             ("snapshot that is due", *snapshots == parts.snapshots),
         ];
         for (field, _) in fields.iter().filter(|(_, is_same)| !is_same) {
-            let what = format!("table {META}, where it stands: the replay gives another {field}");
+            let what = format!("table {META}, metadata: the replay gives a different {field}");
             findings.add(FOLDER, Place::Height(self.height), what);
         }
     }
@@ -383,14 +383,16 @@ impl Compare {
                 .is_some_and(|ours| ours == remembered(executed));
             if !is_same {
                 add(format!(
-                    "another answer for {} of client {}",
+                    "a different result for transaction {} of client {}",
                     name.1, name.0
                 ));
             }
         }
         let (have, want) = (found.len(), ledger.remembered());
         if have != want {
-            add(format!("{have} there, the replay remembers {want}"));
+            add(format!(
+                "{have} are stored, but the replay remembers {want}"
+            ));
         }
     }
 
@@ -411,7 +413,8 @@ impl Compare {
     fn beginnings(&self, newest: Height, findings: &mut Findings) {
         let (base, receipts) = self.standing.as_ref().map_or((Height(0), 0), |s| s.base);
         if base > newest || (base == Height(0) && receipts != 0) {
-            let what = format!("table {META}: filled from a snapshot at {base} that is not kept");
+            let what =
+                format!("table {META}: restored from a snapshot at {base} that is not retained");
             findings.add(FOLDER, Place::Height(self.height), what);
         }
         let (floor, gone) = self.standing.as_ref().map_or((Height(0), 0), |s| s.pruned);
@@ -444,19 +447,21 @@ impl Compare {
         self.tell(tip, findings);
         if self.saved > end {
             let (saved, place) = (self.saved, Place::Height(tip.next()));
-            let what = format!("the tables know the record at {saved}, the log ends at {end}");
+            let what = format!(
+                "the local database covers the record at {saved}, but the log ends at {end}"
+            );
             return findings.add(log_file(saved.file), place, what);
         }
         if self.height > tip {
             if !replay.is_stopped() {
                 let what = format!(
-                    "the tables stand at height {}, the log ends below",
+                    "the local database is at height {}, but the log ends below that",
                     self.height
                 );
                 findings.add(FOLDER, Place::Height(self.height), what);
             }
             findings.note(format!(
-                "the tables stand at height {} and were compared up to {tip}",
+                "the local database is at height {}, and was compared only up to {tip}",
                 self.height
             ));
             return;
@@ -481,9 +486,9 @@ impl Compare {
         }
         if let Some(base) = self.base {
             findings.note(format!(
-                "the blocks up to {base} are pruned: rows of {RESULTS} and {SEQUENCES} that follow \
-                 from them were checked against their own checksums alone, and rows of {BLOCKS} \
-                 and {CERTIFICATES} that a kill left may be there"
+                "the blocks up to {base} are pruned, so their rows in {RESULTS} and {SEQUENCES} \
+                 were checked only against their checksums, and their leftover rows in {BLOCKS} \
+                 and {CERTIFICATES} were ignored"
             ));
         }
         if let Some((register, edge)) = self.reached.take() {
@@ -491,8 +496,8 @@ impl Compare {
             self.meta(&register);
         } else if self.standing.is_some() && !replay.is_stopped() {
             findings.note(format!(
-                "the tables stand at height {}, below the snapshot from which the log can be \
-                 replayed: their state was not compared",
+                "the local database is at height {}, below the snapshot from which the log can be \
+                 replayed, so its state was not compared",
                 self.height
             ));
         }
@@ -512,9 +517,8 @@ impl Compare {
         };
         match receipt_tiles::compare(&*self.tables, &span, &mut self.found) {
             Ok(false) => {}
-            Ok(true) => findings.note(
-                "what stands in the receipt log below a row that differs was not compared with it",
-            ),
+            Ok(true) => findings
+                .note("the receipt log's hashes below a differing row were not compared with it"),
             Err(error) => self.found.push(Difference::unreadable(TILES, &error)),
         }
     }
@@ -570,7 +574,7 @@ impl Compare {
         let is_whole = standing.pruned.0 == Height(0);
         let needed: Vec<(u64, Height)> = self.needed.iter().map(|(f, h)| (*f, *h)).collect();
         if is_whole && self.batches.late.is_empty() && needed != standing.needed {
-            let what = format!("table {META}, log files: the replay needs others");
+            let what = format!("table {META}, log files: the replay needs different ones");
             findings.add(FOLDER, Place::Height(self.height), what);
         }
         let open: BTreeMap<Digest, (u64, u32)> = standing.open.iter().copied().collect();

@@ -117,7 +117,7 @@ pub enum VerifyError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The directory has no data to verify.
-    #[error("{dir} holds no data of a member")]
+    #[error("{dir} does not contain a member's data")]
     NoData {
         /// The expected data directory.
         dir: PathBuf,
@@ -135,13 +135,13 @@ pub enum VerifyError {
     #[error(transparent)]
     Objects(#[from] ObjectsError),
     /// The archive contains nothing of this chain.
-    #[error("the archive holds nothing of chain {chain}")]
+    #[error("the archive contains nothing of chain {chain}")]
     NothingArchived {
         /// The chain id of the genesis file.
         chain: Digest,
     },
     /// The log of a running member could not be read. Stop the member, or try again.
-    #[error("{process} runs on {dir}, and its log cannot be read meanwhile: {source}")]
+    #[error("cannot read the log in {dir} while {process} is running there: {source}")]
     Running {
         /// A description of the member's process.
         process: String,
@@ -319,8 +319,8 @@ impl Look<'_> {
         let process = files::owner(self.data);
         if is_running {
             findings.note(format!(
-                "{process} runs on this directory: the log was read as far as it is written, the \
-                 tables were not looked at"
+                "{process} runs on this directory, so the log was read up to its current end and \
+                 the local database was not checked"
             ));
         }
         let scratch = Scratch::new()?;
@@ -361,15 +361,21 @@ impl Look<'_> {
         Ok(match opened {
             Opened::Ready(compare) => Some(*compare),
             Opened::Damaged => {
-                findings.note("the tables' rows were not compared: their files are damaged");
+                findings.note(
+                    "the rows of the local database were not compared, because its files are \
+                     damaged",
+                );
                 None
             }
             Opened::Unfilled => {
-                findings.note("the tables were not filled to their end; a start fills them anew");
+                findings.note(
+                    "the local database was only partly restored. The next start restores it again",
+                );
                 None
             }
             Opened::Absent => {
-                findings.note("there are no tables; a start makes them again from the log");
+                findings
+                    .note("there is no local database. The next start rebuilds it from the log");
                 None
             }
         })

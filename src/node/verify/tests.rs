@@ -545,7 +545,7 @@ fn tables_left_open_by_a_kill_are_compared_row_by_row() {
     fs::remove_file(world.data().join("tables/SEAL")).expect("it was sealed");
     let verdict = world.verify();
     assert_eq!(verdict.faults, []);
-    assert!(verdict.notes[0].contains("not closed in good order"));
+    assert!(verdict.notes[0].contains("not closed cleanly"));
 }
 
 #[test]
