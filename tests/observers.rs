@@ -28,7 +28,7 @@ fn observers_follow_over_a_tree_and_name_one_another() {
     let id = id.as_str().expect("an id");
     let output = place.run(&["member", "remove", id, "--gone", "--dir", "ledger"]);
     assert!(
-        err(&output).contains("an overlay that probes"),
+        err(&output).contains("an overlay with failure detection"),
         "{output:?}"
     );
 }
@@ -50,7 +50,7 @@ fn a_member_that_is_gone_is_excluded_with_evidence_and_one_that_lives_is_not() {
         };
         (0..3).all(knows).then(remove)
     });
-    assert!(err(&early).contains("hold it for dead"), "{early:?}");
+    assert!(err(&early).contains("consider it dead"), "{early:?}");
 
     signal("KILL", Dev::members(&place)[3]);
     place.until("evidence that is taken", || {

@@ -105,7 +105,7 @@ fn a_space_refuses_others_and_its_history_is_proved_offline() {
         ("get invoices/17 --at 2020-01-01", 1, "was absent"),
         ("get invoices/17 --at 99999", 1, "newest certified height"),
         ("get invoices/17 --at noon", 2, "2026-12-25T18:30:00Z"),
-        ("history nothing", 1, "no such version"),
+        ("history nothing", 1, "no retained version"),
         ("space remove invoices/", 1, "needs_vote"),
         ("space remove invoice --vote", 1, "no space has this prefix"),
         ("space create invoices/old/ --writers bob", 1, "occupied"),
@@ -333,6 +333,7 @@ fn other_peoples_text_stays_text_and_mistyped_input_gets_a_note() {
 
     for (line, note) in [
         ("space create a/ --writers alice/biling", "'alice/biling'"),
+        ("tail --signer alcie", "named 'alcie'"),
         (
             "submit --key biling put k v",
             "no client key named 'biling'",

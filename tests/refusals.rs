@@ -272,7 +272,7 @@ fn who_answers_at_a_members_address_and_serves_another_ledger_is_not_that_member
     let told: Value = serde_json::from_slice(&asked.stdout).expect("a document");
     let row = &told["members"][0];
     let says = (&row["reachable"], &row["error"]);
-    let stranger = Value::from("a member of another ledger answers there");
+    let stranger = Value::from("the member at that address serves another ledger");
     assert_eq!(says, (&Value::from(false), &stranger));
     assert_eq!(member.end("INT"), Some(0));
 }
@@ -299,10 +299,7 @@ fn another_ledgers_documents_are_called_that_and_cost_nobody_his_data() {
     assert!(what.contains("the genesis file defines"), "{what}");
     assert!(next.contains("another ledger"), "{next}");
     let (what, _) = told(&["verify", "--genesis", own, "--proof", own], 4);
-    assert!(
-        what.contains("a genesis document, not a proof file"),
-        "{what}"
-    );
+    assert!(what.contains("a genesis file, not a proof file"), "{what}");
 
     let _member = place.start(MEMBER);
     let url = place.json(&["status", "--dir", MEMBER])["members"][0]["api"].clone();

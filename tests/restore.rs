@@ -106,7 +106,7 @@ fn misuse(ledger: &Ledger, files: &[&str]) {
         .done(&["key", "show", "--dir", "ledger/member-0"]);
     fs::write(ledger.place.path("old.json"), old).expect("written");
     let again = [&from[..], &["--founder", "old.json"]].concat();
-    refused(ledger, &again, 1, "a consensus key of the dead ledger");
+    refused(ledger, &again, 1, "a consensus key of the old ledger");
     let log = ledger.place.path("ledger/member-0/data/log");
     let first = fs::read_dir(&log)
         .expect("a folder")
@@ -118,7 +118,7 @@ fn misuse(ledger: &Ledger, files: &[&str]) {
     };
     let path = first.expect("an entry").path();
     support::with_changed(&path, flip, || {
-        refused(ledger, &with, 4, "nothing was made")
+        refused(ledger, &with, 4, "nothing was created")
     });
     assert!(!ledger.place.path("next.json").exists() && !ledger.place.path("next.state").exists());
 }
@@ -222,7 +222,7 @@ fn a_successor_goes_on_with_the_state_of_a_ledger_that_lost_two_of_four() {
     ];
     let words = [&from[..], &files].concat();
     let made = ledger.place.json(&words);
-    refused(&ledger, &words, 1, "is made once");
+    refused(&ledger, &words, 1, "will not be overwritten");
     let old = made["successor_of"].clone();
     assert_eq!(made["members"].as_array().map(Vec::len), Some(4));
 

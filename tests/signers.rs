@@ -100,7 +100,7 @@ fn names_and_a_ballot_outlast_a_checkpoint_and_a_restart_and_a_vote_loosens_a_sp
     json("client strike billing --dir ledger/alice");
     assert_eq!(submit(&place, "--key billing put i/1 twelve"), DENIED);
     let in_vain = "space change i/ --add-writers nobody --vote --dir ledger";
-    refused(&place, in_vain, "the application refused it: bad_rules");
+    refused(&place, in_vain, "the application rejected it: bad_rules");
 
     place.agree(&["--dir", "ledger"], NAMES.len());
     assert_eq!(dev.0.end("INT"), Some(0));
@@ -139,9 +139,9 @@ fn members_are_called_as_asked_or_nothing_is_made() {
     let place = Place::new();
     for (flags, says) in [
         ("--names alice,Alice", "two members"),
-        ("--names alice,../bob", "no name"),
-        ("--names everybody", "no name"),
-        ("--names genesis.json", "no name"),
+        ("--names alice,../bob", "not a valid member name"),
+        ("--names everybody", "not a valid member name"),
+        ("--names genesis.json", "not a valid member name"),
         ("--names alice,bob --members 3", "--names has 2"),
         ("--names alice --format 3", "--format"),
     ] {

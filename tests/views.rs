@@ -222,7 +222,7 @@ fn a_member_whose_data_is_damaged_comes_back_with_one_command() {
     ];
     let refused = ledger.place.run(&words);
     let process = ledger.running[3].1.0.id();
-    let said = format!("process {process} runs on {name}/data");
+    let said = format!("process {process} is using {name}/data");
     assert_eq!(code(&refused), 1);
     assert!(err(&refused).contains(&said), "{}", err(&refused));
 
@@ -247,7 +247,7 @@ fn a_member_whose_data_is_damaged_comes_back_with_one_command() {
     assert_eq!(old, "damaged");
     assert!(path("disk.replaced-1/log").is_dir() && path("disk/log").is_dir());
     let talk = fs::read_to_string(ledger.place.talk(name)).expect("its talk");
-    assert!(talk.contains("disk.replaced-1: remove it once"), "{talk}");
+    assert!(talk.contains("disk.replaced-1. Delete it"), "{talk}");
     ledger.running.push((name.into(), running));
     ledger.write_until("its seat with the fresh key", |members| {
         let member = members.iter().find(|member| member["name"] == "member-3");

@@ -1,27 +1,46 @@
-//! Recognises which of the ledger's documents a file holds, for a user who gave one in the place
-//! of another.
-//!
-//! Source: `docs/reference/formats.md`. In: text. Out: what it is called.
-//! Holds: it is asked only once the text was refused as what it should be.
-//! Elsewhere: readers of each document (`blocks`, `target`, `verify`, `faults`).
+//! Recognizes the kind of a file that failed to parse, in case the user mixed up two files.
+
+use std::fmt;
 
 use serde_json::Value;
 
-/// Fields by which documents are told apart, the first that is there counts.
-const MARKS: [(&str, &str); 5] = [
-    ("founders", "a genesis document"),
-    ("identity", "a founder's public file"),
-    ("proof", "a proof file"),
-    ("genesis", "the cluster.json of a dev ledger"),
-    ("members", "the output of consortium faults or status"),
+/// The kinds of file that users pass to commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Document {
+    Empty,
+    Genesis,
+    Founder,
+    Proof,
+    Cluster,
+    Report,
+}
+
+/// A top-level field that identifies each kind. The first match counts.
+const MARKS: [(&str, Document); 5] = [
+    ("founders", Document::Genesis),
+    ("identity", Document::Founder),
+    ("proof", Document::Proof),
+    ("genesis", Document::Cluster),
+    ("members", Document::Report),
 ];
 
-const EMPTY: &str = "an empty file";
+impl fmt::Display for Document {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Empty => "an empty file",
+            Self::Genesis => "a genesis file",
+            Self::Founder => "a founder's public file",
+            Self::Proof => "a proof file",
+            Self::Cluster => "the cluster.json of a test ledger",
+            Self::Report => "the output of 'faults' or 'status'",
+        })
+    }
+}
 
-/// What `text` is, where it is one of ours or empty; nothing where it cannot be told.
-pub(crate) fn kind_of(text: &str) -> Option<&'static str> {
+/// Returns the kind of `text`, or `None` if it is not recognized.
+pub(crate) fn kind_of(text: &str) -> Option<Document> {
     if text.trim().is_empty() {
-        return Some(EMPTY);
+        return Some(Document::Empty);
     }
     let document: Value = serde_json::from_str(text).ok()?;
     let found = MARKS
@@ -30,10 +49,10 @@ pub(crate) fn kind_of(text: &str) -> Option<&'static str> {
     found.map(|(_, kind)| *kind)
 }
 
-/// Why `text` is not `wanted`: what it is instead, or else what its reader says.
-pub(crate) fn no(wanted: &str, text: &str, reason: impl std::fmt::Display) -> String {
+/// Explains why `text` is not a valid `wanted`: what it is instead, or else the parser's `reason`.
+pub(crate) fn explain(wanted: Document, text: &str, reason: impl fmt::Display) -> String {
     match kind_of(text).filter(|kind| *kind != wanted) {
-        Some(EMPTY) => "it is empty".into(),
+        Some(Document::Empty) => "it is empty".into(),
         Some(kind) => format!("this is {kind}, not {wanted}"),
         None => reason.to_string(),
     }
@@ -44,21 +63,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_document_in_the_place_of_another_is_called_what_it_is() {
+    fn a_file_of_another_kind_is_named() {
         let golden = |name: &str| {
             let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/");
             std::fs::read_to_string(format!("{folder}{name}")).expect("is there")
         };
-        let genesis = golden("genesis.json");
-        assert_eq!(kind_of(&genesis), Some("a genesis document"));
-        let proof = golden("state.proof.json");
-        assert_eq!(
-            no("a genesis document", &proof, "unknown field"),
-            "this is a proof file, not a genesis document"
-        );
-        assert_eq!(no("a proof file", " \r\n", "EOF"), "it is empty");
-        // What is the right document and does not hold has a reason of its own.
-        assert_eq!(no("a genesis document", &genesis, "no quorum"), "no quorum");
-        assert_eq!(no("a proof file", "{\"proof", "line 1"), "line 1");
+        let (genesis, proof) = (golden("genesis.json"), golden("state.proof.json"));
+        for (wanted, text, want) in [
+            (
+                Document::Genesis,
+                &proof[..],
+                "this is a proof file, not a genesis file",
+            ),
+            (Document::Proof, " \r\n", "it is empty"),
+            (Document::Genesis, &genesis, "the parser's reason"),
+            (Document::Proof, "{\"proof", "the parser's reason"),
+        ] {
+            assert_eq!(explain(wanted, text, "the parser's reason"), want);
+        }
     }
 }

@@ -96,6 +96,12 @@ impl Failure {
         Self::refused(what, "check that this process may call getrandom(2)")
     }
 
+    /// Names the member directory that the commands in the advice should use.
+    pub(crate) fn about(self, dir: &Path) -> Self {
+        let next = self.next.about(dir);
+        Self { next, ..self }
+    }
+
     pub(crate) fn caused_by(self, cause: Cause) -> Self {
         Self { cause, ..self }
     }

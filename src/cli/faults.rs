@@ -19,9 +19,9 @@ use serde_json::Value;
 
 use super::args::Common;
 use super::failure::{Exit, Failure};
-use super::next_step::fill_member_note;
+use super::next_step::{NextStep, fill_member_note, next, on_ledger};
 use super::output::{Output, short, table};
-use super::target::{Target, Targets, nobody};
+use super::target::{Target, Targets};
 use super::terminal;
 use super::verify::Found;
 use crate::api::Faults;
@@ -50,6 +50,8 @@ struct Row {
     /// Why not.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
+    #[serde(skip)]
+    cause: Option<AskError>,
     #[serde(flatten)]
     kept: Option<Faults>,
     /// Why the member itself takes no part, where it does not.
@@ -81,8 +83,7 @@ pub(crate) async fn run(common: &Common) -> Result<ExitCode, Failure> {
     if report.members.iter().any(|row| row.reachable) {
         return Ok(ExitCode::SUCCESS);
     }
-    let why = report.members.iter().find_map(|row| row.error.as_deref());
-    Err(nobody(why))
+    Err(targets.all_unreachable(report.members.iter().flat_map(|row| &row.cause)))
 }
 
 async fn row(target: &Target, first: Result<Faults, AskError>) -> Row {
@@ -114,6 +115,7 @@ async fn row(target: &Target, first: Result<Faults, AskError>) -> Row {
         api: target.api.base().to_owned(),
         reachable: answer.is_ok(),
         error: answer.as_ref().err().map(ToString::to_string),
+        cause: answer.as_ref().err().cloned(),
         kept: answer.ok(),
         note: status.and_then(|status| status.note),
         warnings: surroundings.unwrap_or_default().warnings,
@@ -176,7 +178,7 @@ impl Report {
         });
         let rows: Vec<Vec<String>> = rows.collect();
         let mut text = match rows.is_empty() {
-            true => "no member keeps evidence of a fault".to_owned(),
+            true => "no member has evidence of a fault".to_owned(),
             false => table(&heads, &rows),
         };
         for row in &self.members {
@@ -187,6 +189,13 @@ impl Report {
         }
         text
     }
+}
+
+fn export_again() -> NextStep {
+    next![
+        "export the evidence again with ",
+        on_ledger("faults -o json > FILE")
+    ]
 }
 
 #[derive(Default, Serialize)]
@@ -234,9 +243,12 @@ pub(crate) fn verify(common: &Common, path: &Path, genesis: &Genesis) -> Result<
         return Ok(ExitCode::SUCCESS);
     }
     let first = verdict.faults.into_iter().next();
-    let what = first.map_or_else(|| "no evidence in it".to_owned(), |found| found.what);
-    let next = "it accuses nobody; is --genesis of the ledger that it is about? else ask a member: \
-                consortium faults -o json";
+    let what = first.map_or_else(
+        || "the file contains no evidence".to_owned(),
+        |found| found.what,
+    );
+    let next = "do not act on this file. Check that --genesis belongs to the same ledger, or \
+                export the evidence again with `consortium faults --api URL -o json > FILE`";
     Err(Failure::violation(
         format!("{}: {what}", path.display()),
         next,
@@ -266,7 +278,7 @@ fn read(path: &Path) -> Result<(Vec<String>, Vec<Value>), Failure> {
         ..Failure::file(path, &error.into())
     })?;
     if text.trim().is_empty() {
-        let next = "ask a member for it: consortium faults -o json > FILE";
+        let next = export_again();
         return Err(Failure::violation(
             format!("{}: the file is empty", path.display()),
             next,
@@ -288,7 +300,7 @@ fn read(path: &Path) -> Result<(Vec<String>, Vec<Value>), Failure> {
         Err(error) => {
             return Err(Failure::violation(
                 format!("{}: {error}", path.display()),
-                "take the file as it was written: consortium faults -o json > FILE",
+                export_again(),
             ));
         }
     }
@@ -298,8 +310,9 @@ fn read(path: &Path) -> Result<(Vec<String>, Vec<Value>), Failure> {
 /// The first piece against each seat that a file accuses, as bytes; what it proves is judged by
 /// the ledger.
 pub(crate) fn accusations(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
-    let next = "ask a member for it: consortium faults -o json > FILE";
-    let wrong = |what: String| Failure::refused(format!("{}: {what}", path.display()), next);
+    let next = export_again();
+    let wrong =
+        |what: String| Failure::refused(format!("{}: {what}", path.display()), next.clone());
     let (pieces, _) = read(path).map_err(|failure| Failure {
         exit: Exit::Refused,
         ..failure
@@ -312,7 +325,7 @@ pub(crate) fn accusations(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
         found.entry(accused).or_insert(bytes);
     }
     match found.is_empty() {
-        true => Err(wrong("no evidence in it".to_owned())),
+        true => Err(wrong("the file contains no evidence".to_owned())),
         false => Ok(found.into_values().collect()),
     }
 }
@@ -337,7 +350,7 @@ fn collect(document: &Value, wanted: &str, take: &mut impl FnMut(&Value)) {
 /// why a list proves nothing.
 fn proved(genesis: &Genesis, lists: Vec<Value>) -> (ViewChain, Option<String>) {
     let chain = ViewChain::of(genesis);
-    let mut chain = chain.expect("a document that was read makes a view");
+    let mut chain = chain.expect("a validated genesis file defines the first view");
     let mut broken = None;
     for list in lists {
         let known = usize::try_from(chain.newest().view.id().0).unwrap_or(usize::MAX);
@@ -358,7 +371,9 @@ fn check(piece: &str, genesis: &Genesis, chain: &ViewChain) -> Result<Proved, St
     let evidence = Evidence::from_bytes(&bytes).map_err(|error| error.to_string())?;
     let (view, newest) = (evidence.view(), chain.newest().view.id());
     let seated = chain.get(view).ok_or_else(|| {
-        format!("it is of view {view}, and the steps in the file lead to view {newest}")
+        format!(
+            "the evidence is from view {view}, but the view chain in the file ends at view {newest}"
+        )
     })?;
     let law = Law {
         view: &seated.view,

@@ -54,8 +54,8 @@ impl FoundingArgs {
         match given {
             _ if count == 0 => Ok(given),
             Some(given) if given != count => Err(Failure::usage(
-                format!("--members {given}, and --names has {count}"),
-                "leave --members out",
+                format!("--members is {given}, but --names has {count} names"),
+                "omit --members",
             )),
             Some(_) | None => Ok(Some(count)),
         }
@@ -63,20 +63,28 @@ impl FoundingArgs {
 
     /// Version and names of a new ledger.
     pub(crate) fn founding(&self) -> Result<Founding, Failure> {
-        let wrong = |what: String| Err(Failure::usage(what, "--names alice,bob,carol,dave"));
+        let wrong = |what: String| {
+            Err(Failure::usage(
+                what,
+                "use for example --names alice,bob,carol,dave",
+            ))
+        };
         if self.names.len() > NAMES_MAX {
-            return wrong(format!("--names has more than {NAMES_MAX}"));
+            return wrong(format!("--names can list at most {NAMES_MAX} names"));
         }
         let mut taken = BTreeSet::new();
         for name in &self.names {
             if !is_folder_name(name) {
                 return wrong(format!(
-                    "{name:?} is no name for a member and its folder: 1 to 64 bytes without '/' \
-                     and '#', not 'everybody', no key, nothing like '.x', 'x.json' or 'observer-x'"
+                    "{name:?} is not a valid member name. A name has 1 to 64 bytes without '/' or \
+                     '#', and it must not be 'everybody', be a public key, start with '.' or \
+                     'observer-', or end with '.json'"
                 ));
             }
             if !taken.insert(name.to_ascii_lowercase()) {
-                return wrong(format!("two members would be called {name:?}"));
+                return wrong(format!(
+                    "two members would be named {name:?}, ignoring case"
+                ));
             }
         }
         Ok(Founding {
@@ -91,8 +99,11 @@ impl FoundingArgs {
         match self.names.is_empty() || self.names == names {
             true => Ok(()),
             false => Err(Failure::usage(
-                format!("--names: this ledger was founded with {}", names.join(",")),
-                "leave --names out, or found another ledger: --dir NEW",
+                format!(
+                    "--names: this ledger was created with the members {}",
+                    names.join(",")
+                ),
+                "omit --names, or create a new ledger in a different --dir",
             )),
         }
     }

@@ -84,7 +84,10 @@ mod tests {
         for subcommand in command().get_subcommands() {
             let start = format!("  {}  ", subcommand.get_name());
             let lines: Vec<_> = help.lines().filter(|it| it.starts_with(&start)).collect();
-            assert!(lines.len() == 1, "{start}: {lines:?}");
+            assert!(
+                matches!(lines[..], [line] if line.len() <= 100),
+                "{start}: {lines:?}"
+            );
         }
     }
 

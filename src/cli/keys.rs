@@ -14,10 +14,11 @@ use serde::Serialize;
 
 use super::address::reachable;
 use super::args::{Common, ConfigAction, ConfigArgs, InitArgs, KeyAction, KeyArgs};
+use super::documents::{self, Document};
 use super::failure::Failure;
 use super::output::{Output, pairs, say};
 use super::target::read_text;
-use super::{documents, node_access, ports, tools};
+use super::{node_access, ports, tools};
 use crate::blocks::{Clients, Founder, GENESIS_VERSION, Genesis, Parameters};
 use crate::committee::{Height, MemberId};
 use crate::crypto::{Digest, PublicKey};
@@ -27,11 +28,11 @@ use crate::storage::create_file;
 
 pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<ExitCode, Failure> {
     let Some(dir) = &common.dir else {
-        let what = "whose keys? a member's folder is missing";
+        let what = "'key' needs the member's directory";
         let next = match args.action {
-            KeyAction::Generate => "consortium key generate --dir alpha",
-            KeyAction::Show => "consortium key show --dir alpha",
-            KeyAction::Rotate => "consortium key rotate --dir ledger/member-0",
+            KeyAction::Generate => "add --dir, as in `consortium key generate --dir alpha`",
+            KeyAction::Show => "add --dir, as in `consortium key show --dir alpha`",
+            KeyAction::Rotate => "add --dir, as in `consortium key rotate --dir ledger/member-0`",
         };
         return Err(Failure::usage(what, next));
     };
@@ -42,7 +43,10 @@ pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<ExitCode, Failure> 
     let founder = match args.action {
         // A shell has emptied the file that the output goes to before anything is refused here.
         KeyAction::Generate if node_access::has_keys(dir) => {
-            say("note: this member has keys, and keeps them; its public file is printed again");
+            say(
+                "note: this member already has keys, so they were kept and its public file is \
+                 printed again",
+            );
             public(dir, &name, &args.address)?
         }
         KeyAction::Generate => generate(dir, &name, &args.address)?,
@@ -82,11 +86,15 @@ pub(crate) fn generate(dir: &Path, name: &str, address: &str) -> Result<Founder,
     }
     let api = listen.1;
     say(format!(
-        "member {name} at {address}, clients at http://{api}; settings: {}/member.toml",
+        "created member {name} with the address {address} and the HTTP API at http://{api}. Its \
+         settings are in {}/member.toml",
         dir.display()
     ));
     if listen.0.ip().is_loopback() {
-        say("note: only members on this machine reach it there; else --address HOST:PORT");
+        say(
+            "note: only members on this machine can reach that address. For a real deployment, use \
+             --address HOST:PORT",
+        );
     }
     Ok(founder)
 }
@@ -109,7 +117,7 @@ pub(crate) fn furnish(
 pub(crate) fn listen_at(address: &str, dir: &Path) -> Result<(SocketAddr, SocketAddr), Failure> {
     let free = || {
         let pairs = ports::free_pairs(1, &node_access::ports_beside(dir))?;
-        Ok(*pairs.first().expect("as many pairs as were asked for"))
+        Ok(*pairs.first().expect("one pair was requested"))
     };
     if address.is_empty() {
         return free();
@@ -169,10 +177,10 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure
     let (path, genesis) = match (count, args.founder.as_slice()) {
         (Some(members), []) => {
             let Some(dir) = &common.dir else {
-                let what = "--members makes folders, and --dir is missing";
+                let what = "--members needs a directory to create the members in";
                 return Err(Failure::usage(
                     what,
-                    "consortium init --members 4 --dir ledger",
+                    "add --dir, as in `consortium init --members 4 --dir ledger`",
                 ));
             };
             let plan = node_access::Plan {
@@ -195,8 +203,9 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure
         }
         (None, []) => {
             return Err(Failure::usage(
-                "no founder is named",
-                "--founder FILE… as `key generate` printed them, or --members N for a test",
+                "no founders were given",
+                "list the files that `consortium key generate` printed with --founder FILE…, or \
+                 create a test ledger with --members N --dir DIR",
             ));
         }
         (_, files) => {
@@ -228,11 +237,12 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure
         (Some(dir), Some(_)) => {
             let (whole, first) = (word(dir), word(&node_access::first_member_dir(dir)));
             format!(
-                "next: consortium dev --dir {whole}, or each alone: consortium start --dir {first}"
+                "next: start all members with `consortium dev --dir {whole}`, or each one \
+                 separately, as in `consortium start --dir {first}`"
             )
         }
-        _ => "next: compare the chain id with every founder; each copies the document beside its \
-              keys as genesis.json, then: consortium start --dir MEMBER_DIR"
+        _ => "next: every founder checks the chain id, copies the file into its member directory \
+              as genesis.json, and runs `consortium start --dir MEMBER_DIR`"
             .to_owned(),
     });
     Ok(ExitCode::SUCCESS)
@@ -245,8 +255,9 @@ fn note_numbered(genesis: &Genesis) {
         let called = register.signer(identity, Height(0)).name();
         if let Some(called) = called.filter(|called| called != name) {
             say(format!(
-                "note: the name {name:?} is taken or could be mistaken, so applications call that \
-                 founder {called}; another: consortium key show --name NAME --dir FOLDER"
+                "note: the name {name:?} is taken or ambiguous, so that founder will be known as \
+                 {called}. To rename it, get a new public file from `consortium key show --name \
+                 NAME --dir MEMBER_DIR` and repeat this command"
             ));
         }
     }
@@ -260,10 +271,10 @@ pub(crate) fn founders(files: &[PathBuf]) -> Result<Vec<Founder>, Failure> {
         let mut founder: Founder = serde_json::from_str(&text).map_err(|error| {
             let line = text.lines().nth(error.line().saturating_sub(1));
             let line = line.unwrap_or_default().trim();
-            let what = documents::no("a founder's public file", &text, format!("{error}: {line}"));
+            let what = documents::explain(Document::Founder, &text, format!("{error}: {line}"));
             Failure::refused(
                 format!("{}: {what}", path.display()),
-                "ask that founder for the output of: consortium key show --dir FOLDER",
+                "ask that founder for the output of `consortium key show --dir MEMBER_DIR`",
             )
         })?;
         // Spaces around it are nobody's intention, and settings would not find the member.
@@ -291,7 +302,7 @@ pub(crate) fn join(
         successor_of: None,
     };
     let checked = genesis.check().and_then(|()| genesis.check_addresses());
-    let next = "ask the founder that is named for a new file, or leave it out";
+    let next = "ask that founder for a corrected public file, or leave it out";
     checked.map_err(|error| Failure::refused(error, next))?;
     Ok(genesis)
 }
@@ -302,7 +313,9 @@ fn clients(keys: &[String]) -> Result<Clients, Failure> {
     }
     let keys = keys.iter().map(|key| {
         let key: Result<PublicKey, _> = key.parse();
-        key.map_err(|error| Failure::usage(error, "a client key is 64 hex digits"))
+        key.map_err(|error| {
+            Failure::usage(error, "give --client a public key of 64 hexadecimal digits")
+        })
     });
     Ok(Clients::Listed(keys.collect::<Result<_, _>>()?))
 }
@@ -313,8 +326,14 @@ pub(crate) fn write_new(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
         if error.kind() != std::io::ErrorKind::AlreadyExists {
             return Failure::file(path, &error);
         }
-        let what = format!("{} exists, and is made once", path.display());
-        Failure::refused(what, "give another --out, or remove the file")
+        let what = format!(
+            "{} already exists and will not be overwritten",
+            path.display()
+        );
+        Failure::refused(
+            what,
+            "choose a different --out, or delete the file if no ledger uses it",
+        )
     })
 }
 
@@ -327,11 +346,8 @@ pub(crate) fn config(common: &Common, args: &ConfigArgs) -> Result<ExitCode, Fai
         }
         ConfigAction::Check => {
             let Some(dir) = &common.dir else {
-                let what = "whose settings? a member's folder is missing";
-                return Err(Failure::usage(
-                    what,
-                    "consortium config check --dir MEMBER_DIR",
-                ));
+                let what = "'config check' needs the member's directory";
+                return Err(Failure::usage(what, "add --dir MEMBER_DIR"));
             };
             let checked = node_access::check_member(dir)?;
             output.document(&checked, |node_access::Checked { known, timing }| {

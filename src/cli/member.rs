@@ -25,6 +25,7 @@ use self::submit_operation::{Told, submit};
 use super::address::reachable;
 use super::args::Common;
 use super::failure::Failure;
+use super::next_step::{next, on_ledger};
 use super::output::{Output, say};
 use super::overlay::members;
 use super::target::{Cluster, Targets};
@@ -120,7 +121,7 @@ pub(crate) enum MembersVerb {
     /// Says where other members reach this one from now on.
     #[command(
         after_help = "Example:  consortium member address ledger.example.org:7100 --dir alpha\n\
-        Its own settings are its own: listen_p2p in member.toml, and a start."
+        This does not change where the member listens. For that, edit listen_p2p and restart it."
     )]
     Address {
         /// `host:port`.
@@ -130,8 +131,8 @@ pub(crate) enum MembersVerb {
     /// Puts a fresh identity key in the place of this member's, which leaves with the next view.
     #[command(
         after_help = "Example:  consortium member identity alpha-2 --dir alpha\n\
-        NEW_DIR gets keys and settings where it has none. Then start it, and stop the old one\n\
-        once consortium member list shows the new one with a seat."
+        Keys and settings are created in NEW_DIR if needed. Start it, and stop the old member\nn\
+        once `consortium member list` shows that the new one is seated."
     )]
     Identity {
         /// The folder of the new identity.
@@ -229,7 +230,7 @@ impl ParametersArgs {
         set(&mut rules.risk.byzantine_ppm, self.byzantine_ppm);
         set(&mut rules.risk.crashed_ppm, self.crashed_ppm);
         rules.risk.one_in = self.one_in.unwrap_or(rules.risk.one_in);
-        let next = "consortium member parameters --help";
+        let next = "see `consortium member parameters --help` for the allowed values";
         rules.check().map_err(|error| Failure::usage(error, next))?;
         Ok(rules)
     }
@@ -295,7 +296,7 @@ async fn operation(
         | MembersVerb::Identity { .. }
         | MembersVerb::Approve { .. }
         | MembersVerb::Convict { .. } => {
-            unreachable!("these submit nothing, or in their own way")
+            unreachable!("`run` handles these commands itself")
         }
         MembersVerb::Invite { identity } => Operation::Move(Motion::Invite(*identity)),
         MembersVerb::Join {
@@ -394,14 +395,16 @@ async fn identity(
     if let Err(failure) = moved {
         let heir = word(heir);
         say(format!(
-            "its address is not in the list yet: consortium member address {place} --dir {heir}"
+            "warning: the identity was replaced, but its address was not announced. Run \
+             `consortium member address {place} --dir {heir} --api URL`"
         ));
         return Err(failure);
     }
     Output::new(common).document(&told, Told::table)?;
     let heir = word(heir);
     say(format!(
-        "next: consortium start --dir {heir}; it takes the seat with the next view, then stop this"
+        "next: run `consortium start --dir {heir}`. It takes over the seat in the next view, and \
+         you can then stop the old member"
     ));
     Ok(ExitCode::SUCCESS)
 }
@@ -458,6 +461,11 @@ async fn log(
     let is_about =
         |id: MemberId, entry: &HistoryEntry| entry.by == Some(id) || entry.member == Some(id);
     history.retain(|entry| member.is_none_or(|id| is_about(id, entry)));
+    if let Some(id) =
+        member.filter(|id| history.is_empty() && found.members.iter().all(|it| it.id != *id))
+    {
+        say(format!("note: there is no member with the id {id}"));
+    }
     let log = Log {
         height: found.height,
         history,
@@ -472,7 +480,7 @@ async fn membership(targets: &Targets, history: bool) -> Result<Membership, Fail
     let ask = async |api: Api, limit| api.membership(history, limit).await;
     let found = targets.heard(targets.every(ask).await)?.into_iter();
     let newest = found.max_by_key(|found| found.height);
-    Ok(newest.expect("who was heard said something"))
+    Ok(newest.expect("`heard` returns at least one response"))
 }
 
 /// The folder of the one member that acts.
@@ -480,8 +488,8 @@ fn own_folder(common: &Common) -> Result<PathBuf, Failure> {
     match &common.dir {
         Some(dir) if Cluster::read(dir)?.is_none() => Ok(dir.clone()),
         Some(_) | None => Err(Failure::usage(
-            "one member does this: whose folder?",
-            "give --dir MEMBER_DIR",
+            "this command acts for one member, so it needs that member's directory",
+            "add --dir MEMBER_DIR",
         )),
     }
 }
@@ -540,12 +548,12 @@ async fn ballot(targets: &Targets, id: &Digest) -> Result<BallotEntry, Failure> 
     match ballots.as_slice() {
         [one] => Ok(one.clone()),
         [] => Err(Failure::refused(
-            format!("no ballot {id} is open, and none about a member of that id"),
-            "consortium member list shows what waits for votes",
+            format!("{id} is neither an open ballot nor a member with an open ballot"),
+            next!["list the open ballots with ", on_ledger("member list")],
         )),
         _ => Err(Failure::usage(
-            format!("{} ballots are about member {id}", ballots.len()),
-            "name the ballot: consortium member list",
+            format!("there are {} open ballots about member {id}", ballots.len()),
+            next!["give the id of one ballot from ", on_ledger("member list")],
         )),
     }
 }

@@ -52,7 +52,7 @@ mod tables;
 mod target;
 mod terminal;
 mod tools;
-mod typed_commands;
+
 mod verify;
 mod views;
 
@@ -78,13 +78,7 @@ pub fn main(words: impl IntoIterator<Item = OsString>) -> ExitCode {
     match run(cli) {
         Ok(code) => code,
         Err(failure) if failure.cause == Cause::OutputClosed => ExitCode::SUCCESS,
-        Err(failure) => {
-            let failure = match &common.dir {
-                Some(dir) => failure.about(dir),
-                None => failure,
-            };
-            failure.asked_of(&common).report(&common)
-        }
+        Err(failure) => failure.report(&common),
     }
 }
 

@@ -87,15 +87,6 @@ impl NextStep {
         }
     }
 
-    pub(super) fn map_text(mut self, change: impl Fn(&str) -> String) -> Self {
-        for piece in &mut self.pieces {
-            if let Piece::Text(text) = piece {
-                *text = change(text);
-            }
-        }
-        self
-    }
-
     /// Returns the member's directory. The directory of a whole test ledger does not count.
     fn member_dir(&self) -> Option<&Path> {
         let path = self.path.as_deref();

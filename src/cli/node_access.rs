@@ -17,8 +17,10 @@ use serde::Serialize;
 
 pub(crate) use self::data::Data;
 pub(crate) use self::verify::{verify_dir, verify_legacy, verify_snapshots};
+use super::advice::REPLACE_DATA;
 use super::failure::Failure;
 use super::founding::is_folder_name;
+use super::next_step::{next, on_member};
 use crate::blocks::{Founder, Genesis, Parameters};
 use crate::bootstrap::Pin;
 use crate::committee::{KeyProof, MemberId, ViewId};
@@ -107,9 +109,11 @@ pub(crate) fn fresh_admission(
     let store = match Store::read_id(&data) {
         Err(error @ (StoreError::Damaged { .. } | StoreError::Missing { .. })) if has_log => {
             return Err(Failure::refused(
-                format!("{place} has its data, which is damaged: {error}"),
-                "consortium rejoin --dir DIR --api URL --replace-data --start moves it aside and \
-                 fetches everything",
+                format!("the data in {place} is damaged: {error}"),
+                next![
+                    "move it aside and download it again from the other members with ",
+                    REPLACE_DATA
+                ],
             ));
         }
         Err(StoreError::Missing { .. }) => None,
@@ -125,10 +129,14 @@ pub(crate) fn fresh_admission(
         .is_some_and(|key| key.is_bound && Some(key.store) == store);
     if is_whole && has_log && !replaces {
         return Err(Failure::refused(
-            format!("{place} has its data and its key, and nothing was changed"),
-            "consortium start --dir DIR. Where that says 'wiped', or data/ is an older copy, add \
-             --replace-key here; where its data is damaged or differs from the others', \
-             --replace-data",
+            format!("{place} still has its data and its consensus key, so nothing was changed"),
+            next![
+                "start it normally with ",
+                on_member("start"),
+                ". If it then reports 'wiped', or if data/ is an older copy, repeat this command \
+                 with --replace-key. If its data is damaged or differs from the other members', \
+                 use --replace-data"
+            ],
         ));
     }
     if next.is_some() || !present.as_ref().is_some_and(is_fresh) {
@@ -144,8 +152,10 @@ pub(crate) fn check_ledger(dir: &Path, chain: &Digest) -> Result<(), Failure> {
     match own == *chain {
         true => Ok(()),
         false => Err(Failure::refused(
-            format!("{place} is of chain {own}, the ledger that answers is {chain}"),
-            "give the addresses of this member's ledger: --api URL",
+            format!(
+                "{place} belongs to chain {own}, but the contacted members serve chain {chain}"
+            ),
+            "give --api the addresses of this member's own ledger",
         )),
     }
 }
@@ -156,14 +166,17 @@ pub(crate) fn check_folder(dir: &Path) -> Result<(), Failure> {
     if !has_keys(dir) && !has_settings(dir) && first.is_dir() {
         let (whole, one) = (word(dir), word(&first));
         return Err(Failure::usage(
-            format!("{} holds a whole ledger, not one member", dir.display()),
-            format!("name a member: --dir {one}; all of them: consortium dev --dir {whole}"),
+            format!("{} contains a whole ledger, not one member", dir.display()),
+            format!(
+                "choose one member, as in --dir {one}, or start all of them with `consortium dev \
+                 --dir {whole}`"
+            ),
         ));
     }
     match fs::metadata(dir) {
         Ok(found) if !found.is_dir() => Err(Failure::refused(
-            format!("{} is no folder", dir.display()),
-            "name a member's folder, the one that holds member.toml",
+            format!("'{}' is not a directory", dir.display()),
+            "give --dir the directory that contains the member's member.toml",
         )),
         Ok(_) => Ok(()),
         Err(error) => Err(Failure::file(dir, &error)),
@@ -414,7 +427,8 @@ impl CheckedTiming {
         if verdict == Verdict::Deadly {
             let path = dir.join(node::config::CONFIG_FILE);
             let why = measured.explain(&config.timing, measured.works_ms());
-            let next = "set progress_timeout_least_ms as named above, or take it out of the file";
+            let next =
+                "set progress_timeout_least_ms to the value above, or remove it from the file";
             return Err(Failure::refused(format!("{}: {why}", path.display()), next));
         }
         Ok(Self {
@@ -445,7 +459,7 @@ impl CheckedTiming {
         };
         let (least, works) = (self.progress_timeout_least_ms, self.works_ms);
         format!(
-            "{least}: {word}; {works} works, {} leaves room",
+            "{least} ({word}); the minimum is {works}, and {} is recommended",
             self.calm_ms
         )
     }
@@ -469,7 +483,7 @@ fn samples(samples: &Samples) -> String {
         fastest_us,
         p99_us,
     } = samples;
-    format!("{fastest_us} µs, p99 {p99_us} µs, of {count}")
+    format!("fastest {fastest_us} µs, p99 {p99_us} µs, {count} samples")
 }
 
 /// Reads the settings, the keys and the genesis document of the member in `dir`, and measures
@@ -505,15 +519,15 @@ fn read_member(dir: &Path) -> Result<(Known, Config, Genesis), Failure> {
         (None, true) => config.name.clone(),
         (Some(_), true) => {
             return Err(Failure::refused(
-                format!("{place} is of founder {member}, who has a seat"),
-                "take `observer = true` out of member.toml",
+                format!("{place} belongs to the founder {member}, which cannot be an observer"),
+                "remove 'observer = true' from member.toml",
             ));
         }
         (None, false) => {
             return Err(Failure::refused(
-                format!("{place} is of member {member}, no founder of this ledger"),
-                "join its public file into the genesis document (consortium init --founder), or \
-                 let it watch: observer = true in member.toml",
+                format!("{place} belongs to {member}, which is not a founder of this ledger"),
+                "include its public file in `consortium init --founder`, or set 'observer = true' \
+                 in member.toml to follow the ledger without voting",
             ));
         }
     };

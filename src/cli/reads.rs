@@ -16,6 +16,7 @@ pub(crate) use self::tail::{TailArgs, follow, tail};
 use super::args::{BlockArgs, Common, GetArgs};
 use super::chance;
 use super::failure::Failure;
+use super::next_step::{next, on_ledger};
 use super::outcome::{Kind, describe};
 use super::output::{Output, pairs, short, table};
 use super::records;
@@ -82,7 +83,10 @@ pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, F
     let how = if insists { "proved absent" } else { "absent" };
     Ok(Lookup::Absent(Failure::refused(
         format!("'{}' is {how} at height {}", args.key, value.height),
-        "put it: consortium submit put KEY VALUE",
+        next![
+            "check the spelling, or write the key with ",
+            on_ledger("submit put KEY VALUE")
+        ],
     )))
 }
 

@@ -65,13 +65,12 @@ impl Source<'_> {
     fn next_best(&self) -> &'static str {
         match self {
             Source::Member(_) => {
-                "nothing was made; take another survivor's folder or archive: consortium verify \
-                 names the rest"
+                "nothing was created. Restore from another member's directory or from an archive"
             }
             Source::Archive(..) => {
-                "nothing was made; take another archive or a survivor's folder. Where there is \
-                 none: objects from the named one on, tails too, can be moved away, and what is \
-                 before them restored"
+                "nothing was created. Restore from another archive or from a member's directory. \
+                 If there is none, move the named object and all later ones (including tails) out \
+                 of the archive, and restore the blocks before them"
             }
         }
     }
@@ -105,8 +104,8 @@ pub(crate) fn run(common: &Common, args: &RestoreArgs) -> Result<ExitCode, Failu
         }
         (Some(_), _, None) => {
             return Err(Failure::usage(
-                "an archive is checked against a genesis document, and --genesis is missing",
-                "consortium restore --archive URL --genesis genesis.json --dir NEW",
+                "--archive needs the old ledger's genesis file to verify against",
+                "add --genesis FILE",
             ));
         }
         (None, Some(dir), given) => {
@@ -120,9 +119,8 @@ pub(crate) fn run(common: &Common, args: &RestoreArgs) -> Result<ExitCode, Failu
         }
         (None, None, _) => {
             return Err(Failure::usage(
-                "from which folder? a surviving member's is missing",
-                "consortium restore --dir MEMBER_DIR --founder FILE… --out genesis.json, or \
-                 --archive URL",
+                "'restore' needs a source for the old ledger",
+                "give a surviving member's directory with --dir, or an archive with --archive URL",
             ));
         }
     };
@@ -141,22 +139,28 @@ fn founders_named(args: &RestoreArgs) -> Result<(), Failure> {
     match args.founder.is_empty() {
         false => Ok(()),
         true => Err(Failure::usage(
-            "no founder of the successor is named",
-            "each makes keys in a new folder: consortium key generate --dir NEW > NEW.json, and \
-             --founder NEW.json",
+            "no founders were given for the successor",
+            "each founder creates new keys with `consortium key generate --dir NEW > NEW.json`. \
+             Then list those files with --founder",
         )),
     }
 }
 
 /// Whether neither file is there.
 fn free(out: &Path, state: &Path) -> Result<(), Failure> {
-    let exists = |path: &Path| format!("{} exists, and is made once", path.display());
+    let exists = |path: &Path| {
+        format!(
+            "{} already exists and will not be overwritten",
+            path.display()
+        )
+    };
     match (out.exists(), state.exists()) {
-        (true, _) => Err(Failure::refused(exists(out), "give another --out")),
+        (true, _) => Err(Failure::refused(exists(out), "choose a different --out")),
         // The document comes last.
         (false, true) => Err(Failure::refused(
             exists(state),
-            "without the document beside it, it is what a restore left that was cut off: remove it",
+            "it has no genesis file next to it, so an interrupted restore left it behind. Delete \
+             it and try again",
         )),
         (false, false) => Ok(()),
     }
@@ -167,26 +171,26 @@ fn tell(args: &RestoreArgs, dir: Option<&Path>, source: &Source<'_>, made: &Made
     let height = made.successor_of.height;
     match source {
         Source::Member(_) => say(format!(
-            "nothing votes for a successor: every founder compares this chain id by hand, and that \
-             {} had height {height} with every other survivor; the one that stands highest loses \
-             least",
+            "note: no vote approves a successor, so every founder must check this chain id. {} \
+             ended at height {height}. If another surviving member has more blocks, restore from \
+             that one instead",
             source.shown()
         )),
         Source::Archive(..) => say(format!(
-            "nothing votes for a successor: every founder compares this chain id by hand; the \
-             archive ended at height {height}, what was acknowledged above it is lost unless a \
-             member's folder has it"
+            "note: no vote approves a successor, so every founder must check this chain id. The \
+             archive ended at height {height}, and later transactions are lost unless you restore \
+             from a member's directory that has them"
         )),
     }
     match (dir, args.founder.is_empty()) {
         (Some(dir), true) => say(format!(
-            "the successor has one founder, so nobody checks it; others join and are voted in: \
-             consortium member join --help. Next: consortium start --dir {}",
+            "next: run `consortium start --dir {}`. The successor has only one member and \
+             tolerates no faults until others join (see `consortium member join --help`)",
             word(dir)
         )),
         (_, false) | (None, true) => say(format!(
-            "next: put {} and {} into each founder's new folder as genesis.json and genesis.state, \
-             then: consortium start --dir NEW",
+            "next: copy {} and {} into each founder's new directory as genesis.json and \
+             genesis.state, then run `consortium start --dir NEW`",
             word(&made.genesis),
             word(&made.state)
         )),
@@ -221,8 +225,8 @@ fn successor(
     };
     if legacy.is_running {
         return Err(Failure::refused(
-            format!("a member runs on {}, and its log goes on", source.shown()),
-            "stop it first: what is carried over must stand still",
+            format!("a member is still running in {}", source.shown()),
+            "stop it first, so that its data does not change during the restore",
         ));
     }
     if let Some(found) = report.faults.first() {
@@ -239,10 +243,10 @@ fn successor(
         if key.is_some_and(|key| legacy.keys.contains(&key)) {
             return Err(Failure::refused(
                 format!(
-                    "founder '{}' brings a consensus key of the dead ledger",
+                    "founder '{}' reuses a consensus key of the old ledger",
                     founder.name
                 ),
-                "it makes fresh keys in a new folder: consortium key generate --dir NEW",
+                "that founder must create new keys with `consortium key generate --dir NEW`",
             ));
         }
     }
@@ -251,7 +255,7 @@ fn successor(
         successor_of: Some(legacy.predecessor),
         ..joined
     };
-    let next = "ask the founder that is named for a new file, or leave it out";
+    let next = "ask that founder for a corrected public file, or leave it out";
     genesis
         .check()
         .map_err(|error| Failure::refused(error, next))?;
@@ -288,15 +292,16 @@ fn carry_forgettable(source: &Source<'_>, legacy: &Legacy, out: &Path) -> Result
     let Carried { written, lacking } = carried.map_err(|error| Failure::file(&folder, &error))?;
     if written > 0 {
         say(format!(
-            "{written} forgettable values are in {}: move it beside a founder's genesis.json as \
-             genesis.forgettable, and keep no copy; that member takes them in and erases it, the \
-             others fetch them",
+            "note: {written} forgettable values were written to {}. Move it next to one founder's \
+             genesis.json as genesis.forgettable, and keep no copy. That member imports and \
+             deletes it, and the others fetch the values from there",
             word(&folder)
         ));
     }
     if lacking > 0 {
         say(format!(
-            "{} lacks the bytes of {lacking} forgettable values; another survivor may have them",
+            "warning: {} lacks the contents of {lacking} forgettable values. Another surviving \
+             member may have them",
             source.shown()
         ));
     }

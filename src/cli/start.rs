@@ -24,6 +24,7 @@ use tracing_subscriber::EnvFilter;
 use super::args::{Common, Progress};
 use super::dev::Signals;
 use super::failure::Failure;
+use super::next_step::{NextStep, next, on_member};
 use super::node_access;
 use super::orphans::bury_orphans;
 use super::output::{Meter, say};
@@ -58,10 +59,10 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<ExitCode, Failure> {
     let Some(dir) = &common.dir else {
-        let what = "which member? its folder is missing";
+        let what = "'start' needs the member's directory";
         return Err(Failure::usage(
             what,
-            "consortium start --dir ledger/member-0",
+            "add --dir, as in `consortium start --dir ledger/member-0`",
         ));
     };
     node_access::check_folder(dir)?;
@@ -154,7 +155,7 @@ impl Life<'_> {
             let node = self.run(&launch, options).await;
             stop.send_replace(true);
             if let Err(error) = door.await {
-                tracing::error!(%error, "the HTTP door ended badly");
+                tracing::error!(%error, "the HTTP server task failed");
             }
             node
         })?;
@@ -180,7 +181,7 @@ impl Life<'_> {
             never = show(self.common, launch.progress()) => match never {},
         };
         let Some(node) = started else {
-            tracing::info!("ended before it took part: the next start goes on from there");
+            tracing::info!("stopped while starting up; the next start will resume from here");
             return Ok(None);
         };
         let is_told = tokio::select! {
@@ -248,7 +249,7 @@ async fn open(options: &mut Options) -> Result<TcpListener, Failure> {
         sleep(PAUSE).await;
     }
     let p2p = p2p.into_std();
-    options.p2p = Some(p2p.map_err(|error| Failure::refused(error, "start it again"))?);
+    options.p2p = Some(p2p.map_err(|error| Failure::refused(error, "start the member again"))?);
     Ok(door)
 }
 
@@ -269,31 +270,36 @@ async fn bind(
         }
         let next = next_of_address(setting, &error);
         return Err(Failure::refused(
-            format!("{setting} {address}: {error}"),
+            format!("cannot listen on {address} ({setting}): {error}"),
             next,
         ));
     }
 }
 
 /// What to do about an address in the settings that this process cannot listen at.
-fn next_of_address(setting: &str, error: &io::Error) -> String {
+fn next_of_address(setting: &str, error: &io::Error) -> NextStep {
     if error.kind() == io::ErrorKind::AddrInUse {
-        return format!("is this member running already? else change {setting} in member.toml");
+        return format!(
+            "check whether this member is already running. If not, change {setting} in member.toml"
+        )
+        .into();
     }
     if error.kind() == io::ErrorKind::PermissionDenied {
         return format!(
-            "ports below 1024 are root's: give {setting} in member.toml a higher one, or add \
-             AmbientCapabilities=CAP_NET_BIND_SERVICE to its systemd unit"
-        );
+            "set {setting} in member.toml to a port above 1023, or add \
+             AmbientCapabilities=CAP_NET_BIND_SERVICE to the systemd unit"
+        )
+        .into();
     }
-    let next = format!("give {setting} in member.toml an address of this machine");
-    match setting == P2P {
-        true => format!(
-            "{next}, as 0.0.0.0:7100; where the others reach it elsewhere now, tell them: \
-             consortium member address HOST:PORT --dir DIR --api URL"
-        ),
-        false => next,
+    let change = format!("set {setting} in member.toml to an address of this machine");
+    if setting != P2P {
+        return change.into();
     }
+    next![
+        change,
+        ", such as 0.0.0.0:7100. If the member has moved, also announce its new address with ",
+        on_member("member address HOST:PORT --api URL"),
+    ]
 }
 
 /// Prints the trust root: people compare it by eye.
@@ -315,7 +321,10 @@ fn greet(dir: &Path, config: &Config) -> Result<(), Failure> {
 fn listen_to_talk(config: &Config) -> Result<(), Failure> {
     let filter = EnvFilter::try_new(&config.log_level).map_err(|error| {
         let what = format!("log_level '{}': {error}", config.log_level);
-        Failure::refused(what, "info, debug, or a filter such as consortium=debug")
+        Failure::refused(
+            what,
+            "set log_level to info, debug, or a filter such as consortium=debug",
+        )
     })?;
     let is_terminal = std::io::stderr().is_terminal();
     let talk = tracing_subscriber::fmt()
@@ -362,7 +371,7 @@ async fn ends(signals: &mut Signals, parent: Option<Shared<oneshot::Receiver<()>
     };
     tokio::select! {
         () = signals.any() => {}
-        () = orphaned => tracing::info!("the parent process is gone: this member ends"),
+        () = orphaned => tracing::info!("stopping, because the parent process has exited"),
     }
 }
 
@@ -373,7 +382,7 @@ mod tests {
     #[test]
     fn an_address_that_cannot_be_listened_at_has_its_own_remedy() {
         for (kind, setting, remedy) in [
-            (io::ErrorKind::AddrInUse, P2P, "running already"),
+            (io::ErrorKind::AddrInUse, P2P, "already running"),
             (io::ErrorKind::PermissionDenied, P2P, "CAP_NET_BIND_SERVICE"),
             (
                 io::ErrorKind::AddrNotAvailable,
@@ -386,7 +395,7 @@ mod tests {
                 "of this machine",
             ),
         ] {
-            let next = next_of_address(setting, &kind.into());
+            let next = next_of_address(setting, &kind.into()).to_string();
             assert!(next.contains(setting) && next.contains(remedy), "{next}");
         }
     }

@@ -17,10 +17,11 @@ use serde::Serialize;
 use super::args::Common;
 use super::chance;
 use super::failure::Failure;
+use super::next_step::fill_member_note;
 use super::output::{Output, short, table};
 use super::tables::standing;
-use super::target::{Target, Targets, nobody};
-use super::typed_commands::said_at;
+use super::target::{Target, Targets};
+use super::terminal;
 use crate::api::{
     Bootstrap, BootstrapStage, Clocks, Condition, Role, SeatEntry, Standing, Starting, Status,
     ViewStatus,
@@ -161,9 +162,7 @@ pub(crate) async fn run(common: &Common) -> Result<ExitCode, Failure> {
     if answers.iter().any(Result::is_ok) {
         return Ok(ExitCode::SUCCESS);
     }
-    let why = answers.iter().find_map(|answer| answer.as_ref().err());
-    let why = why.map(ToString::to_string);
-    Err(nobody(why.as_deref()))
+    Err(targets.all_unreachable(answers.iter().filter_map(|it| it.as_ref().err())))
 }
 
 /// The member that speaks for the ledger: the worst that is said counts once more members say it
@@ -196,11 +195,13 @@ fn reason(spoken: &Status, silent_count: usize) -> Option<String> {
     let reason = spoken.views.reason.as_ref()?;
     let borne = spoken.order.faults_tolerated;
     let is_stalled = spoken.views.condition == Condition::Stalled;
-    let advice = match is_stalled && silent_count as u64 > borne && !reason.contains("restore") {
-        true => format!("; where more than {borne} are gone for good: consortium restore --help"),
-        false => String::new(),
-    };
-    Some(format!("{reason}{advice}"))
+    if is_stalled && silent_count as u64 > borne {
+        return Some(format!(
+            "{reason}. If more than {borne} of them are permanently lost, see `consortium restore \
+             --help`"
+        ));
+    }
+    Some(reason.clone())
 }
 
 fn row(target: &Target, answer: &Result<Standing, AskError>, top: Height) -> Row {
@@ -280,7 +281,7 @@ impl Part {
     /// Takes over what the member says of its machine; `dir` is its folder, where that is known.
     fn place(&mut self, dir: Option<&Path>, surroundings: Surroundings) {
         self.clocks = surroundings.clocks;
-        let said = |text: &String| said_at(dir, text);
+        let said = |text: &String| fill_member_note(dir, text);
         self.warnings = surroundings.warnings.iter().map(said).collect();
         self.note = self.note.as_ref().map(said);
     }
@@ -333,12 +334,13 @@ impl Report {
             let reached = views.reachable;
             part.note = Some(match views.condition {
                 Condition::Live | Condition::Stalled => format!(
-                    "cut off: it reaches {reached} of the seats, its own among them, and a quorum \
-                     is {quorum}; the ledger goes on without it: mend its network"
+                    "partitioned: it reaches only {reached} of the committee members, including \
+                     itself, and a quorum is {quorum}. The ledger continues without it, so check \
+                     its network"
                 ),
                 Condition::Dead => {
                     let why = views.reason.as_deref().unwrap_or("the view is dead");
-                    format!("it alone says: {why}")
+                    format!("only this member reports: {why}")
                 }
             });
         }
@@ -365,28 +367,24 @@ impl Report {
         ];
         let rows: Vec<Vec<String>> = self.members.iter().map(Row::cells).collect();
         let (q, f) = (self.quorum, self.faults_tolerated);
-        let mut text = format!("{}\nquorum {q}, tolerates {f} faulty", table(&heads, &rows));
-        if let Some(view) = self.view {
-            text += &format!("\n{}", self.view_line(view));
-        }
+        let mut lines = vec![format!("quorum {q}, tolerates {f} faulty")];
+        lines.extend(self.view.map(|view| self.view_line(view)));
         if let Some(apart_ms) = self.clocks_apart_ms() {
-            text += &format!("\nclocks: {apart_ms} ms apart");
+            lines.push(format!("clocks: {apart_ms} ms apart"));
         }
         if let Some(reason) = &self.reason {
-            text += &format!("\n{}: {reason}", self.condition.map_or("", word));
+            lines.push(format!("{}: {reason}", self.condition.map_or("", word)));
         }
         for row in &self.members {
-            for said in row.part.note.iter().chain(&row.part.warnings) {
-                text += &format!("\n{}: {said}", row.name);
-            }
-            for standing in &row.part.databases {
-                text += &format!("\n{}: {standing}", row.name);
-            }
-            if let Some(bootstrap) = &row.bootstrap {
-                text += &format!("\n{}: {}", row.name, progress(bootstrap));
-            }
+            let notes = row.part.note.iter().chain(&row.part.warnings).cloned();
+            let databases = row.part.databases.iter().map(ToString::to_string);
+            let remarks = notes
+                .chain(databases)
+                .chain(row.bootstrap.iter().map(progress));
+            lines.extend(remarks.map(|remark| format!("{}: {remark}", row.name)));
         }
-        text
+        let lines: Vec<String> = lines.iter().map(|line| terminal::line(line)).collect();
+        format!("{}\n{}", table(&heads, &rows), lines.join("\n"))
     }
 }
 
@@ -440,7 +438,10 @@ impl Views {
         match (self.state.as_str(), self.rotation_in, self.due) {
             ("assembling" | "ready", ..) => {
                 let (keys, named) = (self.keys, self.keys_named);
-                format!("the next one is {}, keys {keys} of {named}", self.state)
+                format!(
+                    "the next view is {}, with {keys} of {named} keys",
+                    self.state
+                )
             }
             (_, _, true) => "the next one is due now".into(),
             (_, Some(blocks), false) => format!("the next one is due in {blocks} blocks"),

@@ -29,8 +29,8 @@ pub(crate) fn operation_of_line(line: &str, application: &str) -> Result<Option<
     }
     if line.contains('\0') {
         // Unseen in most editors, it would stay in the value for good.
-        let next = "take it out; where it is meant, write the line as JSON, with \\u0000";
-        return Err(Failure::usage("there is a zero byte in it", next));
+        let next = "remove it. If it is intended, write the operation as JSON and use \\u0000";
+        return Err(Failure::usage("the line contains a zero byte", next));
     }
     let count = match line.split(BETWEEN).next() {
         Some("cas") => 4,
@@ -56,13 +56,13 @@ pub(crate) fn operation_of_json(text: &str, application: &str) -> Result<Bytes, 
     let registry = Registry::standard();
     let plugin = registry.and_then(|registry| registry.get(application));
     let plugin = plugin.map_err(|error| {
-        let next = "submit JSON with the program that runs this ledger's members";
+        let next = "submit JSON with the same program that this ledger's members run";
         Failure::usage(error, next)
     })?;
     let application = (plugin.make)();
     let next = || match application.first_operation() {
-        Some(operation) => format!("write it like this: {operation}"),
-        None => "write it as this application reads it".to_owned(),
+        Some(operation) => format!("a valid operation looks like this: {operation}"),
+        None => "check the JSON format of this ledger's application".to_owned(),
     };
     let value = json::parse(text.as_bytes()).map_err(|error| Failure::usage(error, next()))?;
     let bytes = application.operation_from_json(&value);
@@ -81,8 +81,9 @@ fn words(line: &str, count: usize) -> Result<Vec<String>, Failure> {
             Some((word, behind)) if !is_last || behind.is_empty() => (word, behind),
             Some(_) | None if is_last => (rest.to_owned(), ""),
             Some(_) | None if rest.starts_with(['"', '\'']) => {
-                let what = format!("{rest}: the quote does not end before a space");
-                return Err(Failure::usage(what, "close it, as in a shell"));
+                let what =
+                    format!("{rest}: the closing quote is missing or is not followed by a space");
+                return Err(Failure::usage(what, "quote the whole word, as in a shell"));
             }
             Some(_) | None => {
                 let (word, behind) = rest.split_once(BETWEEN).unwrap_or((rest, ""));

@@ -14,14 +14,20 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::args::Common;
-use super::documents;
-use super::failure::Failure;
+use super::documents::{self, Document};
+use super::failure::{Exit, Failure};
+use super::next_step::{NextStep, next, on_member};
+use super::terminal;
 use crate::api::{MemberName, Standing};
 use crate::application::records;
 use crate::blocks::{Genesis, Parameters, saved_text};
-use crate::client::{Api, AskError, Client, ClientError, Doors, Members, Options, Roots, Rules};
+use crate::client::{
+    Api, AskError, Client, ClientError, Doors, Members, OTHER_LEDGER_CODE, Options, Roots, Rules,
+    other_ledger,
+};
 use crate::committee::MemberId;
 use crate::crypto::SecretKey;
+use crate::node::shell_quoting::word;
 
 /// The file that `dev` writes and other verbs look for.
 pub(crate) const CLUSTER_FILE: &str = "cluster.json";
@@ -60,7 +66,10 @@ impl Cluster {
         }
         let text = read_text(&path)?;
         let read = serde_json::from_str(&text).map_err(|error| {
-            let next = "remove it, and start the ledger again: consortium dev --dir DIR";
+            let next = format!(
+                "delete the file, then start the ledger again with `consortium dev --dir {}`",
+                word(folder)
+            );
             Failure::refused(format!("{}: {error}", path.display()), next)
         });
         read.map(Some)
@@ -127,11 +136,6 @@ impl Target {
     }
 }
 
-/// What is said of who serves another ledger than the genesis document founds.
-pub(crate) const OTHER_LEDGER: &str = "a member of another ledger answers there";
-/// What to do about that.
-const ONE_LEDGER: &str = "check --genesis, --api and --dir: they must be of one ledger";
-
 /// The members to ask.
 #[derive(Clone, Debug)]
 pub(crate) struct Targets {
@@ -141,16 +145,24 @@ pub(crate) struct Targets {
     pub(crate) limit: Duration,
     /// Asks them, and learns who answers.
     asks: Members,
+    /// The advice for when none of them can be reached.
+    if_down: NextStep,
 }
 
 impl Targets {
-    fn new(members: Vec<Target>, genesis: Option<Genesis>, limit: Duration) -> Self {
+    fn new(
+        members: Vec<Target>,
+        genesis: Option<Genesis>,
+        limit: Duration,
+        if_down: NextStep,
+    ) -> Self {
         let doors = members.iter().map(|member| member.api.clone());
         Self {
             asks: Members::new(doors, limit),
             members,
             genesis,
             limit,
+            if_down,
         }
     }
 
@@ -162,7 +174,13 @@ impl Targets {
         if !common.api.is_empty() {
             let members = common.api.iter().map(|url| doors.target(url, None));
             let members = members.collect::<Result<_, _>>()?;
-            return Ok(Self::new(members, given, limit));
+            let if_down = if common.api.iter().any(|url| url.starts_with("https://")) {
+                "check the address, and that the proxy there forwards to a running member"
+            } else {
+                "check that the member is running, and that --api matches listen_api in its \
+                 member.toml"
+            };
+            return Ok(Self::new(members, given, limit, if_down.into()));
         }
         let folder = common.dir.as_deref().unwrap_or(Path::new("."));
         if let Some(cluster) = Cluster::read(folder)? {
@@ -170,12 +188,17 @@ impl Targets {
         }
         if let Some((url, genesis)) = super::node_access::door_of(folder)? {
             let members = vec![doors.target(&url, None)?];
-            return Ok(Self::new(members, given.or(genesis), limit));
+            let if_down = next!["start the member with ", on_member("start")].about(folder);
+            return Ok(Self::new(members, given.or(genesis), limit, if_down));
         }
         let place = folder.join(CLUSTER_FILE);
         Err(Failure::usage(
-            format!("no ledger is named, and there is no {}", place.display()),
-            "give --api URL or --dir DIR; or start a ledger: consortium dev --dir ledger",
+            format!(
+                "no ledger was selected, and {} does not exist",
+                place.display()
+            ),
+            "select a ledger with --api URL or --dir DIR, or start a test ledger with `consortium \
+             dev --dir ledger`",
         ))
     }
 
@@ -184,8 +207,8 @@ impl Targets {
         let folder = member.parent().unwrap_or(Path::new("."));
         let Some(mut cluster) = Cluster::read(folder)? else {
             return Err(Failure::usage(
-                "this member does not run, and nothing says where others answer",
-                "name members that run: --api URL,URL",
+                "the HTTP addresses of the other members are not known",
+                "list some running members with --api URL,URL",
             ));
         };
         let given = common.genesis.as_deref().map(read_genesis).transpose()?;
@@ -213,7 +236,11 @@ impl Targets {
             None => read_genesis(&folder.join("genesis.json"))?,
         };
         let members = members.collect::<Result<_, _>>()?;
-        Ok(Self::new(members, Some(genesis), limit))
+        let if_down = format!(
+            "start the ledger with `consortium dev --dir {}`",
+            word(folder)
+        );
+        Ok(Self::new(members, Some(genesis), limit, if_down.into()))
     }
 
     /// The name of the ledger's application; without a genesis document `records`, which reads the
@@ -244,8 +271,8 @@ impl Targets {
                 (Ok(status), Some(chain)) if status.member.chain != chain => {
                     let place = member.api.base();
                     return Err(Failure::refused(
-                        format!("{place} serves another ledger than the others"),
-                        "give --genesis FILE, or only the addresses of one ledger",
+                        format!("{place} serves a different ledger than the other addresses"),
+                        "add --genesis FILE, or list only the members of one ledger",
                     ));
                 }
                 (Ok(_), Some(_)) => {}
@@ -284,7 +311,9 @@ impl Targets {
         self.recognise(&standing)?;
         let known = target.known.as_ref().map(|member| member.id);
         match known.is_some_and(|known| known != name_of(&standing).id) {
-            true => Err(AskError::Broken("another member answers there".into())),
+            true => Err(AskError::Broken(
+                "a different member is running at this address".into(),
+            )),
             false => Ok(standing),
         }
     }
@@ -293,7 +322,7 @@ impl Targets {
     fn recognise(&self, standing: &Standing) -> Result<(), AskError> {
         let chain = self.genesis.as_ref().map(Genesis::chain);
         match chain.is_some_and(|chain| chain != name_of(standing).chain) {
-            true => Err(AskError::Broken(OTHER_LEDGER.into())),
+            true => Err(other_ledger()),
             false => Ok(()),
         }
     }
@@ -318,7 +347,42 @@ impl Targets {
 
     /// Why nobody answered.
     pub(crate) fn in_vain(&self, heard: &AskError) -> Failure {
-        asked_in_vain(&self.members, heard)
+        let places: Vec<&str> = self.members.iter().map(|it| it.api.base()).collect();
+        let places = places.join(", ");
+        match heard {
+            AskError::Problem(problem) if problem.code == OTHER_LEDGER_CODE => Failure::refused(
+                format!("{places}: {}", terminal::line(&problem.message)),
+                "check that --genesis, --api and --dir all refer to the same ledger",
+            ),
+            AskError::Problem(problem) => Failure::from(problem),
+            AskError::Silent => Failure::new(
+                Exit::TimedOut,
+                format!("no response in time from {places}"),
+                "check that the members are running and not overloaded, and that no firewall \
+                 blocks them",
+            ),
+            AskError::Broken(reason) => {
+                Failure::refused(format!("{places}: {reason}"), self.if_down.clone())
+            }
+            AskError::Malformed(reason) => Failure::refused(
+                format!("{places}: invalid response: {}", terminal::line(reason)),
+                "check that this is the HTTP address of a member (listen_api), and that it runs a \
+                 compatible version",
+            ),
+        }
+    }
+
+    /// Returns the failure of a command that lists every member, if all of them failed with `errors`.
+    pub(crate) fn all_unreachable<'a>(
+        &self,
+        errors: impl Iterator<Item = &'a AskError>,
+    ) -> Failure {
+        // An error response says more about the cause than a failed connection does.
+        let cause = errors.min_by_key(|error| !matches!(error, AskError::Problem(_)));
+        Failure {
+            exit: Exit::Refused,
+            ..self.in_vain(cause.unwrap_or(&AskError::Silent))
+        }
     }
 
     /// The first answer to `ask`: one member is asked, and others as soon as it is silent for a
@@ -349,7 +413,7 @@ impl Targets {
 
     /// The genesis document, which a certified read needs.
     pub(crate) fn need_genesis(&self) -> Result<&Genesis, Failure> {
-        let what = "a certified read is checked against the genesis document, and none is named";
+        let what = "this command verifies what it reads, which requires the genesis file";
         let genesis = self.genesis.as_ref();
         genesis.ok_or_else(|| Failure::usage(what, "add --genesis FILE"))
     }
@@ -410,7 +474,7 @@ impl<'a> Addresses<'a> {
             true => Api::trusting(&url, self.roots()?),
             false => Api::new(&url),
         };
-        let next = "an address looks like http://127.0.0.1:7200 or https://ledger.example/path";
+        let next = "use an address such as http://127.0.0.1:7200 or https://ledger.example/path";
         let api = api.map_err(|error| {
             // Nobody gave an answer yet: what is wrong is the address alone.
             let what = if let ClientError::Malformed { place, reason } = &error {
@@ -429,7 +493,7 @@ impl<'a> Addresses<'a> {
         }
         let mut roots = Roots::system();
         if let Some(file) = self.file {
-            let next = "--ca takes certificates in PEM: -----BEGIN CERTIFICATE-----";
+            let next = "give --ca a PEM file, which starts with -----BEGIN CERTIFICATE-----";
             let read = roots.and_file(file);
             roots = read.map_err(|error| Failure::usage(error, next))?;
         }
@@ -445,46 +509,6 @@ fn name_of(standing: &Standing) -> &MemberName {
     }
 }
 
-/// That no member answers, and `why` the first does not.
-pub(crate) fn nobody(why: Option<&str>) -> Failure {
-    let next = match why {
-        Some(OTHER_LEDGER) => ONE_LEDGER,
-        Some(_) | None => {
-            "start one: consortium start --dir MEMBER_DIR, or a test ledger: consortium dev"
-        }
-    };
-    let why = why.map_or_else(String::new, |why| format!(": {why}"));
-    Failure::refused(format!("no member answers{why}"), next)
-}
-
-fn asked_in_vain(members: &[Target], heard: &AskError) -> Failure {
-    let places: Vec<&str> = members.iter().map(|m| m.api.base()).collect();
-    let places = places.join(", ");
-    match heard {
-        AskError::Problem(problem) => Failure::from(problem),
-        AskError::Silent => Failure::new(
-            super::failure::Exit::TimedOut,
-            format!("no answer in time from {places}"),
-            "consortium status shows who answers; --timeout SECONDS waits longer",
-        ),
-        AskError::Broken(reason) if reason == OTHER_LEDGER => {
-            Failure::refused(format!("{places}: {reason}"), ONE_LEDGER)
-        }
-        AskError::Broken(reason) if places.starts_with("https://") => Failure::refused(
-            format!("{places}: {reason}"),
-            "does the proxy there reach a member that runs? docs/use/http.md, 'Behind a proxy'",
-        ),
-        AskError::Broken(reason) => Failure::refused(
-            format!("{places}: {reason}"),
-            "is the ledger started? consortium dev --dir DIR, or consortium start --dir MEMBER",
-        ),
-        AskError::Malformed(reason) => Failure::refused(
-            format!("{places}: unreadable answer: {reason}"),
-            "is this the HTTP address of a member, and of the same version?",
-        ),
-    }
-}
-
 /// The text of a file, however it was saved.
 pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
     let text = fs::read(path).and_then(|bytes| Ok(saved_text(&bytes)?));
@@ -495,15 +519,23 @@ pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
 pub(crate) fn read_genesis(path: &Path) -> Result<Genesis, Failure> {
     let text = read_text(path)?;
     Genesis::from_json(&text).map_err(|error| {
-        let what = documents::no("a genesis document", &text, error);
+        let what = documents::explain(Document::Genesis, &text, error);
         let what = format!("{}: {what}", path.display());
-        Failure::refused(what, "get the document from a member that you trust")
+        Failure::refused(
+            what,
+            "get the ledger's genesis.json from a member that you trust",
+        )
     })
 }
 
 /// A time that a person gave.
 pub(crate) fn seconds(value: f64, flag: &str) -> Result<Duration, Failure> {
-    let bad = || Failure::usage(format!("{flag} {value} is no time"), "give seconds above 0");
+    let bad = || {
+        Failure::usage(
+            format!("{flag} {value} is out of range"),
+            "give a positive number of seconds",
+        )
+    };
     if value <= 0.0 || value > 1e9 {
         return Err(bad());
     }

@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::advice::REPLACE_DATA;
 use super::args::{Common, VerifyArgs};
 use super::chance;
-use super::documents::{self, kind_of};
+use super::documents::{self, Document, kind_of};
 use super::failure::Failure;
 use super::next_step::{NextStep, next};
 use super::node_access;
@@ -362,10 +362,10 @@ fn mistaken(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'static 
     };
     let Ok(proof) = serde_json::from_str::<Proof>(text) else {
         let next = match kind_of(text) {
-            Some("a proof file") | None => DISTRUST,
+            Some(Document::Proof) | None => DISTRUST,
             Some(_) => "create a proof with the --proof option of 'submit' or 'get'",
         };
-        return (documents::no("a proof file", text, what), next);
+        return (documents::explain(Document::Proof, text, what), next);
     };
     let header = match &proof {
         Proof::Transaction(proof) => &proof.header,

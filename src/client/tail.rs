@@ -363,7 +363,7 @@ impl Opener<'_> {
 }
 
 /// Returns the error for a member that serves another ledger, with the status Misdirected Request.
-pub(super) fn other_ledger() -> AskError {
+pub(crate) fn other_ledger() -> AskError {
     AskError::Problem(Problem::new(
         421,
         OTHER_LEDGER_CODE,

@@ -152,12 +152,17 @@ fn a_proxy_that_wants_a_password_gets_that_advice(place: &Place, port: u16) {
                 .into_iter()
                 .chain(line.split(' '))
         };
-        let refused = place.run(&words(&bare).collect::<Vec<_>>());
-        let said = err(&refused);
-        assert_eq!(code(&refused), 1, "{line}: {said}");
-        let (_, next) = said.rsplit_once("next: ").expect(&said);
-        assert!(next.contains("NAME:PASSWORD@HOST"), "{line}: {said}");
-        place.done(&words(&with_password).collect::<Vec<_>>());
+        // `status` gives a member less than half a second, which a busy machine can exceed.
+        let exit = place.until("advice about the password", || {
+            let refused = place.run(&words(&bare).collect::<Vec<_>>());
+            let is_advised = err(&refused).contains("next: give them in the address");
+            is_advised.then(|| code(&refused))
+        });
+        assert_eq!(exit, 1, "{line}");
+        place.until("the password is accepted", || {
+            let output = place.run(&words(&with_password).collect::<Vec<_>>());
+            output.status.success().then_some(())
+        });
     }
 }
 

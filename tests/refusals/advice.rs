@@ -48,6 +48,7 @@ fn the_commands_in_advice_run_as_printed() {
     let _dev = dev(&place, "alice");
     place.done(&words("space create a/ --writers alice"));
 
+    let unknown = "0".repeat(64);
     for line in [
         "space create a/b/ --writers alice",
         "space create b/ --writers alcie",
@@ -55,6 +56,12 @@ fn the_commands_in_advice_run_as_printed() {
         "space remove b/",
         "space remove b/ --vote",
         "forget a/1",
+        "history nothing",
+        "client strike nobody",
+        "row alice.invoice 1",
+        &format!("member approve {unknown}"),
+        &format!("member remove {unknown}"),
+        &format!("member remove {unknown} --gone"),
         "dev",
     ] {
         for command in advice(&place, &words(line)) {
@@ -67,6 +74,25 @@ fn the_commands_in_advice_run_as_printed() {
         follow(&place, &command);
     }
     place.done(&write);
+}
+
+#[test]
+fn the_advice_for_a_stopped_ledger_starts_it() {
+    let place = Place::new();
+    assert_eq!(dev(&place, "alice").0.end("TERM"), Some(0));
+    let member = format!("{LEDGER}/alice");
+    for dir in [LEDGER, &member] {
+        let status = ["status", "--dir", dir];
+        let start = shell(&place, &advice(&place, &status)[0])
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn();
+        let running = Running(start.expect("a shell"));
+        place.until("it responds", || {
+            place.run(&status).status.success().then_some(())
+        });
+        assert_eq!(running.end("TERM"), Some(0));
+    }
 }
 
 #[test]

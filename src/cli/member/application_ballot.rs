@@ -16,7 +16,8 @@ use super::super::output::{Output, say};
 use super::super::target::Targets;
 use super::folders;
 use super::submit_operation::{Told, check_format, next_of, submit_bytes, unreadable};
-use crate::application::code_name;
+use crate::api::Outcome;
+use crate::cli::outcome::{Kind, describe};
 use crate::crypto::Digest;
 use crate::membership::register::{Act, Done, MOVED_BYTES_MAX, Operation, Refusal};
 
@@ -32,8 +33,11 @@ pub(crate) async fn move_application(
     let bytes = act.to_bytes();
     let Some(id) = act.ballot().filter(|_| Act::from_bytes(&bytes).is_ok()) else {
         return Err(Failure::usage(
-            format!("a ballot takes 1 to {MOVED_BYTES_MAX} bytes, the first of which is not 0"),
-            "move a smaller operation of the application",
+            format!(
+                "a ballot can contain an operation of 1 to {MOVED_BYTES_MAX} bytes that does not \
+                 start with a zero byte"
+            ),
+            "split the change into smaller ones",
         ));
     };
     vote(common, &targets, (act.name(), bytes), id).await
@@ -71,7 +75,7 @@ async fn vote(
         }
         let said = result.encoding.read(&result.value).unwrap_or_default();
         if result.code != 0 {
-            return Err(in_vain(result.code, &said));
+            return Err(in_vain(result));
         }
         // Whatever does not name this ballot is the application's answer to the deciding vote.
         let is_open = |done: &Done| matches!(done, Done::Open { ballot, .. } if *ballot == id);
@@ -90,18 +94,17 @@ async fn vote(
     Output::new(common).document(&told, Told::table)?;
     if told.result == "open" {
         say(format!(
-            "next, at other members: consortium member approve {id} --dir MEMBER_DIR"
+            "next: the other members vote with `consortium member approve {id} --dir MEMBER_DIR`"
         ));
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// The application refused what the members voted for.
-fn in_vain(code: u16, said: &[u8]) -> Failure {
-    let name = code_name(code).map_or_else(|| format!("code {code}"), str::to_owned);
-    let said = String::from_utf8_lossy(said);
+fn in_vain(result: &Outcome) -> Failure {
+    let result = describe(Kind::Other, result);
     Failure::refused(
-        format!("the ballot passed, and the application refused it: {name} {said:?}"),
-        "nothing changed, and the ballot is over; move what the application takes",
+        format!("the ballot passed, but the application rejected it: {result}"),
+        "nothing changed and the ballot is closed. Correct the operation and propose it again",
     )
 }

@@ -11,8 +11,9 @@ use serde::Serialize;
 
 use super::super::args::Common;
 use super::super::failure::Failure;
+use super::super::next_step::{NextStep, next, on_ledger, on_member};
 use super::super::output::{Output, pairs, say, table};
-use super::super::signing::Signing;
+use super::super::signing::{Signing, client_key};
 use super::super::target::Targets;
 use super::submit_operation::{check_format, submit_bytes, unreadable};
 use crate::api::Signers;
@@ -108,7 +109,9 @@ pub(crate) async fn run(common: &Common, verb: &ClientsVerb) -> Result<ExitCode,
             Output::new(common).document(&changed, Changed::table)?;
             if is_here {
                 let name = &changed.name;
-                say(format!("consortium submit --key {given} signs as {name}"));
+                say(format!(
+                    "note: commands with --key {given} now sign as {name}"
+                ));
             }
         }
         ClientsVerb::Strike { name, member } => {
@@ -143,8 +146,8 @@ impl Member {
         let mut members = named.signers.iter().filter(|it| it.client.is_none());
         let Some(found) = members.find(|it| it.key == key) else {
             return Err(Failure::refused(
-                "only a member with a vote lists clients, and the signer is none",
-                "sign with its folder: --dir MEMBER_DIR",
+                "only a voting member can manage clients, and the signer is not one",
+                "name a voting member's directory with --dir",
             ));
         };
         Ok(Self {
@@ -172,11 +175,15 @@ impl Member {
 }
 
 fn refused(name: &str, code: u16) -> Failure {
+    let list = || next!["list the named clients with ", on_ledger("client list")];
     if let Some(refusal) = ClientRefusal::of(code) {
         let next = match refusal {
-            ClientRefusal::NameTaken => "strike that one off first: consortium client strike NAME",
-            ClientRefusal::NoClient => "consortium client list shows who is listed",
-            ClientRefusal::NoConsent => "where the key is: consortium client consent MEMBER/NAME",
+            ClientRefusal::NameTaken => next![
+                "choose another name, or first remove the existing client with ",
+                on_member("client strike NAME"),
+            ],
+            ClientRefusal::NoClient => list(),
+            ClientRefusal::NoConsent => ask_for_consent(name),
         };
         return Failure::refused(format!("{name}: {refusal}"), next);
     }
@@ -184,21 +191,34 @@ fn refused(name: &str, code: u16) -> Failure {
         return unreadable();
     };
     let next = if refusal == Refusal::Full {
-        format!("a member lists {CLIENTS_PER_MEMBER_MAX}: consortium client strike NAME")
+        next![
+            format!("a member can have {CLIENTS_PER_MEMBER_MAX} clients, so remove one with "),
+            on_member("client strike NAME"),
+        ]
     } else if refusal == Refusal::KeyUsed {
-        "a key has one name; give another key file: consortium client add NAME KEY".to_owned()
+        "a key can have only one name, so give a different KEY".into()
     } else {
-        "consortium client list shows who is listed".to_owned()
+        list()
     };
     Failure::refused(format!("{name}: {refusal}"), next)
+}
+
+fn ask_for_consent(signer: &str) -> NextStep {
+    format!(
+        "on the machine that has the key, run `consortium client consent {} --api URL`, and give \
+         its output as KEY",
+        word(signer.as_ref())
+    )
+    .into()
 }
 
 fn check_name(name: &str) -> Result<(), Failure> {
     match is_signer_name(name) {
         true => Ok(()),
         false => Err(Failure::usage(
-            format!("{name:?} is no name for a client"),
-            "give 1 to 64 bytes without '/', ',' and '#', neither 'everybody' nor a key",
+            format!("{name:?} is not a valid client name"),
+            "use 1 to 64 bytes without '/', ',' or '#'. The name must not be 'everybody' or a \
+             public key",
         )),
     }
 }
@@ -212,16 +232,10 @@ fn read_consent(text: &str, member: &str, name: &str) -> Result<Option<Consent>,
     let signature = hex::decode(signature).ok();
     match signature.and_then(|bytes| bytes.try_into().ok().map(Signature)) {
         Some(signature) => Ok(Some(Consent { key, signature })),
-        None => {
-            let signer = format!("{member}/{name}");
-            Err(Failure::usage(
-                "a key is listed with its consent, KEY:SIGNATURE: nobody lists another's key",
-                format!(
-                    "where the key is held: consortium client consent {} --api URL",
-                    word(signer.as_ref())
-                ),
-            ))
-        }
+        None => Err(Failure::usage(
+            "a key can be added only with its holder's consent, in the form KEY:SIGNATURE",
+            ask_for_consent(&format!("{member}/{name}")),
+        )),
     }
 }
 
@@ -233,7 +247,12 @@ async fn consent_of(
     name: &str,
 ) -> Result<Consent, Failure> {
     let rules = targets.rules().await?;
-    let secret = Keystore::from_environment()?.key(file)?;
+    // A new key under the client's own name is expected, but any other name may be a typo.
+    let secret = if file == name {
+        Keystore::from_environment()?.key(file)?
+    } else {
+        client_key(file)?
+    };
     Ok(Consent::make(rules.chain(), member, name, &secret))
 }
 
@@ -244,11 +263,8 @@ async fn consent(
     file: Option<&str>,
 ) -> Result<(), Failure> {
     let Some((member, name)) = signer.split_once('/') else {
-        let what = format!("{signer:?} does not name a member and its client");
-        return Err(Failure::usage(
-            what,
-            "consortium client consent alice/billing",
-        ));
+        let what = format!("{signer:?} is not of the form MEMBER/NAME");
+        return Err(Failure::usage(what, "write for example alice/billing"));
     };
     check_name(name)?;
     let Consent { key, signature } =
@@ -260,7 +276,8 @@ async fn consent(
     };
     Output::new(common).document(&consented, |it| it.consent.clone())?;
     say(format!(
-        "next, at that member: consortium client add {} THIS_LINE --dir MEMBER_DIR",
+        "next: send the line above to that member's operator, who runs `consortium client add {} \
+         LINE --dir MEMBER_DIR`",
         word(name.as_ref())
     ));
     Ok(())

@@ -9,6 +9,7 @@ use std::process::ExitCode;
 
 use super::super::args::Common;
 use super::super::failure::Failure;
+use super::super::next_step::{next, on_ledger};
 use super::super::output::{Output, say};
 use super::super::target::Targets;
 use super::submit_operation::{Told, check_format, submit_as};
@@ -21,7 +22,7 @@ use crate::membership::register::{ACCUSERS_MIN, Absence, Act, Motion, Operation}
 use crate::membership::{Accusation, Liveness, Status};
 
 /// What is done without evidence.
-const WITHOUT: &str = "or exclude it by the vote alone, without --gone";
+const WITHOUT: &str = "or omit --gone to exclude it by vote alone";
 
 pub(super) async fn remove(
     common: &Common,
@@ -31,8 +32,11 @@ pub(super) async fn remove(
     check_format(targets, "evidence that a member is gone")?;
     let (list, rules) = (membership(targets, false).await?, targets.rules().await?);
     if list.members.iter().all(|member| member.id != id) {
-        let next = "consortium member list shows who is";
-        return Err(Failure::refused(format!("{id} is not listed"), next));
+        let next = next!["list the members with ", on_ledger("member list")];
+        return Err(Failure::refused(
+            format!("there is no member with the id {id}"),
+            next,
+        ));
     }
     let ask = async |api: Api, limit| api.overlay(limit).await;
     let mut overlays = targets.heard(targets.every(ask).await)?;
@@ -45,7 +49,7 @@ pub(super) async fn remove(
     let sights = sights(overlays, id)?;
     let absence = evidence(&sights, id, &list, rules.chain())?;
     say(format!(
-        "{} members accuse it",
+        "note: {} members have signed that it is unreachable",
         absence.accusations().count()
     ));
     let act = Act::MoveAbsence(absence);
@@ -63,7 +67,8 @@ fn sights(overlays: Vec<OverlayStatus>, id: MemberId) -> Result<Vec<OverlayMembe
     let sights: Vec<OverlayMember> = members.collect();
     if sights.is_empty() {
         return Err(Failure::refused(
-            "no member that answers runs an overlay that probes, so nobody accuses anybody",
+            "there is no evidence, because none of the responding members runs an overlay with \
+             failure detection",
             format!("set overlay = \"swim\" in member.toml, {WITHOUT}"),
         ));
     }
@@ -72,8 +77,13 @@ fn sights(overlays: Vec<OverlayStatus>, id: MemberId) -> Result<Vec<OverlayMembe
     match 2 * dead > count {
         true => Ok(sights),
         false => Err(Failure::refused(
-            format!("{dead} of {count} members hold it for dead"),
-            format!("wait until consortium member list shows it dead, {WITHOUT}"),
+            format!("only {dead} of {count} members consider it dead"),
+            next![
+                "wait until ",
+                on_ledger("member list"),
+                " shows it as dead, ",
+                WITHOUT
+            ],
         )),
     }
 }
@@ -103,8 +113,8 @@ fn evidence(
     let accusations: Vec<Accusation> = accusations.filter(holds).collect();
     Absence::of(accused, &accusations).ok_or_else(|| {
         Failure::refused(
-            format!("fewer than {ACCUSERS_MIN} members have signed that it does not answer"),
-            format!("ask more members, each with --api URL, {WITHOUT}"),
+            format!("fewer than {ACCUSERS_MIN} members have signed that it is unreachable"),
+            format!("list more members with --api, {WITHOUT}"),
         )
     })
 }

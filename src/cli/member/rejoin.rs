@@ -16,6 +16,7 @@ use super::{Root, membership, own_folder, submit_operation};
 use crate::api::{Condition, Order, ViewStatus};
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
+use crate::cli::next_step::{next, on_ledger};
 use crate::cli::output::say;
 use crate::cli::start::{self, StartArgs};
 use crate::cli::status::voice;
@@ -74,11 +75,14 @@ async fn ask(common: &Common, args: &RejoinArgs) -> Result<ExitCode, Failure> {
     let key = node_access::fresh_admission(&folder, rules.chain(), args.replace_key)?;
     restore_settings(&targets, &folder).await?;
     args.root.settle(&folder)?;
-    let next = format!("from here on: consortium start --dir {}", word(&folder));
+    let next = format!(
+        "note: from now on, start this member with `consortium start --dir {}`",
+        word(&folder)
+    );
     // Who starts goes on as what the ledger says that it is; else the ledger says why it refuses.
     let code = match needless(&targets, &folder, &key.key).await? {
         Some((why, is_done)) if is_done || args.start => {
-            say(format!("{why}: there is nothing to ask for"));
+            say(format!("note: no request was needed, because {why}"));
             ExitCode::SUCCESS
         }
         Some(_) | None => {
@@ -115,8 +119,8 @@ async fn restore_settings(targets: &Targets, folder: &Path) -> Result<(), Failur
     if listens.rsplit(':').next() != listed.rsplit(':').next() {
         say(format!(
             "note: the ledger lists this member at {listed:?}, but listen_p2p is {listens}; unless \
-             that port is forwarded, change listen_p2p in member.toml or run: consortium member \
-             address HOST:PORT --dir {}",
+             that port is forwarded, change listen_p2p in member.toml or run `consortium member \
+             address HOST:PORT --dir {}`",
             word(folder)
         ));
     }
@@ -133,12 +137,12 @@ async fn needless(
     let found = membership(targets, false).await?;
     let entry = found.members.iter().find(|member| member.id == me);
     Ok(match entry {
-        None => Some(("this member only watches", false)),
+        None => Some(("this member is an observer", false)),
         Some(entry) if entry.consensus.as_ref() == Some(key) => {
-            Some(("the ledger has this member's key already", true))
+            Some(("the ledger already has this member's new key", true))
         }
         Some(entry) if matches!(&*entry.status, "leaving" | "excluded") => {
-            Some(("this member has no seat to come back to", false))
+            Some(("this member has left or was removed", false))
         }
         Some(_) => None,
     })
@@ -155,21 +159,24 @@ async fn replace(
     let data = node_access::Data::hold(folder)?;
     node_access::check_ledger(folder, chain)?;
     if data.is_begun(folder)? && !moves_all {
-        say("data/ was begun with the fresh key and is gone on with; --replace-key moves it, too");
+        say(
+            "note: data/ belongs to an earlier attempt with the new key, so it is kept. Add \
+             --replace-key to move it aside as well",
+        );
         return Ok(None);
     }
     if data.is_there() {
         let heard = targets.every(async |api, limit| api.status(limit).await);
         let heard = targets.heard(heard.await)?;
         // One that is cut off knows nothing of the ledger's condition.
-        let status = voice(heard.iter()).expect("who was heard said something");
+        let status = voice(heard.iter()).expect("`heard` returns at least one response");
         node_access::check_ledger(folder, &status.member.chain)?;
         let me = MemberId::of(&node_access::identity(folder)?.public());
         check_spared(&status.order, &status.views, me)?;
     }
     if let Some(place) = data.set_aside()? {
         say(format!(
-            "the old data is in {}: remove it once it was looked at",
+            "note: the old data was moved to {}. Delete it when you no longer need it",
             place.display()
         ));
     }
@@ -181,8 +188,15 @@ fn check_spared(order: &Order, views: &ViewStatus, me: MemberId) -> Result<(), F
     if views.condition != Condition::Live {
         let reason = views.reason.as_deref().unwrap_or("no quorum");
         return Err(Failure::refused(
-            format!("the ledger orders nothing now, and nothing was changed: {reason}"),
-            "start the members that are down first; consortium status names them",
+            format!(
+                "nothing was changed, because the ledger cannot commit transactions at the moment: \
+                 {reason}"
+            ),
+            next![
+                "first start the members that ",
+                on_ledger("status"),
+                " shows as unreachable"
+            ],
         ));
     }
     let seats = &views.committee;
@@ -191,11 +205,16 @@ fn check_spared(order: &Order, views: &ViewStatus, me: MemberId) -> Result<(), F
     if seats.iter().any(|seat| seat.id == me) && others < quorum {
         return Err(Failure::refused(
             format!(
-                "{others} other seats of view {} have a key and {quorum} are needed: without this \
-                 member's the ledger would end; nothing was changed",
+                "nothing was changed, because the ledger would stop permanently without this \
+                 member's key: only {others} other seats of view {} have a key, and {quorum} are \
+                 needed",
                 order.view
             ),
-            "wait until the next view gave the others their keys: consortium status",
+            next![
+                "wait until ",
+                on_ledger("status"),
+                " shows a new view in which the others have keys"
+            ],
         ));
     }
     Ok(())

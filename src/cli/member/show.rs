@@ -23,7 +23,7 @@ pub(super) struct Log {
 impl Log {
     pub(super) fn table(&self) -> String {
         match self.history.is_empty() {
-            true => "nothing changed since the ledger was founded".to_owned(),
+            true => "the audit log has no matching entries".to_owned(),
             false => history(&self.history),
         }
     }

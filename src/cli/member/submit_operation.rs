@@ -11,6 +11,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::super::failure::Failure;
+use super::super::next_step::{NextStep, Piece, next, on_ledger, on_member};
 use super::super::output::{pairs, say};
 use super::super::target::Targets;
 use crate::api::{Encoding, Outcome, Submitted, Wait};
@@ -74,7 +75,10 @@ pub(super) async fn submit_as(
     match (told, refused) {
         (Some(told), _) => Ok(told),
         (None, Some(refusal)) => Err(Failure::refused(refusal, next_of(operation, refusal))),
-        (None, None) => Err(Failure::usage("nobody could sign", "give --dir MEMBER_DIR")),
+        (None, None) => Err(Failure::usage(
+            "no member was found that could sign",
+            "add --dir MEMBER_DIR",
+        )),
     }
 }
 
@@ -97,8 +101,9 @@ pub(super) fn check_format(targets: &Targets, what: &str) -> Result<(), Failure>
     match targets.genesis.as_ref().is_none_or(Genesis::knows_acts) {
         true => Ok(()),
         false => Err(Failure::refused(
-            format!("this ledger was founded in format 1, which has no {what}"),
-            "found another one without --format 1; the format of a ledger never changes",
+            format!("this ledger uses format 1, which does not support {what}"),
+            "a ledger's format cannot be changed, so this needs a new ledger that is created \
+             without --format 1",
         )),
     }
 }
@@ -106,8 +111,11 @@ pub(super) fn check_format(targets: &Targets, what: &str) -> Result<(), Failure>
 /// The answer is none that this program knows.
 pub(super) fn unreadable() -> Failure {
     Failure::refused(
-        "the ledger's answer is not one of this program's",
-        "is the member of the same version? consortium status",
+        "this program does not understand the result that the ledger returned",
+        next![
+            "compare `consortium --version` with the versions in ",
+            on_ledger("status")
+        ],
     )
 }
 
@@ -129,35 +137,45 @@ fn outcome(submitted: &Submitted) -> Result<Result<Done, Refusal>, Failure> {
     done.map(Ok).ok_or_else(unreadable)
 }
 
-pub(super) fn next_of(operation: &Operation, refusal: Refusal) -> &'static str {
+pub(super) fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
     if *operation == Operation::Renew && refusal == Refusal::NoChange {
-        return "it asked in this view before: the fresh key comes with the next view";
+        return "this member already requested a new key, which it gets in the next view".into();
     }
+    let list = on_ledger("member list");
     match refusal {
-        Refusal::NotListed => "sign with a listed member's folder: --dir MEMBER_DIR",
+        Refusal::NotListed => "name the directory of a current member with --dir".into(),
         Refusal::NoBallot | Refusal::NoMember | Refusal::AlreadyVoted | Refusal::NoChange => {
-            "consortium member list shows how things stand"
+            next!["check the current members and ballots with ", list]
         }
-        Refusal::BadMark => "wait until the member has caught up, and try again",
-        Refusal::BadProof | Refusal::KeyUsed => {
-            "are --dir and the ledger those that were meant? consortium key show --dir DIR"
+        Refusal::BadMark => "wait until the member has caught up, then try again".into(),
+        Refusal::BadProof | Refusal::KeyUsed => next![
+            "check that --dir and the ledger are the intended ones. ",
+            on_member("key show"),
+            " prints the keys that were used",
+        ],
+        Refusal::Malformed => "a name must have 1 to 64 bytes, and an address at most 255 without \
+                               spaces. There can be up to 8 tags, each a lower-case word of up to \
+                               32 bytes"
+            .into(),
+        Refusal::NoSeat => next![
+            "a member gets a consensus key when it is seated; see ",
+            list
+        ],
+        Refusal::NoKey => next!["get a new consensus key with ", Piece::Rejoin("--start")],
+        Refusal::BadWeight => {
+            "give a weight from 0 to 256. A member with weight 0 is never seated".into()
         }
-        Refusal::Malformed => {
-            "a name has 1 to 64 bytes, an address at most 255 and no spaces; tags, at most 8, are \
-             lower-case words of at most 32"
-        }
-        Refusal::NoSeat => "its key comes with its seat; consortium member list shows who has one",
-        Refusal::NoKey => {
-            "consortium rejoin --dir MEMBER_DIR --api URL --start makes one and asks for a seat"
-        }
-        Refusal::BadWeight => "give a weight of 0 to 256; 0 keeps a member without a seat",
-        Refusal::BadRules => "consortium member list -o json has the present ones in 'parameters'",
-        Refusal::ClientsOpen => {
-            "the genesis document of a ledger says who may submit: init --client"
-        }
-        Refusal::BadEvidence => {
-            "evidence counts in the view that it is of, while the accused sits there: member list"
-        }
+        Refusal::BadRules => next![
+            "the current rules are under 'parameters' in ",
+            on_ledger("member list -o json"),
+        ],
+        Refusal::ClientsOpen => "only a ledger that was created with `consortium init --client \
+                                 KEY` restricts who may submit"
+            .into(),
+        Refusal::BadEvidence => "evidence is valid only during the view in which it arose. To \
+                                 exclude the member anyway, propose `consortium member remove \
+                                 ID`"
+        .into(),
         Refusal::Leaving
         | Refusal::Excluded
         | Refusal::AlreadyListed
@@ -166,7 +184,10 @@ pub(super) fn next_of(operation: &Operation, refusal: Refusal) -> &'static str {
         | Refusal::TooManyBallots
         | Refusal::LastMember
         | Refusal::UnderBallot
-        | Refusal::NotAsked => "consortium member log shows what led here",
+        | Refusal::NotAsked => next![
+            "see the members, the open ballots and the audit log with ",
+            on_ledger("member list --history"),
+        ],
     }
 }
 

@@ -20,8 +20,8 @@ pub(crate) fn open(dir: &Path, address: &str) -> Result<Result<Archiver, Archive
     super::check_folder(dir)?;
     if !super::has_settings(dir) {
         return Err(Failure::refused(
-            format!("{} holds no member.toml", dir.display()),
-            "name a member's folder: consortium archive URL --dir ledger/member-0",
+            format!("{} does not contain a member.toml", dir.display()),
+            "give --dir the directory of one member",
         ));
     }
     let objects = Objects::open(address, Access::Write).map_err(ArchiveError::from);
@@ -71,13 +71,14 @@ fn look<T>(
     }
     looked.map_err(|error| match error {
         VerifyError::Objects(error) => error.into(),
-        VerifyError::Carried(_) => {
-            Failure::refused(error, "the .state file stands beside its genesis.json")
-        }
+        VerifyError::Carried(_) => Failure::refused(
+            error,
+            "put the .state file that 'restore' wrote next to the genesis file",
+        ),
         VerifyError::NothingArchived { .. } => Failure::refused(
             error,
-            "check the address and that --genesis is of this ledger; consortium archive URL --dir \
-             MEMBER_DIR fills it",
+            "check the address, and that --genesis belongs to the archived ledger. To create the \
+             archive, run `consortium archive URL --dir MEMBER_DIR`",
         ),
         VerifyError::Config(_)
         | VerifyError::NoData { .. }
@@ -86,7 +87,9 @@ fn look<T>(
         | VerifyError::Running { .. }
         | VerifyError::Log(_)
         | VerifyError::Tables(_)
-        | VerifyError::Io { .. } => Failure::refused(error, "check --genesis"),
+        | VerifyError::Io { .. } => {
+            Failure::refused(error, "check that --genesis belongs to the archived ledger")
+        }
     })
 }
 
@@ -107,16 +110,18 @@ impl From<ObjectsError> for Failure {
 fn next_of_objects(error: &ObjectsError) -> &str {
     match error {
         ObjectsError::Address { .. } => {
-            "give a folder, file:///…, s3://bucket/prefix, gs://… or az://…; credentials come from \
-             the environment: consortium archive --help"
+            "give a directory, file:///…, s3://bucket/prefix, gs://… or az://…, and put \
+             credentials in the environment (see `consortium archive --help`)"
         }
-        ObjectsError::Folder { .. } => "check the path, who owns it and its mode",
-        ObjectsError::Missing { .. } => "check the address: consortium archive --help",
-        ObjectsError::TooLong { .. } => "it is none of ours: move it away",
+        ObjectsError::Folder { .. } => "check the path, its owner and its permissions",
+        ObjectsError::Missing { .. } => "check the address (see `consortium archive --help`)",
+        ObjectsError::TooLong { .. } => {
+            "this object was not written by consortium, so move it out of the archive"
+        }
         ObjectsError::Refused { next, .. } => next,
         ObjectsError::Failed { .. } => {
-            "check the address, the credentials in the environment and that the store answers; \
-             what was written is whole, and the same line goes on behind it"
+            "check the address, the credentials in the environment, and that the store is \
+             reachable. Then repeat the command, which resumes where it stopped"
         }
     }
 }
@@ -126,15 +131,16 @@ impl From<ArchiveError> for Failure {
         let is_usage = matches!(&error, ArchiveError::Objects(ObjectsError::Address { .. }));
         let next = match &error {
             ArchiveError::Gap { .. } => {
-                "archive from a member that still has them, then go on with this one; verify \
-                 --archive names what is there"
+                "first archive from a member that still has those blocks, then continue with this \
+                 one"
             }
             ArchiveError::Differs { .. } | ArchiveError::Object { .. } => {
-                "nothing was overwritten; consortium verify --genesis FILE --archive URL says \
-                 whether the archive holds, and verify --dir whether this member does"
+                "nothing was overwritten. Check the archive with `consortium verify --genesis FILE \
+                 --archive URL`, and the member with `consortium verify --genesis FILE --dir \
+                 MEMBER_DIR`"
             }
             ArchiveError::Config(_) | ArchiveError::Genesis(_) | ArchiveError::Store(_) => {
-                "name a member's folder, the one that holds member.toml and data/"
+                "give --dir the directory that contains the member's member.toml and data/"
             }
             ArchiveError::Log(_)
             | ArchiveError::Record { .. }
@@ -143,8 +149,8 @@ impl From<ArchiveError> for Failure {
             | ArchiveError::Diverges { .. }
             | ArchiveError::Uncovered { .. }
             | ArchiveError::Batch { .. } => {
-                "consortium verify --genesis FILE --dir MEMBER_DIR names what is wrong with this \
-                 member; archive from another one"
+                "archive from another member, and check this one with `consortium verify --genesis \
+                 FILE --dir MEMBER_DIR`"
             }
             ArchiveError::Objects(error) => next_of_objects(error),
         };

@@ -10,6 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::cli::failure::Failure;
+use crate::cli::next_step::{Piece, next};
 use crate::node::{NodeError, folder_access, keys, process_on};
 use crate::storage::{Store, StoreError};
 
@@ -27,8 +28,8 @@ impl Data {
         let lock = path.is_dir().then(|| Store::hold(&path)).transpose();
         let lock = lock.map_err(|error| match matches!(error, StoreError::InUse { .. }) {
             true => Failure::refused(
-                format!("{} runs on {}", process_on(&path), path.display()),
-                "stop this member first: its data is replaced while it does not run",
+                format!("{} is using {}", process_on(&path), path.display()),
+                "stop this member before you replace its data",
             ),
             false => NodeError::from(error).into(),
         })?;
@@ -52,8 +53,10 @@ impl Data {
         self.shift().map_err(|error| {
             Failure::refused(
                 format!("{} cannot be moved aside: {error}", self.path.display()),
-                "is it a disk of its own? move all that is in it to another folder, and: \
-                 consortium rejoin --dir DIR --api URL --start",
+                next![
+                    "if it is a mount point, move its contents elsewhere, then run ",
+                    Piece::Rejoin("--start")
+                ],
             )
         })
     }
@@ -158,7 +161,7 @@ mod tests {
         fs::create_dir(dir.path().join("data")).expect("made");
         let _runs = Data::hold(dir.path()).expect("nobody has it");
         let refused = Data::hold(dir.path()).err().expect("it is in use");
-        let process = format!("process {} runs on", std::process::id());
+        let process = format!("process {} is using", std::process::id());
         assert!(refused.what.starts_with(&process), "{}", refused.what);
     }
 }

@@ -86,19 +86,23 @@ fn look<T>(
 /// What to do where a folder could not be looked at.
 fn next_of_look(error: &VerifyError) -> &'static str {
     match error {
-        VerifyError::Carried(_) => "the .state file stands beside its genesis.json",
-        VerifyError::Config(_) => "consortium config print shows every setting and its default",
+        VerifyError::Carried(_) => {
+            "put the .state file that 'restore' wrote next to the genesis file"
+        }
+        VerifyError::Config(_) => {
+            "correct member.toml; `consortium config print` lists every setting with its default"
+        }
         VerifyError::Running { .. } => "try again, or stop that member first",
         VerifyError::Genesis(_) | VerifyError::Application(_) => {
-            "is --genesis of this member's ledger?"
+            "check that --genesis belongs to this member's ledger"
         }
         VerifyError::Log(_) | VerifyError::Tables(_) | VerifyError::Io { .. } => {
-            "dmesg says what the disk met; nothing was changed"
+            "check `dmesg` for disk errors. Nothing was changed"
         }
         VerifyError::NoData { .. }
         | VerifyError::Objects(_)
         | VerifyError::NothingArchived { .. } => {
-            "name a member's folder, the one that holds member.toml and data/"
+            "give --dir the directory that contains the member's member.toml and data/"
         }
     }
 }

@@ -10,9 +10,9 @@ use tokio::time::{Instant, sleep};
 
 use super::super::failure::Failure;
 use super::super::output::say;
-use super::super::target::{OTHER_LEDGER, Targets};
+use super::super::target::Targets;
 use crate::blocks::Genesis;
-use crate::client::{AskError, Proved};
+use crate::client::{AskError, Proved, other_ledger};
 use crate::committee::Height;
 
 /// How long to wait for the certificate of a block that the members have executed.
@@ -34,7 +34,7 @@ impl Progress {
         let answers = targets.asks().ask_most(|api, limit| async move {
             let status = api.status(limit).await?;
             if chain.is_some_and(|chain| chain != status.member.chain) {
-                return Err(AskError::Broken(OTHER_LEDGER.into()));
+                return Err(other_ledger());
             }
             Ok(status)
         });

@@ -18,6 +18,7 @@ use super::super::failure::Failure;
 use super::super::outcome::{Kind, describe};
 use super::super::output::{Output, say, short};
 use super::super::records::key_of;
+use super::super::signing::note_unknown_signers;
 use super::super::target::{QUICK, Targets};
 use super::proved;
 use crate::api::{Chosen, CloudEvent, DetailedEvent, Event, EventFilter, Whose};
@@ -79,6 +80,9 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
     };
     let filter = EventFilter::new(prefix, args.signer.clone());
     let targets = Targets::find(common)?;
+    if let Some(Whose::Name(name)) = &args.signer {
+        note_unknown_signers(&targets, std::slice::from_ref(name)).await;
+    }
     let output = Output::new(common);
     let Reach { chain, kept } = match (reach(&targets).await, args.from, args.format) {
         // Who follows from a place needs nobody to answer yet, unless the chain is to be named.
@@ -101,7 +105,7 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
         (Some(Form::Cloudevents), Some(rules)) => {
             let parts = Part::of_event(&event, |_| true).unwrap_or_else(|why| {
                 say(format!(
-                    "note: transaction {} is passed over: {why}",
+                    "note: skipping transaction {}: {why}",
                     event.event.sequence
                 ));
                 Default::default()
@@ -137,10 +141,12 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
 /// What is said where the first transaction that is asked for does not exist yet.
 fn beyond(from: u64, end: u64, follows: bool) -> String {
     let what = match follows {
-        true => "this waits for it",
-        false => "--follow waits for it",
+        true => "Waiting for it",
+        false => "Add --follow to wait for it",
     };
-    format!("note: the ledger has {end} transactions, and sequence {from} is still to come: {what}")
+    format!(
+        "note: the ledger has {end} transactions, so sequence {from} does not exist yet. {what}"
+    )
 }
 
 /// No one member that lies or lags decides it.

@@ -13,6 +13,7 @@ use serde_json::Value;
 use super::super::args::{Common, GetArgs, Progress};
 use super::super::chance;
 use super::super::failure::Failure;
+use super::super::next_step::{next, on_ledger};
 use super::super::output::{Output, say};
 use super::super::reads::{Lookup, proved};
 use super::super::target::Targets;
@@ -39,7 +40,12 @@ impl Reader {
 
     /// Returns the first page, from the newest state that f + 1 members prove.
     pub(super) async fn first(&self, query: Query) -> Result<Page, Failure> {
-        let wrong = |why| Failure::usage(why, "a key has 1 to 1024 bytes, a prefix at most 1024");
+        let wrong = |why| {
+            Failure::usage(
+                why,
+                "a key must have 1 to 1024 bytes, and a prefix at most 1024",
+            )
+        };
         query.to_bytes().map_err(wrong)?;
         let targets = &self.targets;
         let progress = proved::Progress::ask(targets).await?;
@@ -49,7 +55,7 @@ impl Reader {
         if page.query.looks_beyond(page.time_us) {
             let (height, time) = (page.height, time::write(page.time_us));
             say(format!(
-                "note: this is as of block {height}, the newest, made at {time}"
+                "note: that point is after the newest block, so this shows block {height} of {time}"
             ));
         }
         Ok(page)
@@ -117,8 +123,13 @@ impl Reader {
         };
         self.print(common, &all, text).await?;
         match &all.answer.next {
-            Some(Next::Version(number)) => say(format!("note: there are more: --from {number}")),
-            Some(Next::Key(key)) => say(format!("note: there are more: {}", from(key, how.hex))),
+            Some(Next::Version(number)) => say(format!(
+                "note: there are more versions; continue with --from {number}"
+            )),
+            Some(Next::Key(key)) => say(format!(
+                "note: there are more entries; continue with {}",
+                from(key, how.hex)
+            )),
             None => {}
         }
         Ok(count(&all.answer))
@@ -171,8 +182,13 @@ pub(super) async fn history(
     let query = Query::History { key, from, limit };
     match reader.print_all(common, query, how).await? {
         0 => Err(Failure::refused(
-            format!("no such version of {shown} is kept"),
-            "consortium list shows the keys, consortium space show how long versions are kept",
+            format!("{shown} has no retained version in that range"),
+            next![
+                on_ledger("list"),
+                " shows the existing keys, and ",
+                on_ledger("space show"),
+                " shows how long versions are retained"
+            ],
         )),
         _ => Ok(ExitCode::SUCCESS),
     }
@@ -197,10 +213,10 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
     }
     let (key, next) = (
         show::text(&key),
-        "consortium history KEY shows what is kept",
+        next!["list the retained versions with ", on_ledger("history KEY")],
     );
     if entry.is_some_and(|entry| entry.version.is_none()) {
-        let what = format!("{key} is kept no longer as it was at {at}");
+        let what = format!("the version of {key} at {at} is no longer retained");
         return Err(Failure::refused(what, next));
     }
     if value.is_none() {

@@ -114,7 +114,7 @@ fn a_member_that_is_cut_off_has_a_note_and_nobody_is_told_to_restore() {
     let report = report(&[live(0), live(1), says(2, Condition::Stalled), live(3)]);
     let text = report.table();
     assert!(
-        text.contains("\nmember-2: cut off: it reaches 1 of the seats"),
+        text.contains("\nmember-2: partitioned: it reaches only 1 of the"),
         "{text}"
     );
     assert!(

@@ -15,7 +15,7 @@ use super::super::dev::Signals;
 use super::super::failure::Failure;
 use super::super::node_access;
 use super::super::output::{Output, say, table};
-use super::super::signing::Signing;
+use super::super::signing::{Signing, note_unknown_signers};
 use super::super::target::Targets;
 use super::report::Reporter;
 use crate::application::records;
@@ -88,7 +88,12 @@ pub(super) fn on_one_thread<T>(
     let built = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
-    let none = |error| Failure::refused(format!("no runtime: {error}"), "check ulimit -n");
+    let none = |error| {
+        Failure::refused(
+            format!("cannot start the runtime: {error}"),
+            "raise the limit on open files (`ulimit -n`)",
+        )
+    };
     built.map_err(none)?.block_on(act)
 }
 
@@ -97,8 +102,12 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
     let (address, (targets, ledger)) = (args.at.address()?, ledger(common)?);
     let (dir, own) = own_member(common)?.unzip();
     if own.is_none() && args.signing.key.is_none() {
-        let next = "name its folder with --dir, or sign with a client that it lists: --key NAME";
-        return Err(Failure::usage("whose tables these are is not said", next));
+        let next =
+            "name the member's directory with --dir, or sign as one of its clients with --key NAME";
+        return Err(Failure::usage(
+            "'share' needs to know which member shares these tables",
+            next,
+        ));
     }
     let secret = args.signing.or_member(common, None)?;
     let owner = owner(&targets, secret.public(), own).await?;
@@ -107,9 +116,13 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
         say(
             match share::end(&address, (ledger.rules.chain(), &owner), &report).await? {
                 true => {
-                    "the slot and the publication are removed; what was shared stays on the ledger"
+                    "the replication slot and the publication were removed. The shared rows remain \
+                     on the ledger"
                 }
-                false => "this database has no slot and no publication of this member and ledger",
+                false => {
+                    "this database has no replication slot or publication for this member and \
+                     ledger"
+                }
             },
         );
         report.remove_file();
@@ -140,7 +153,8 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
 }
 
 pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<ExitCode, Failure> {
-    let (address, (_, ledger)) = (args.at.address()?, ledger(common)?);
+    let (address, (targets, ledger)) = (args.at.address()?, ledger(common)?);
+    note_unknown_signers(&targets, &args.except).await;
     let (dir, own) = own_member(common)?.unzip();
     let report = Reporter::new(common, dir.as_deref(), "apply", address.database());
     let plan = apply::Plan {
@@ -162,8 +176,8 @@ impl DatabaseArgs {
     fn address(&self) -> Result<Address, Failure> {
         Address::parse(&self.database).map_err(|why| {
             let next =
-                "it looks like postgres://USER@HOST/NAME, or postgres:///NAME for this machine";
-            Failure::usage(format!("the database's address: {why}"), next)
+                "use postgres://USER@HOST/NAME, or postgres:///NAME for a database on this machine";
+            Failure::usage(format!("invalid database address: {why}"), next)
         })
     }
 
@@ -192,12 +206,12 @@ fn ledger(common: &Common) -> Result<(Targets, Ledger), Failure> {
     let rules = Rules::of(targets.need_genesis()?)?;
     if targets.application() != records::PLUGIN.name {
         let what = format!(
-            "this ledger runs {}, which has no tables",
+            "this ledger runs {}, which does not support shared tables",
             targets.application()
         );
         return Err(Failure::refused(
             what,
-            "found one with --application records",
+            "use a ledger that was created with --application records",
         ));
     }
     let members = targets.asks().clone();
@@ -224,8 +238,11 @@ async fn owner(targets: &Targets, key: PublicKey, own: Option<String>) -> Result
     };
     let signer = named.signers.into_iter().find(|signer| signer.key == key);
     signer.map(|signer| signer.member).ok_or_else(|| {
-        let next = "have a member list it: consortium client add NAME KEY --dir MEMBER_DIR";
-        Failure::refused(format!("the key {key} is no member's"), next)
+        let next = "register it as a client with `consortium client add NAME KEY --dir MEMBER_DIR`";
+        Failure::refused(
+            format!("the key {key} does not belong to a member or to one of its clients"),
+            next,
+        )
     })
 }
 
@@ -254,8 +271,9 @@ fn print(common: &Common, checked: &[Checked]) -> Result<ExitCode, Failure> {
     match checked.iter().all(|it| it.differences_count == 0) {
         true => Ok(ExitCode::SUCCESS),
         false => Err(Failure::violation(
-            "the copies are not what the ledger certifies",
-            "find out who changed them; consortium apply URL --again fills them anew",
+            "the copies differ from the ledger's certified state",
+            "find out what changed them, then reload them by repeating this command with --again \
+             instead of --check",
         )),
     }
 }
@@ -263,7 +281,7 @@ fn print(common: &Common, checked: &[Checked]) -> Result<ExitCode, Failure> {
 impl From<Halt> for Failure {
     fn from(halt: Halt) -> Self {
         match halt {
-            Halt::Passing(what) => Self::refused(what, "try again once that is over"),
+            Halt::Passing(what) => Self::refused(what, "this is probably temporary, so try again"),
             Halt::Stop(what, next) => Self::refused(what, next),
         }
     }

@@ -17,6 +17,7 @@ use clap::{Args, Subcommand};
 
 use super::args::{Common, GetArgs};
 use super::failure::Failure;
+use super::next_step::{next, on_ledger};
 use super::reads::Lookup;
 use super::{on_runtime, reads};
 use crate::application::records::Moment;
@@ -27,8 +28,10 @@ use crate::tables::{Place, join_key};
 pub(crate) enum TablesVerb {
     /// Shares tables of a PostgreSQL: everybody sees every row, and none can be taken back.
     #[cfg(feature = "postgres")]
-    #[command(after_help = "Example:  \
-        consortium share postgres:///erp --tables invoice,shipment --dir ledger/alice")]
+    #[command(
+        after_help = "Example:  consortium share postgres:///erp --tables invoice,shipment --dir \
+                      ledger/alice"
+    )]
     Share(database::ShareArgs),
     /// Keeps copies of the tables that others share in a PostgreSQL, a schema for each member.
     #[cfg(feature = "postgres")]
@@ -66,7 +69,12 @@ pub(crate) fn run(common: &Common, verb: &TablesVerb) -> Result<ExitCode, Failur
 }
 
 async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Failure> {
-    let unnamed = || Failure::usage("the table's member is not named", "write MEMBER.TABLE");
+    let unnamed = || {
+        Failure::usage(
+            "the table name lacks the member that shares it",
+            "write it as MEMBER.TABLE",
+        )
+    };
     let (owner, table) = args.table.rsplit_once('.').ok_or_else(unnamed)?;
     let key = join_key(args.key.iter().map(String::as_str));
     let get = GetArgs {
@@ -81,6 +89,9 @@ async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Failure> {
     };
     let rows = Place::Row(table, "").key(owner);
     let rows = shlex::try_quote(&rows).unwrap_or_default();
-    let next = format!("consortium list {rows} shows the rows");
+    let next = next![
+        "list the rows of the table with ",
+        on_ledger(format!("list {rows}"))
+    ];
     Err(Failure::refused(absent.what, next))
 }

@@ -107,7 +107,8 @@ impl<'a> Reporter<'a> {
             .and_then(|()| fs::rename(&draft, path));
         if let Err(error) = written {
             self.note(&format!(
-                "status cannot tell of this: {}: {error}",
+                "`consortium status` will not show this process, because {} cannot be written: \
+                 {error}",
                 path.display()
             ));
         }
@@ -126,8 +127,8 @@ impl Report for Reporter<'_> {
         let before = self.standing.borrow().trouble.clone();
         match why {
             _ if why == before.as_deref() => {}
-            Some(why) => say(format!("waits: {why}")),
-            None => say("goes on"),
+            Some(why) => say(format!("waiting: {why}")),
+            None => say("resumed"),
         }
         let why = why.map(str::to_owned);
         self.standing.send_modify(|it| it.trouble = why);
@@ -162,14 +163,22 @@ fn metrics(standing: &Standing) -> String {
     for (name, help, value) in [
         (
             "lag_rows",
-            "changes of rows that wait",
+            "Row changes that have not been processed yet",
             standing.lag_rows as f64,
         ),
-        ("lag_bytes", "bytes that wait", standing.lag_bytes as f64),
-        ("lag_seconds", "the age of what waits", standing.lag_seconds),
+        (
+            "lag_bytes",
+            "Bytes that have not been processed yet",
+            standing.lag_bytes as f64,
+        ),
+        (
+            "lag_seconds",
+            "Age of the oldest unprocessed change",
+            standing.lag_seconds,
+        ),
         (
             "waits",
-            "whether the database or the ledger is away",
+            "1 while the database or the ledger is unavailable, otherwise 0",
             waits.into(),
         ),
     ] {

@@ -53,8 +53,11 @@ impl fmt::Display for Standing {
         let (rows, bytes, seconds) = (self.lag_rows, self.lag_bytes, self.lag_seconds);
         match (self.running, &self.verb[..]) {
             (true, _) => write!(f, "behind by {rows} rows, {bytes} bytes, {seconds:.1} s")?,
-            (false, "share") => f.write_str("does not run; a slot keeps the log until --end")?,
-            (false, _) => f.write_str("does not run")?,
+            (false, "share") => f.write_str(
+                "not running; its replication slot retains WAL until you run `consortium share URL \
+                 --end`",
+            )?,
+            (false, _) => f.write_str("not running")?,
         }
         let trouble = self.trouble.as_deref().and_then(|it| it.lines().next());
         trouble.map_or(Ok(()), |trouble| write!(f, "; {trouble}"))

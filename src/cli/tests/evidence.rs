@@ -90,7 +90,7 @@ fn evidence_convicts_however_it_was_saved() {
 fn evidence_of_a_view_that_the_file_does_not_prove_convicts_nobody() {
     let builder = Builder::rotated(&full_genesis(), 2);
     let evidence = evidence(&builder);
-    let missing = "it is of view 2, and the steps in the file lead to view";
+    let missing = "the evidence is from view 2, but the view chain in the file ends at view";
     refused(judged(&evidence, &[]), missing);
     refused(judged(&evidence, &builder.steps[..1]), missing);
     let mut forged = builder.steps.clone();

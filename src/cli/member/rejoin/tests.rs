@@ -38,7 +38,7 @@ fn a_key_is_given_up_only_where_the_others_make_a_quorum() {
             Condition::Live,
             &[2],
             3,
-            Some("2 other seats of view 5 have a key and 3 are needed"),
+            Some("2 other seats of view 5 have a key, and 3 are needed"),
         ),
         // Who has no seat takes no key away.
         (Condition::Live, &[2], 9, None),
@@ -46,7 +46,7 @@ fn a_key_is_given_up_only_where_the_others_make_a_quorum() {
             Condition::Stalled,
             &[],
             3,
-            Some("the ledger orders nothing now"),
+            Some("the ledger cannot commit transactions"),
         ),
     ] {
         let what = judged(condition, lost, me)
