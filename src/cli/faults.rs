@@ -1,10 +1,9 @@
-//! `faults`: misbehaviour that members keep evidence of, and `verify --evidence`, which checks it.
+//! The `faults` command, which exports evidence of misbehaviour, and `verify --evidence`, which
+//! checks it.
 //!
-//! Source: `docs/reference/command-line.md`. In: members' addresses, or a file and a genesis
-//! document. Out: who did what, and the bytes that prove it.
-//! Holds: evidence is checked with nothing but the genesis document and the view chain
-//! beside it; the member that kept it is not believed.
-//! Elsewhere: what proves a fault (`blocks::evidence`).
+//! Evidence consists of the accused member's own signatures, so the member that collected it need
+//! not be trusted. It is verified with only the genesis file and the view chain, which the export
+//! includes. `blocks::evidence` defines what counts as proof.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -31,9 +30,9 @@ use crate::client::AskError;
 use crate::committee::{Height, MemberId, Regency, ViewId};
 use crate::crypto::Verifier;
 
-/// How long one answer of a member may take.
+/// The timeout of each request.
 const LIMIT: Duration = Duration::from_secs(5);
-/// Bytes of a file of evidence, at most.
+/// The maximum size of an evidence file.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Serialize)]
@@ -47,27 +46,27 @@ struct Row {
     name: String,
     api: String,
     reachable: bool,
-    /// Why not.
+    /// Why the member is unreachable.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
     #[serde(skip)]
     cause: Option<AskError>,
     #[serde(flatten)]
     kept: Option<Faults>,
-    /// Why the member itself takes no part, where it does not.
+    /// Why the member is not participating, if it is not.
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
-    /// What is to be mended there, whether it takes part or not.
+    /// Problems that its operator should fix.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
-    /// How the views came about that the evidence is of; not needed for view 0.
+    /// The view chain up to the newest view in the evidence. It is empty for view 0.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     views: Vec<Step>,
 }
 
 pub(crate) async fn run(common: &Common) -> Result<ExitCode, Failure> {
     let targets = Targets::find(common)?;
-    // Who gives its first page soon has time for the others.
+    // Only the members that return their first page promptly are asked for the rest.
     let begun = targets.every(async |api, _| api.faults(0, LIMIT).await);
     let begun = targets.members.iter().zip(begun.await);
     let rows = begun.map(async |(target, first)| {
@@ -123,14 +122,14 @@ async fn row(target: &Target, first: Result<Faults, AskError>) -> Row {
     }
 }
 
-/// Every page, and the steps to the views that the evidence is of.
+/// Fetches all of a member's evidence, and the part of the view chain that verifies it.
 async fn whole(target: &Target, first: Faults) -> Result<(Faults, Vec<Step>), AskError> {
     let all = every_page(target, first).await?;
     let views = all.faults.iter().filter_map(|fault| {
         let bytes = hex::decode(&fault.evidence).ok()?;
         Some(Evidence::from_bytes(&bytes).ok()?.view())
     });
-    // Evidence is not checked here: it may name any view.
+    // The evidence is not verified here and may name any view, so the number of steps is bounded.
     let last = ViewId(views.max().map_or(0, |view| view.0.min(STEPS_MAX as u64)));
     let mut steps: Vec<Step> = Vec::new();
     while (steps.len() as u64) < last.0 {
@@ -139,7 +138,7 @@ async fn whole(target: &Target, first: Faults) -> Result<(Faults, Vec<Step>), As
             .views(ViewId(steps.len() as u64 + 1), LIMIT)
             .await?;
         if page.views.is_empty() {
-            break; // Whoever checks the evidence is told what is missing.
+            break; // `verify --evidence` will report the missing steps.
         }
         steps.extend(page.views.into_iter().map(|entry| entry.step));
     }
@@ -201,9 +200,9 @@ fn export_again() -> NextStep {
 #[derive(Default, Serialize)]
 struct Verdict {
     ok: bool,
-    /// What is proved.
+    /// The valid evidence.
     evidence: Vec<Proved>,
-    /// What is not.
+    /// The invalid evidence.
     faults: Vec<Found>,
 }
 
@@ -218,7 +217,7 @@ struct Proved {
     regency: Regency,
 }
 
-/// Checks a file of evidence: hex digits, or what `faults -o json` prints.
+/// Verifies an evidence file, which is hexadecimal or the output of `faults -o json`.
 pub(crate) fn verify(common: &Common, path: &Path, genesis: &Genesis) -> Result<ExitCode, Failure> {
     let (pieces, lists) = read(path)?;
     let (chain, broken) = proved(genesis, lists);
@@ -255,9 +254,7 @@ pub(crate) fn verify(common: &Common, path: &Path, genesis: &Genesis) -> Result<
     ))
 }
 
-/// What a file of evidence holds: pieces as hex, and lists of steps of the view chain.
-///
-/// Errors: it cannot be read, or is neither JSON nor digits.
+/// Returns the pieces of evidence in a file (in hexadecimal) and its lists of view chain steps.
 fn read(path: &Path) -> Result<(Vec<String>, Vec<Value>), Failure> {
     let mut bytes = Vec::new();
     let limited = File::open(path).map(|file| file.take(FILE_BYTES_MAX + 1));
@@ -286,7 +283,7 @@ fn read(path: &Path) -> Result<(Vec<String>, Vec<Value>), Failure> {
     }
     let (mut pieces, mut lists) = (Vec::new(), Vec::new());
     if !text.trim_start().starts_with(['{', '[']) {
-        // Digits may have been broken into lines on their way.
+        // An email program may have wrapped the digits.
         return Ok((vec![text.split_whitespace().collect()], lists));
     }
     match crate::blocks::json::parse::<Value>(text.as_bytes()) {
@@ -307,8 +304,7 @@ fn read(path: &Path) -> Result<(Vec<String>, Vec<Value>), Failure> {
     Ok((pieces, lists))
 }
 
-/// The first piece against each seat that a file accuses, as bytes; what it proves is judged by
-/// the ledger.
+/// Returns the first piece of evidence against each accused seat. The ledger verifies them.
 pub(crate) fn accusations(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
     let next = export_again();
     let wrong =
@@ -330,7 +326,7 @@ pub(crate) fn accusations(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
     }
 }
 
-/// Gives everything called `wanted` to `take`, at any depth that JSON allows.
+/// Passes every field named `wanted` to `take`, at any depth.
 fn collect(document: &Value, wanted: &str, take: &mut impl FnMut(&Value)) {
     match document {
         Value::Array(items) => items.iter().for_each(|item| collect(item, wanted, take)),
@@ -346,8 +342,7 @@ fn collect(document: &Value, wanted: &str, take: &mut impl FnMut(&Value)) {
     }
 }
 
-/// The views that a file proves: each list of steps goes on where those before it led to. With it
-/// why a list proves nothing.
+/// Extends the view chain with each list of steps in turn. Also returns the first error, if any.
 fn proved(genesis: &Genesis, lists: Vec<Value>) -> (ViewChain, Option<String>) {
     let chain = ViewChain::of(genesis);
     let mut chain = chain.expect("a validated genesis file defines the first view");

@@ -1,8 +1,5 @@
-//! The flags by which `dev` and `init` found a ledger: its format, its application, its names.
-//!
-//! Source: `docs/reference/command-line.md`. In: flags. Out: what goes into the genesis document.
-//! Holds: members are called exactly as they were asked to be, or nothing is made.
-//! Elsewhere: the folders (`node::init`), which names applications see (`membership::register`).
+//! The options with which `dev` and `init` choose a new ledger's format, application and member
+//! names.
 
 use std::collections::BTreeSet;
 
@@ -15,20 +12,20 @@ use crate::blocks::{GENESIS_VERSION, Genesis};
 use crate::membership::register::is_signer_name;
 use crate::node::init::Founding;
 
-/// Members of a ledger on one machine, at most.
+/// The maximum length of `--names`.
 const NAMES_MAX: usize = 64;
 
-/// What `dev` and `init` share.
+/// The options that `dev` and `init` share.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct FoundingArgs {
-    /// What the members and their folders below --dir are called, with commas; implies --members.
+    /// Names of the members and of their directories, separated by commas (implies --members).
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub(crate) names: Vec<String>,
-    /// The state machine; without it `records`, and `kv` with --format 1.
+    /// Application that the ledger runs [default: records, or kv with --format 1].
     #[arg(long)]
     application: Option<String>,
-    /// The version of the genesis document: 1 has no named clients and no ballots on operations of
-    /// the application, and older programs can be its members.
+    /// Format of the ledger. Format 1 works with older programs, but has no named clients and no
+    /// ballots on application operations.
     #[arg(
         long,
         value_name = "VERSION",
@@ -39,7 +36,7 @@ pub(crate) struct FoundingArgs {
 }
 
 impl FoundingArgs {
-    /// The application of a new document.
+    /// Returns the validated name of the application.
     pub(crate) fn application(&self) -> Result<String, Failure> {
         let usual = match self.format {
             1 => kv::PLUGIN.name,
@@ -48,7 +45,7 @@ impl FoundingArgs {
         tools::known_application(self.application.as_deref().unwrap_or(usual))
     }
 
-    /// The number of members: as many as there are names, else what --members gives.
+    /// Returns the number of names if there are any, or else `given`. Fails if they disagree.
     pub(crate) fn members(&self, given: Option<u16>) -> Result<Option<u16>, Failure> {
         let count = u16::try_from(self.names.len()).unwrap_or(u16::MAX);
         match given {
@@ -61,7 +58,7 @@ impl FoundingArgs {
         }
     }
 
-    /// Version and names of a new ledger.
+    /// Returns the format and the names, rejecting any name that the ledger would have to alter.
     pub(crate) fn founding(&self) -> Result<Founding, Failure> {
         let wrong = |what: String| {
             Err(Failure::usage(
@@ -93,7 +90,7 @@ impl FoundingArgs {
         })
     }
 
-    /// Refuses other names than a ledger was founded with.
+    /// Rejects names that differ from those of an existing ledger.
     pub(crate) fn check_against(&self, founded: &Genesis) -> Result<(), Failure> {
         let names: Vec<&str> = founded.founders.iter().map(|f| f.name.as_str()).collect();
         match self.names.is_empty() || self.names == names {
@@ -109,7 +106,8 @@ impl FoundingArgs {
     }
 }
 
-/// Whether a member's folder can be called `name`, beside all else in the folder of a ledger.
+/// Returns whether `name` is a valid member name that cannot clash with other files in a ledger's
+/// directory.
 pub(crate) fn is_folder_name(name: &str) -> bool {
     let is_other =
         name.starts_with('.') || name.starts_with("observer-") || name.ends_with(".json");

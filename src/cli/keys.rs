@@ -1,9 +1,8 @@
-//! `key`, `init` and `config`: the files of members, before anything runs.
+//! The `key`, `init` and `config` commands, which prepare a member's files before it runs.
 //!
-//! Source: `docs/reference/command-line.md`, `docs/reference/formats.md`. In: folders, founders'
-//! public files. Out: keys, the genesis document, settings.
-//! Holds: only public files are joined; nothing that exists is overwritten; no secret is printed.
-//! Elsewhere: how keys are kept (`node::keys`), what the document says (`blocks`).
+//! Each founder creates its keys on its own machine and shares only a public file, which `init`
+//! combines with the others. Existing keys and genesis files are never overwritten, and no secret
+//! is printed.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -41,7 +40,8 @@ pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<ExitCode, Failure> 
         None => node_access::member_name(dir)?,
     };
     let founder = match args.action {
-        // A shell has emptied the file that the output goes to before anything is refused here.
+        // Do not fail here. In `key generate > FILE`, the shell has already emptied the earlier
+        // public file.
         KeyAction::Generate if node_access::has_keys(dir) => {
             say(
                 "note: this member already has keys, so they were kept and its public file is \
@@ -56,15 +56,14 @@ pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<ExitCode, Failure> 
             public(dir, &name, &args.address)?
         }
     };
-    // The founder file is JSON in both formats: it is what `init` reads.
+    // The public file is JSON regardless of `--output`, because `init` reads it.
     let text = serde_json::to_string_pretty(&founder);
     let text = text.expect("a founder of strings and keys has a JSON form");
     Output::new(common).lines(&text)?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// The public file of the member in `dir`, which others reach at `address`, or else where its
-/// settings say.
+/// Returns the public file of the member in `dir`. An empty `address` means its `listen_p2p`.
 fn public(dir: &Path, name: &str, address: &str) -> Result<Founder, Failure> {
     let address = match address {
         "" => node_access::p2p_address(dir)?,
@@ -73,7 +72,7 @@ fn public(dir: &Path, name: &str, address: &str) -> Result<Founder, Failure> {
     node_access::show_keys(dir, name, &address)
 }
 
-/// Makes the keys of a member, and settings that fit its address: it can be started as it is.
+/// Creates a member's keys, and settings that match `address` if it has none.
 pub(crate) fn generate(dir: &Path, name: &str, address: &str) -> Result<Founder, Failure> {
     let listen = listen_at(address, dir)?;
     let address = match address {
@@ -99,8 +98,7 @@ pub(crate) fn generate(dir: &Path, name: &str, address: &str) -> Result<Founder,
     Ok(founder)
 }
 
-/// Makes of `dir` the folder of a newcomer to the ledger of `genesis`: keys, settings, the
-/// document. What is there stays.
+/// Prepares `dir` for a new member of the ledger of `genesis`, keeping any files that exist.
 pub(crate) fn furnish(
     dir: &Path,
     name: &str,
@@ -113,7 +111,7 @@ pub(crate) fn furnish(
     node_access::make_newcomer(dir, genesis)
 }
 
-/// Where the member in `dir` listens for members and clients whom others reach at `address`.
+/// Chooses the peer and HTTP addresses to listen on, for a member that others reach at `address`.
 pub(crate) fn listen_at(address: &str, dir: &Path) -> Result<(SocketAddr, SocketAddr), Failure> {
     let free = || {
         let pairs = ports::free_pairs(1, &node_access::ports_beside(dir))?;
@@ -126,16 +124,16 @@ pub(crate) fn listen_at(address: &str, dir: &Path) -> Result<(SocketAddr, Socket
     let port = given.rsplit_once(':').map(|(_, port)| port.parse());
     let port = port.and_then(Result::ok).unwrap_or_default();
     let everywhere = match given.parse::<SocketAddr>() {
-        // Several members may share this machine.
+        // Several members may share this machine, so the HTTP port must be a free one.
         Ok(here) if here.ip().is_loopback() => return Ok((here, free()?.1)),
-        // It may be another machine's, or a translator's.
+        // The address may belong to a NAT gateway, so listen on all interfaces.
         Ok(SocketAddr::V6(_)) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)),
         Ok(SocketAddr::V4(_)) | Err(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)),
     };
     Ok((everywhere, node_access::default_api()))
 }
 
-/// What `init` made.
+/// The output of `init`.
 #[derive(Serialize)]
 struct Made {
     genesis: PathBuf,
@@ -151,7 +149,7 @@ pub(crate) struct MadeMember {
     address: String,
 }
 
-/// The members of view 0.
+/// Returns the founders for display.
 pub(crate) fn made_members(genesis: &Genesis) -> Vec<MadeMember> {
     let founders = genesis.founders.iter();
     let made = founders.map(|founder| MadeMember {
@@ -248,7 +246,8 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure
     Ok(ExitCode::SUCCESS)
 }
 
-/// Says which founders are not called as they asked, while the document can still be made anew.
+/// Warns about founders that the ledger will know under another name, while that is still easy to
+/// fix.
 fn note_numbered(genesis: &Genesis) {
     let register = Register::genesis(genesis);
     for Founder { name, identity, .. } in &genesis.founders {
@@ -263,7 +262,7 @@ fn note_numbered(genesis: &Genesis) {
     }
 }
 
-/// Reads founders' public files.
+/// Reads the founders' public files.
 pub(crate) fn founders(files: &[PathBuf]) -> Result<Vec<Founder>, Failure> {
     let mut founders = Vec::new();
     for path in files {
@@ -277,14 +276,14 @@ pub(crate) fn founders(files: &[PathBuf]) -> Result<Vec<Founder>, Failure> {
                 "ask that founder for the output of `consortium key show --dir MEMBER_DIR`",
             )
         })?;
-        // Spaces around it are nobody's intention, and settings would not find the member.
+        // Surrounding spaces are accidental, and settings that refer to the name would not match.
         founder.name = founder.name.trim().to_owned();
         founders.push(founder);
     }
     Ok(founders)
 }
 
-/// The founders as one document.
+/// Builds and validates the genesis file for `founders`.
 pub(crate) fn join(
     founders: Vec<Founder>,
     name: &str,
@@ -320,7 +319,7 @@ fn clients(keys: &[String]) -> Result<Clients, Failure> {
     Ok(Clients::Listed(keys.collect::<Result<_, _>>()?))
 }
 
-/// Writes a file that must not be there.
+/// Creates a file durably, and fails if it already exists.
 pub(crate) fn write_new(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     create_file(path, bytes).map_err(|error| {
         if error.kind() != std::io::ErrorKind::AlreadyExists {

@@ -1,10 +1,8 @@
-//! `member`: who is listed, and the changes to it.
+//! The `member` commands, which list the members and change the membership.
 //!
-//! Source: `docs/reference/command-line.md`, `docs/reference/formats.md`.
-//! In: members' folders, ids. Out: the list, or what became of a change.
-//! Holds: an identity key signs what its own member does and no vote of the ordering protocol.
-//! Elsewhere: what operations do (`membership::register`), how they are carried out
-//! (`submit_operation`, `application_ballot`), who comes back (`rejoin`), names (`clients`).
+//! Each change is a transaction that a member signs with its identity key, and most of them open a
+//! ballot. This file turns the arguments into an operation, `submit_operation` submits it, and
+//! `membership::register` defines its effect. See `docs/operate/members.md`.
 
 mod application_ballot;
 pub(super) mod clients;
@@ -39,188 +37,184 @@ use crate::crypto::{Digest, PublicKey};
 use crate::membership::register::{Marks, Motion, Operation, Request};
 use crate::node::shell_quoting::word;
 
-/// `member`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MembersVerb {
-    /// Prints the members with their standing, what waits for votes, and what the overlay knows.
+    /// List the members and the open ballots.
     #[command(after_help = "Example:  consortium member list -o json")]
     List {
-        /// Prints the audit trail too.
+        /// Also print the audit log.
         #[arg(long)]
         history: bool,
     },
-    /// Invites the holder of an identity key; counts as an approval.
+    /// Propose a new member by its identity key. This counts as an approval.
     #[command(after_help = "Example:  consortium member invite KEY --dir ledger")]
     Invite {
-        /// The identity key, as `key show` prints it.
+        /// The identity key, as printed by `key show`.
         #[arg(value_name = "KEY")]
         identity: PublicKey,
     },
-    /// Asks to be a member, with the keys in --dir; makes keys and settings where there are none.
+    /// Ask to become a member, creating keys and settings in --dir if needed.
     #[command(
         after_help = "Example:  consortium member join --dir delta --genesis genesis.json --api \
                       http://host:7200"
     )]
     Join {
-        /// Its name; the folder's name without it.
+        /// The member's name [default: from member.toml, or the name of its directory].
         #[arg(long)]
         name: Option<String>,
-        /// Where members reach it, `host:port`; as its settings say without it.
+        /// HOST:PORT at which other members reach it [default: listen_p2p].
         #[arg(long)]
         address: Option<String>,
-        /// Words about it, with commas.
+        /// Descriptive tags, separated by commas.
         #[arg(long, value_delimiter = ',')]
         tags: Vec<String>,
         #[command(flatten)]
         root: Root,
     },
-    /// Says that this member has applied the chain: it may be drawn from then on.
+    /// Report that this member has caught up and can join the committee.
     #[command(after_help = "Example:  consortium member caught-up --dir delta")]
     CaughtUp,
-    /// Approves a ballot, or the one ballot about a member.
+    /// Vote for a ballot.
     #[command(after_help = "Example:  consortium member approve ID --dir ledger")]
     Approve {
-        /// A ballot's or a member's id.
+        /// The id of the ballot, or of the member that it is about.
         id: Digest,
     },
-    /// Rejects a ballot, or the one ballot about a member.
+    /// Vote against a ballot.
     #[command(after_help = "Example:  consortium member reject ID --dir ledger/member-0")]
     Reject {
-        /// A ballot's or a member's id.
+        /// The id of the ballot, or of the member that it is about.
         id: Digest,
     },
-    /// Excludes a member by vote.
+    /// Propose to exclude a member.
     #[command(after_help = "Example:  consortium member remove ID --dir ledger")]
     Remove {
-        /// Its id.
+        /// The member's id.
         id: MemberId,
-        /// Puts evidence on the chain with it: other members' signed word that it does not answer.
+        /// Attach other members' signed statements that it is unreachable.
         #[arg(long)]
         gone: bool,
     },
-    /// Puts the holder of an identity key in the place of a member, once it has caught up.
+    /// Propose to replace a member with a new one, once the new one has caught up.
     #[command(after_help = "Example:  consortium member replace ID KEY --dir ledger")]
     Replace {
-        /// The member that goes.
+        /// The id of the member to replace.
         old: MemberId,
-        /// The identity key of the one that comes.
+        /// The identity key of the new member.
         #[arg(value_name = "KEY")]
         new: PublicKey,
     },
-    /// Changes a member's weight by vote.
+    /// Propose to change a member's weight in committee sampling.
     #[command(after_help = "Example:  consortium member weight ID 2 --dir ledger")]
     Weight {
-        /// Its id.
+        /// The member's id.
         id: MemberId,
-        /// Virtual positions on each ring, 0 to 256.
+        /// The new weight, from 0 (never seated) to 256.
         weight: u32,
     },
-    /// Leaves with the next view.
+    /// Leave the ledger when the next view starts.
     #[command(after_help = "Example:  consortium member leave --dir ledger/member-3")]
     Leave,
-    /// Says where other members reach this one from now on.
+    /// Announce a new address at which other members reach this one.
     #[command(
         after_help = "Example:  consortium member address ledger.example.org:7100 --dir alpha\n\
         This does not change where the member listens. For that, edit listen_p2p and restart it."
     )]
     Address {
-        /// `host:port`.
+        /// The new address.
         #[arg(value_name = "HOST:PORT")]
         address: String,
     },
-    /// Puts a fresh identity key in the place of this member's, which leaves with the next view.
+    /// Replace this member's identity key with a new one, from the next view on.
     #[command(
         after_help = "Example:  consortium member identity alpha-2 --dir alpha\n\
         Keys and settings are created in NEW_DIR if needed. Start it, and stop the old member\nn\
         once `consortium member list` shows that the new one is seated."
     )]
     Identity {
-        /// The folder of the new identity.
+        /// The directory for the new identity.
         #[arg(value_name = "NEW_DIR")]
         heir: PathBuf,
-        /// Where members reach it, `host:port`; without it a free port of this machine.
+        /// HOST:PORT at which other members reach it [default: a free loopback port].
         #[arg(long, default_value = "")]
         address: String,
     },
-    /// Lists a client that may submit, or strikes it off, by vote.
+    /// Propose to allow or forbid a client key, on a ledger that restricts who may submit.
     #[command(subcommand)]
     Client(ClientVerb),
-    /// Changes the rules of views by vote, from the next view on; what is not named stays.
+    /// Propose new rules for views. Rules that are not given keep their values.
     #[command(
         after_help = "Example:  consortium member parameters --rotation-blocks 600 --dir ledger"
     )]
     Parameters(ParametersArgs),
-    /// Excludes at once whom evidence convicts in the present view.
+    /// Exclude members at once, based on evidence of misbehaviour in the current view.
     #[command(
         after_help = "Example:  consortium faults -o json > evidence.json\n          \
         consortium member convict --evidence evidence.json --dir ledger/member-0"
     )]
     Convict {
-        /// What `faults -o json` prints, or hex digits.
+        /// The evidence, as JSON from `faults -o json` or as hexadecimal.
         #[arg(long, value_name = "FILE")]
         evidence: PathBuf,
     },
-    /// Prints the audit trail: who changed what, and when; the newest 1,024 entries.
+    /// Print the newest 1,024 entries of the membership audit log.
     #[command(after_help = "Example:  consortium member log --member ID -o json")]
     Log {
-        /// Only what this member did, or what was done about it.
+        /// Show only the entries by or about this member.
         #[arg(long, value_name = "ID")]
         member: Option<MemberId>,
     },
 }
 
-/// A later root of trust than the genesis document.
+/// The option that pins a root of trust that is later than the genesis file.
 #[derive(Debug, Args)]
 pub(crate) struct Root {
-    /// A view that people hold for true and the digest of the block that opened it, `VIEW:DIGEST`:
-    /// no start follows another chain. Kept as `pin` in member.toml.
+    /// Follow only the chain in which this block started this view. Saved as `pin` in member.toml.
     #[arg(long, value_name = "VIEW:DIGEST")]
     pub(crate) pin: Option<Pin>,
 }
 
-/// `member client`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClientVerb {
-    /// Lists it: it may submit.
+    /// Propose to allow a key to submit.
     #[command(after_help = "Example:  consortium member client admit KEY --dir ledger")]
     Admit {
-        /// The client's key.
+        /// The client's public key.
         key: PublicKey,
     },
-    /// Strikes it off: it may submit no more.
+    /// Propose to stop a key from submitting.
     #[command(after_help = "Example:  consortium member client revoke KEY --dir ledger")]
     Revoke {
-        /// The client's key.
+        /// The client's public key.
         key: PublicKey,
     },
 }
 
-/// `member parameters`.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub(crate) struct ParametersArgs {
-    /// Blocks after which a view gives way to the next, at least 8; 0 for none by count alone.
+    /// Start a new view (epoch) every N blocks. N is at least 8, or 0 to disable this.
     #[arg(long, value_name = "N")]
     rotation_blocks: Option<u32>,
-    /// Blocks within which the next committee must answer.
+    /// Number of blocks within which the next committee must announce its keys.
     #[arg(long, value_name = "N")]
     assemble_blocks: Option<u32>,
-    /// Where fewer members may be drawn all of them sit.
+    /// Use a random sample as the committee from N eligible members upwards.
     #[arg(long, value_name = "N")]
     everyone_below: Option<u32>,
-    /// Byzantine members that a draw bears, of a million.
+    /// Share of Byzantine members that a sample must tolerate, in parts per million.
     #[arg(long, value_name = "PPM")]
     byzantine_ppm: Option<u32>,
-    /// Crashed members that a draw bears, of a million.
+    /// Share of crashed members that a sample must tolerate, in parts per million.
     #[arg(long, value_name = "PPM")]
     crashed_ppm: Option<u32>,
-    /// One draw of so many may be bad.
+    /// Accepted risk: one sampled committee in N may have too many faulty members.
     #[arg(long, value_name = "N")]
     one_in: Option<NonZeroU64>,
 }
 
 impl ParametersArgs {
-    /// The rules `present` with what is named changed.
+    /// Returns the `present` rules with the given options applied.
     fn rules(&self, present: &ViewRules) -> Result<ViewRules, Failure> {
         let mut rules = *present;
         let set = |field: &mut u32, given: Option<u32>| *field = given.unwrap_or(*field);
@@ -237,7 +231,7 @@ impl ParametersArgs {
 }
 
 impl Root {
-    /// Keeps it for the starts of the member in `folder`.
+    /// Saves the pin, if one was given, in the settings of the member in `folder`.
     fn settle(&self, folder: &Path) -> Result<(), Failure> {
         self.pin
             .map_or(Ok(()), |pin| node_access::settle_pin(folder, &pin))
@@ -284,7 +278,7 @@ pub(crate) async fn run(common: &Common, verb: &MembersVerb) -> Result<ExitCode,
     submit_operation(common, &targets, &folders, &operation).await
 }
 
-/// The operation that a verb means.
+/// Returns the operation for a command that needs no special handling.
 async fn operation(
     common: &Common,
     targets: &Targets,
@@ -336,7 +330,7 @@ async fn operation(
     })
 }
 
-/// Submits the operation and prints what became of it.
+/// Submits the operation and prints its result.
 async fn submit_operation(
     common: &Common,
     targets: &Targets,
@@ -348,7 +342,8 @@ async fn submit_operation(
     Ok(ExitCode::SUCCESS)
 }
 
-/// The vote that decides a ballot on an operation of the application is answered by that.
+/// Approves a ballot. Ballots on application operations are separate, because the deciding vote
+/// returns the application's result.
 async fn approve(common: &Common, targets: &Targets, id: &Digest) -> Result<ExitCode, Failure> {
     let ballot = ballot(targets, id).await?;
     if ballot.kind == "application" {
@@ -358,14 +353,14 @@ async fn approve(common: &Common, targets: &Targets, id: &Digest) -> Result<Exit
     submit_operation(common, targets, &folders(common)?, &approval).await
 }
 
-/// `key rotate`: every seat brings a fresh key at the next view, which is due from now on.
+/// Implements `key rotate` by requesting a new view, in which every seat gets a new consensus key.
 pub(crate) async fn renew(common: &Common) -> Result<ExitCode, Failure> {
     let targets = Targets::find(common)?;
     submit_operation(common, &targets, &[own_folder(common)?], &Operation::Renew).await
 }
 
-/// The key in the folder `heir` takes the place of this member's identity, and says where it is
-/// reached: two members at one address would not be told apart.
+/// Replaces this member's identity with the one in `heir`, and then announces the heir's address,
+/// because the old and the new member must run at different addresses for a while.
 async fn identity(
     common: &Common,
     targets: &Targets,
@@ -409,7 +404,7 @@ async fn identity(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Each seat that the file accuses is convicted by the first piece against it.
+/// Submits one piece of evidence against each accused seat. Succeeds if any of them is accepted.
 async fn convict(common: &Common, targets: &Targets, path: &Path) -> Result<ExitCode, Failure> {
     let folder = own_folder(common)?;
     let output = Output::new(common);
@@ -425,7 +420,7 @@ async fn convict(common: &Common, targets: &Targets, path: &Path) -> Result<Exit
                     output.lines(&told.table())?;
                 }
             }
-            // A file may hold evidence of earlier views too, where it convicts nobody any more.
+            // The file may also contain evidence from earlier views, which is no longer valid.
             Err(failure) => {
                 let former = refused.replace(failure);
                 former.iter().for_each(Failure::print);
@@ -474,8 +469,8 @@ async fn log(
     Ok(ExitCode::SUCCESS)
 }
 
-/// The list as the member has it that stands highest: one that was just started is behind, and does
-/// not know the newest ballots.
+/// Fetches the membership from the member with the highest block, because one that lags may not
+/// know the newest ballots.
 async fn membership(targets: &Targets, history: bool) -> Result<Membership, Failure> {
     let ask = async |api: Api, limit| api.membership(history, limit).await;
     let found = targets.heard(targets.every(ask).await)?.into_iter();
@@ -483,7 +478,7 @@ async fn membership(targets: &Targets, history: bool) -> Result<Membership, Fail
     Ok(newest.expect("`heard` returns at least one response"))
 }
 
-/// The folder of the one member that acts.
+/// Returns `--dir`, which must be the directory of a single member.
 fn own_folder(common: &Common) -> Result<PathBuf, Failure> {
     match &common.dir {
         Some(dir) if Cluster::read(dir)?.is_none() => Ok(dir.clone()),
@@ -494,7 +489,7 @@ fn own_folder(common: &Common) -> Result<PathBuf, Failure> {
     }
 }
 
-/// The folders of those who vote: one member's, or every member's of a `dev` folder.
+/// Returns the directories of the members that vote: the one in `--dir`, or all in a `dev` ledger.
 fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
     let dir = common.dir.as_deref().unwrap_or(Path::new("."));
     Ok(match Cluster::read(dir)? {
@@ -525,7 +520,7 @@ async fn request(
     })
 }
 
-/// The newest block that this member has and that may be named.
+/// Returns a caught-up report that names the newest block that the register accepts for it.
 async fn caught_up(targets: &Targets) -> Result<Operation, Failure> {
     let status = targets
         .first(async |api, limit| api.status(limit).await)
@@ -537,7 +532,7 @@ async fn caught_up(targets: &Targets) -> Result<Operation, Failure> {
     Ok(Operation::CaughtUp(height, found.digest))
 }
 
-/// The ballot of that id, or the only one about the member of that id.
+/// Returns the ballot with this id, or the only open ballot about the member with this id.
 async fn ballot(targets: &Targets, id: &Digest) -> Result<BallotEntry, Failure> {
     let found = membership(targets, false).await?;
     if let Some(ballot) = found.ballots.iter().find(|ballot| ballot.id == *id) {

@@ -1,8 +1,6 @@
-//! What the verbs take from `node` and `sim`.
+//! The commands' access to a member's directory: its keys, settings and genesis file.
 //!
-//! Source: `docs/reference/command-line.md`. In: folders and settings.
-//! Out: keys, running members, findings. Holds: a part that this build lacks is named as such.
-//! Elsewhere: members (`node`), what to do about their errors (`advice`).
+//! These functions wrap `node` and turn its errors into failures with advice.
 
 pub(crate) mod archive;
 mod data;
@@ -32,27 +30,27 @@ use crate::node::shell_quoting::word;
 use crate::node::{self, ApiHosts, Config, HttpSettings, NodeError, keys};
 use crate::storage::{Store, StoreError, replace_file};
 
-/// The ledger that `init --members` and `dev` make.
+/// The description of a test ledger for `init --members` and `dev`.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) name: String,
     pub(crate) addresses: Vec<(SocketAddr, SocketAddr)>,
-    /// The same of members without a seat.
+    /// The peer and HTTP address of each observer.
     pub(crate) observers: Vec<(SocketAddr, SocketAddr)>,
     pub(crate) parameters: Parameters,
     pub(crate) tables: &'static str,
     pub(crate) overlay: String,
-    /// Whether members sign JSON operations of whoever reaches them, for `curl`.
+    /// Whether members sign unsigned JSON operations, so that `curl` is enough to submit.
     pub(crate) signs_operations: bool,
     pub(crate) founding: node::init::Founding,
 }
 
-/// The overlay of a member whose settings name none.
+/// Returns the name of the default overlay.
 pub(crate) fn default_overlay() -> String {
     node::Neighbours::default().overlay
 }
 
-/// Makes keys, settings and the genesis document of every member of `plan`.
+/// Creates the keys, settings and genesis file of every member in `plan`.
 pub(crate) fn make_cluster(dir: &Path, plan: &Plan) -> Result<Genesis, Failure> {
     let cluster = node::init::Cluster {
         name: plan.name.clone(),
@@ -73,17 +71,17 @@ pub(crate) fn make_cluster(dir: &Path, plan: &Plan) -> Result<Genesis, Failure> 
     Ok(node::init::found(dir, &cluster, &plan.founding)?)
 }
 
-/// Makes a member's keys and gives its public file.
+/// Creates a member's keys and returns its public file.
 pub(crate) fn generate_keys(dir: &Path, name: &str, address: &str) -> Result<Founder, Failure> {
     Ok(keys::generate(dir, name, address).map_err(NodeError::from)?)
 }
 
-/// The identity key of the member in `dir`.
+/// Reads the identity key of the member in `dir`.
 pub(crate) fn identity(dir: &Path) -> Result<SecretKey, Failure> {
     Ok(keys::identity(dir).map_err(NodeError::from)?)
 }
 
-/// The proof of the consensus key of the member in `dir` for its admission to `chain`.
+/// Returns the proof that the member in `dir` owns its consensus key, for joining `chain`.
 pub(crate) fn admission(dir: &Path, chain: &Digest) -> Result<KeyProof, Failure> {
     let consensus = keys::consensus(dir).map_err(NodeError::from)?;
     let (zero, identity) = (Digest::ZERO, identity(dir)?);
@@ -91,10 +89,11 @@ pub(crate) fn admission(dir: &Path, chain: &Digest) -> Result<KeyProof, Failure>
     Ok(KeyProof::make(chain, ViewId(0), &zero, &identity, secret))
 }
 
-/// As [`admission`], of a key that never voted. One that did is erased first: what it signed may be
-/// lost, so it must not sign again. Where nothing became of an earlier try its key is taken.
+/// Like [`admission`], but for a consensus key that has never voted.
 ///
-/// Where data and key are whole nothing is erased unless `replaces` says so.
+/// A key that has voted is erased, because its votes may be lost and it must not contradict them.
+/// An unused key from an earlier attempt is reused. If the data and the key are both intact, this
+/// fails unless `replaces` is set.
 pub(crate) fn fresh_admission(
     dir: &Path,
     chain: &Digest,
@@ -119,7 +118,7 @@ pub(crate) fn fresh_admission(
         Err(StoreError::Missing { .. }) => None,
         store => Some(store.map_err(NodeError::from)?),
     };
-    // Held until the key is changed, so that no start comes between.
+    // Keep the data locked until the key is replaced, so that the member cannot start in between.
     let held = store.map(|id| Store::open(&data, id)).transpose();
     let _held = held.map_err(NodeError::from)?;
     let [present, next] = keys::held(dir).map_err(NodeError::from)?;
@@ -145,7 +144,7 @@ pub(crate) fn fresh_admission(
     admission(dir, chain)
 }
 
-/// Refuses a ledger of another chain than the member in `dir` is of.
+/// Fails if the member in `dir` does not belong to `chain`.
 pub(crate) fn check_ledger(dir: &Path, chain: &Digest) -> Result<(), Failure> {
     let genesis = node::read_genesis(dir, &load(dir)?).map_err(NodeError::from)?;
     let (place, own) = (dir.display(), genesis.chain());
@@ -160,7 +159,7 @@ pub(crate) fn check_ledger(dir: &Path, chain: &Digest) -> Result<(), Failure> {
     }
 }
 
-/// Refuses what is no member's folder: one of a whole ledger, or none at all.
+/// Fails if `dir` is not a directory, or contains a whole ledger instead of one member.
 pub(crate) fn check_folder(dir: &Path) -> Result<(), Failure> {
     let first = first_member_dir(dir);
     if !has_keys(dir) && !has_settings(dir) && first.is_dir() {
@@ -183,21 +182,21 @@ pub(crate) fn check_folder(dir: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Whether `dir` holds a member's identity.
+/// Returns whether `dir` contains an identity key.
 pub(crate) fn has_keys(dir: &Path) -> bool {
     dir.join(keys::IDENTITY_FILE).exists()
 }
 
-/// Makes the settings in `dir` those of a member that the genesis document does not name, and puts
-/// the document there where it is given and not there yet.
+/// Prepares the member in `dir` to join, and copies the `genesis` file there if it has none.
 ///
-/// A founder that comes back stays one. Who left has no consensus key any more and gets another.
+/// The member is configured as an observer unless it is a founder. A member that left earlier has
+/// no consensus key any more, so it gets a new one.
 pub(crate) fn make_newcomer(dir: &Path, genesis: Option<&Path>) -> Result<(), Failure> {
     let mut config = load(dir)?;
     let document = dir.join(&config.genesis);
     if let Some(genesis) = genesis.filter(|_| !document.exists()) {
         let text = std::fs::read(genesis).map_err(|error| Failure::file(genesis, &error))?;
-        // A successor's state first: where the document is, all that it needs is.
+        // Copy a successor's state first, so that a genesis file never exists without it.
         let state = state_file(genesis);
         match std::fs::read(&state) {
             Ok(bytes) => write_whole(&state_file(&document), &bytes)?,
@@ -235,17 +234,17 @@ pub(crate) fn make_newcomer(dir: &Path, genesis: Option<&Path>) -> Result<(), Fa
     Ok(())
 }
 
-/// Where the genesis document of the member in `dir` stands.
+/// Returns the path of the genesis file of the member in `dir`.
 pub(crate) fn genesis_file(dir: &Path) -> Result<PathBuf, Failure> {
     Ok(dir.join(load(dir)?.genesis))
 }
 
-/// Writes a file that is there whole or not at all.
+/// Replaces a file atomically and durably.
 fn write_whole(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     replace_file(path, bytes).map_err(|error| Failure::file(path, &error))
 }
 
-/// Whether the member in `dir` has a file of settings.
+/// Returns whether `dir` contains a `member.toml`.
 pub(crate) fn has_settings(dir: &Path) -> bool {
     dir.join(node::config::CONFIG_FILE).exists()
 }
@@ -281,17 +280,17 @@ pub(crate) fn write_settings(
     write_whole(&path, text.as_bytes())
 }
 
-/// Settles the root of trust of the member in `dir`.
+/// Saves `pin` in the settings of the member in `dir`.
 pub(crate) fn settle_pin(dir: &Path, pin: &Pin) -> Result<(), Failure> {
     Ok(Config::settle_pin(dir, pin).map_err(NodeError::from)?)
 }
 
-/// Where clients reach a member that settles nothing.
+/// Returns the default `listen_api` address.
 pub(crate) fn default_api() -> SocketAddr {
     Config::default().listen_api
 }
 
-/// Where the member in `dir` listens for members, if it settles that.
+/// Returns the member's `listen_p2p`, or an empty string if it has no settings file.
 pub(crate) fn p2p_address(dir: &Path) -> Result<String, Failure> {
     match has_settings(dir) {
         true => Ok(load(dir)?.listen_p2p.to_string()),
@@ -299,26 +298,26 @@ pub(crate) fn p2p_address(dir: &Path) -> Result<String, Failure> {
     }
 }
 
-/// The ports that the members in folders beside `dir` listen at.
+/// Returns the ports that members in sibling directories of `dir` are configured to use.
 pub(crate) fn ports_beside(dir: &Path) -> BTreeSet<u16> {
     let beside = match dir.parent() {
         Some(folder) if folder != Path::new("") => folder,
         _ => Path::new("."),
     };
     let folders = fs::read_dir(beside).into_iter().flatten().flatten();
-    // What is no member's folder, or cannot be read, holds no port.
+    // Skip directories that are not a member's or cannot be read.
     let settings = folders.filter_map(|folder| Config::load(&folder.path()).ok());
     settings
         .flat_map(|config| [config.listen_p2p.port(), config.listen_api.port()])
         .collect()
 }
 
-/// The public file of keys that are there.
+/// Returns the public file for the existing keys in `dir`.
 pub(crate) fn show_keys(dir: &Path, name: &str, address: &str) -> Result<Founder, Failure> {
     Ok(keys::show(dir, name, address).map_err(NodeError::from)?)
 }
 
-/// A member's settings, twice.
+/// A member's settings in both output formats.
 pub(crate) struct Settings {
     pub(crate) as_toml: String,
     pub(crate) as_json: serde_json::Value,
@@ -337,7 +336,7 @@ struct Keys<'a> {
     config: &'a Config,
 }
 
-/// Every setting of the member in `dir`, or every default.
+/// Returns every setting of the member in `dir`, or the defaults if `dir` is `None`.
 pub(crate) fn settings(dir: Option<&Path>) -> Result<Settings, Failure> {
     let (config, door, overlay) = match dir {
         Some(dir) => (load(dir)?, load_door(dir)?, load_overlay(dir)?),
@@ -372,7 +371,7 @@ fn load(dir: &Path) -> Result<Config, Failure> {
     Ok(Config::load(dir).map_err(NodeError::from)?)
 }
 
-/// A member whose files fit each other.
+/// The identity of a member whose keys, settings and genesis file are consistent.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Known {
     pub(crate) member: MemberId,
@@ -382,7 +381,7 @@ pub(crate) struct Known {
     pub(crate) api: String,
 }
 
-/// A member whose files fit each other, and its machine.
+/// The output of `config check`.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Checked {
     #[serde(flatten)]
@@ -390,23 +389,24 @@ pub(crate) struct Checked {
     pub(crate) timing: CheckedTiming,
 }
 
-/// Self-tests before a timeout is refused: a disk that stood still once is no reason.
+/// How often the self-test is tried before a timeout is rejected, since a disk can stall once by
+/// chance.
 const SELFTESTS_MAX: usize = 3;
 
-/// What a self-test measured, and what follows for `progress_timeout_least_ms`.
+/// The result of the self-test, and what it means for `progress_timeout_least_ms`.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct CheckedTiming {
     pub(crate) measured: Measured,
     pub(crate) progress_timeout_least_ms: u64,
-    /// Below this it is refused.
+    /// The lowest timeout that is accepted.
     pub(crate) works_ms: u64,
-    /// Below this it is tight.
+    /// The lowest timeout that leaves a safety margin.
     pub(crate) calm_ms: u64,
     pub(crate) verdict: Verdict,
 }
 
 impl CheckedTiming {
-    /// Measures what the member's timeouts are held against.
+    /// Measures this machine and fails if the configured timeout is too short for it.
     fn of(
         dir: &Path,
         config: &Config,
@@ -450,7 +450,7 @@ impl CheckedTiming {
         measured.map_err(|error| Failure::file(&dir.join(&config.data), &error))
     }
 
-    /// What it says of the timeout, for people.
+    /// Formats the verdict on the timeout.
     pub(crate) fn line(&self) -> String {
         let word = match self.verdict {
             Verdict::Calm => "calm",
@@ -464,13 +464,13 @@ impl CheckedTiming {
         )
     }
 
-    /// What syncs take, for people.
+    /// Formats the measured duration of a disk sync.
     pub(crate) fn sync(&self) -> String {
         let place = self.measured.place.display();
         format!("{}, in {place}", samples(&self.measured.sync))
     }
 
-    /// What round trips take, for people.
+    /// Formats the measured network round trip.
     pub(crate) fn round_trip(&self) -> String {
         let with = self.measured.with();
         format!("{}, with {with}", samples(&self.measured.round_trip))
@@ -486,8 +486,8 @@ fn samples(samples: &Samples) -> String {
     format!("fastest {fastest_us} µs, p99 {p99_us} µs, {count} samples")
 }
 
-/// Reads the settings, the keys and the genesis document of the member in `dir`, and measures
-/// whether its machine can keep the timeouts.
+/// Checks the settings, keys and genesis file of the member in `dir`, and whether this machine can
+/// meet its timeouts.
 pub(crate) fn check_member(dir: &Path) -> Result<Checked, Failure> {
     check_folder(dir)?;
     let (known, config, genesis) = read_member(dir)?;
@@ -500,7 +500,7 @@ pub(crate) fn check_member(dir: &Path) -> Result<Checked, Failure> {
     Ok(Checked { known, timing })
 }
 
-/// Who the member in `dir` is, by its files alone.
+/// Identifies the member in `dir` from its files.
 pub(crate) fn known_member(dir: &Path) -> Result<Known, Failure> {
     read_member(dir).map(|(known, ..)| known)
 }
@@ -541,7 +541,8 @@ fn read_member(dir: &Path) -> Result<(Known, Config, Genesis), Failure> {
     Ok((known, config, genesis))
 }
 
-/// The HTTP address and the genesis document of the member in `folder`, if it is one.
+/// Returns the HTTP address and the genesis file of the member in `folder`, or `None` if there is
+/// no member.
 pub(crate) fn door_of(folder: &Path) -> Result<Option<(String, Option<Genesis>)>, Failure> {
     if !folder.join(node::config::CONFIG_FILE).exists() {
         return Ok(None);
@@ -551,17 +552,17 @@ pub(crate) fn door_of(folder: &Path) -> Result<Option<(String, Option<Genesis>)>
     Ok(Some((format!("http://{}", config.listen_api), genesis)))
 }
 
-/// Where the state of a successor's `document` stands.
+/// Returns the path of the state file that belongs to a successor's genesis file.
 pub(crate) fn state_file(document: &Path) -> PathBuf {
     node::PredecessorState::path(document)
 }
 
-/// Writes what a successor starts from.
+/// Writes the state that a successor starts from.
 pub(crate) fn write_state(carried: &node::PredecessorState, path: &Path) -> Result<(), Failure> {
     Ok(carried.write(path).map_err(NodeError::from)?)
 }
 
-/// The folders of the founders below `dir`: called as they are, or by their numbers.
+/// Returns the founders' directories under `dir`, which are named after them or numbered.
 pub(crate) fn founder_dirs(dir: &Path, genesis: &Genesis) -> Vec<PathBuf> {
     let folder = |(number, founder): (usize, &Founder)| {
         let named = is_folder_name(&founder.name).then(|| dir.join(&founder.name));
@@ -571,14 +572,14 @@ pub(crate) fn founder_dirs(dir: &Path, genesis: &Genesis) -> Vec<PathBuf> {
     genesis.founders.iter().enumerate().map(folder).collect()
 }
 
-/// The folder of the first member, if `dir` holds a whole ledger.
+/// Returns the directory that the first member would have if `dir` contains a whole ledger.
 pub(crate) fn first_member_dir(dir: &Path) -> PathBuf {
     let genesis = super::target::read_genesis(&dir.join(node::init::GENESIS_FILE)).ok();
     let first = genesis.and_then(|genesis| founder_dirs(dir, &genesis).into_iter().next());
     first.unwrap_or_else(|| node::init::member_dir(dir, 0))
 }
 
-/// The folder of observer `number` below `dir`.
+/// Returns the directory of observer `number` under `dir`.
 pub(crate) fn observer_dir(dir: &Path, number: usize) -> PathBuf {
     node::init::observer_dir(dir, number)
 }

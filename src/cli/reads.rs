@@ -1,7 +1,8 @@
 //! The commands `get`, `block` and `tail`.
 //!
-//! With a genesis document, what they print is verified against it. Without one, or if this program
-//! cannot verify the state of the ledger's application, `get` compares the members' answers.
+//! With a genesis file, everything they print is verified against it. Without one, or if this
+//! program cannot verify the state of the ledger's application, `get` compares the members'
+//! responses.
 
 pub(super) mod proved;
 mod tail;
@@ -29,7 +30,7 @@ use crate::client::{Api, Rules};
 use crate::committee::Sizes;
 use crate::crypto::Digest;
 
-/// How a `get` ended that obtained an answer.
+/// The result of a `get` that received a valid response.
 pub(crate) enum Lookup {
     /// The value was printed.
     Found,

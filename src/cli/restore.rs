@@ -1,10 +1,12 @@
-//! `restore`: the successor of a ledger whose view is dead, from what one member or an archive has.
+//! The `restore` command, which creates a successor for a ledger that can no longer commit.
 //!
-//! Source: `docs/operate/recover.md`. In: a member's folder or an archive, founders' public files.
-//! Out: a genesis document that names where it goes on from, and the state beside it.
-//! Holds: what does not verify gives nothing; nothing is overwritten; nothing votes for this, so
-//! people compare the chain id by hand. Elsewhere: what is carried over (`node`), how the link is
-//! followed (`verify`).
+//! It verifies one member's directory or an archive, and writes the last state together with a new
+//! genesis file that names the old chain's last block. No vote approves a successor, so the
+//! founders must compare its chain id by hand. See `docs/operate/recover.md`.
+//!
+//! Invariants:
+//! - Nothing is written if the source fails verification, and no file is overwritten.
+//! - The genesis file is written last, so it never exists without its state.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -26,30 +28,28 @@ use crate::node::forgettable_successor::{self, Carried, Origin};
 use crate::node::shell_quoting::word;
 use crate::storage::{Access, Objects, without_secrets};
 
-/// `restore`.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// A founder's public file of the successor, as `key generate` printed it for a new folder.
+    /// Public files of the successor's founders, from `key generate` in new directories.
     #[arg(long, value_name = "FILE", num_args = 1..)]
     founder: Vec<PathBuf>,
-    /// The document to write, genesis.json without it; the state goes beside it, with the ending
-    /// .state.
+    /// Where to write the genesis file. The state is written next to it [default: genesis.json].
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// The successor's name; that of the ledger before it without it.
+    /// Name of the successor [default: the old ledger's name].
     #[arg(long)]
     name: Option<String>,
-    /// An archive to read instead of a member's folder: --dir is then where the document goes, and
-    /// without --founder the folder of the only founder.
+    /// Read this archive instead of a member. --dir is then the output directory, and without
+    /// --founder it also becomes the only founder.
     #[arg(long, value_name = "URL")]
     archive: Option<String>,
 }
 
-/// Where the old ledger is read from.
+/// The source of the old ledger.
 enum Source<'a> {
-    /// A surviving member's folder.
+    /// A surviving member's directory.
     Member(&'a Path),
-    /// An archive, and the file of the genesis document.
+    /// The address of an archive, and the path of the old genesis file.
     Archive(&'a str, &'a Path),
 }
 
@@ -61,7 +61,7 @@ impl Source<'_> {
         }
     }
 
-    /// What to do where it does not hold.
+    /// Returns advice for a source that fails verification.
     fn next_best(&self) -> &'static str {
         match self {
             Source::Member(_) => {
@@ -76,7 +76,7 @@ impl Source<'_> {
     }
 }
 
-/// What was made.
+/// The output of `restore`.
 #[derive(Serialize)]
 struct Made {
     genesis: PathBuf,
@@ -85,7 +85,7 @@ struct Made {
     name: String,
     members: Vec<MadeMember>,
     successor_of: Predecessor,
-    /// The newest height of the predecessor that a certificate covers.
+    /// The height of the predecessor's last certified block.
     certified: Height,
 }
 
@@ -146,7 +146,7 @@ fn founders_named(args: &RestoreArgs) -> Result<(), Failure> {
     }
 }
 
-/// Whether neither file is there.
+/// Fails if either output file exists.
 fn free(out: &Path, state: &Path) -> Result<(), Failure> {
     let exists = |path: &Path| {
         format!(
@@ -156,7 +156,7 @@ fn free(out: &Path, state: &Path) -> Result<(), Failure> {
     };
     match (out.exists(), state.exists()) {
         (true, _) => Err(Failure::refused(exists(out), "choose a different --out")),
-        // The document comes last.
+        // The genesis file is written last.
         (false, true) => Err(Failure::refused(
             exists(state),
             "it has no genesis file next to it, so an interrupted restore left it behind. Delete \
@@ -166,7 +166,7 @@ fn free(out: &Path, state: &Path) -> Result<(), Failure> {
     }
 }
 
-/// What people do now.
+/// Prints what the operators must do next.
 fn tell(args: &RestoreArgs, dir: Option<&Path>, source: &Source<'_>, made: &Made) {
     let height = made.successor_of.height;
     match source {
@@ -197,8 +197,8 @@ fn tell(args: &RestoreArgs, dir: Option<&Path>, source: &Source<'_>, made: &Made
     }
 }
 
-/// The founders that are named, or the one whose folder `dir` is; its keys are made where they are
-/// not there.
+/// Returns the founders in `--founder`, or else the member in `dir`, whose keys are created if
+/// needed.
 fn founders(args: &RestoreArgs, dir: Option<&Path>) -> Result<Vec<Founder>, Failure> {
     let Some(dir) = dir.filter(|_| args.founder.is_empty()) else {
         return keys::founders(&args.founder);
@@ -263,7 +263,7 @@ fn successor(
         std::fs::create_dir_all(folder).map_err(|error| Failure::file(folder, &error))?;
     }
     carry_forgettable(source, &legacy, &out)?;
-    // The document comes last: where it is, the state is.
+    // Write the state first, so that a genesis file never exists without it.
     node_access::write_state(&legacy.carried, &state)?;
     keys::write_new(&out, genesis.to_json().as_bytes())?;
     Ok(Made {
@@ -277,7 +277,7 @@ fn successor(
     })
 }
 
-/// Puts the forgettable values of the carried state beside the document `out`, and says so.
+/// Copies the forgettable values of the inherited state next to the genesis file `out`.
 fn carry_forgettable(source: &Source<'_>, legacy: &Legacy, out: &Path) -> Result<(), Failure> {
     let objects;
     let origin = match source {

@@ -1,9 +1,8 @@
-//! `start`: one member in this process, until a signal, a failure, or the end of its parent.
+//! The `start` command, which runs one member and its HTTP server in this process.
 //!
-//! Source: `docs/reference/command-line.md`. In: a member's folder.
-//! Out: a running member with its HTTP server. Holds: the HTTP server answers from the
-//! beginning; everything ends in order, a start as well.
-//! Elsewhere: the member (`node`), the HTTP server (`api`).
+//! The HTTP server starts first, so that operators can watch a long bootstrap. The member runs
+//! until a signal arrives, it fails, or its parent exits. A member that has fallen too far behind
+//! is restarted within the process, so that it bootstraps from a checkpoint.
 
 use std::convert::Infallible;
 use std::io::{self, IsTerminal, Read, Stderr, Write};
@@ -34,27 +33,25 @@ use crate::bootstrap::Pin;
 use crate::node::{self, Config, HttpSettings, Launch, Node, NodeError, Options};
 use crate::storage::Store;
 
-/// `start`.
 #[derive(Debug, Args)]
 pub(crate) struct StartArgs {
-    /// A view that people hold for true and the digest of the block that opened it, `VIEW:DIGEST`:
-    /// no start follows another chain. Goes before `pin` in member.toml.
+    /// Follow only the chain in which this block started this view. Overrides `pin` in member.toml.
     #[arg(long, value_name = "VIEW:DIGEST")]
     pub(crate) pin: Option<Pin>,
-    /// Ends when standard input does: a parent that dies takes its members along.
+    /// Stop when standard input is closed, so that the member exits with its parent.
     #[arg(long, hide = true)]
     pub(crate) until_input_ends: bool,
 }
 
-/// How long a process that was killed is waited for.
+/// How long to wait for a killed process to release the ports and the data.
 const LEFT_BEHIND_MAX: Duration = Duration::from_secs(2);
-/// Between two looks at how far a start is.
+/// How often the progress of a start is updated.
 const SHOW_EVERY: Duration = Duration::from_millis(200);
-/// What makes a terminal forget the line that the cursor is in.
+/// The terminal sequence that clears the current line.
 const CLEAR_LINE: &[u8] = b"\r\x1b[2K";
-/// The setting that says where members reach this one.
+/// The name of the setting for the peer address.
 const P2P: &str = "listen_p2p";
-/// Between two looks.
+/// The interval between attempts to take the ports and the data.
 const PAUSE: Duration = Duration::from_millis(20);
 
 pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<ExitCode, Failure> {
@@ -69,7 +66,7 @@ pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<ExitCode, Failure
     listen_to_talk(&load(common, dir)?.config)?;
     let runtime = super::runtime()?;
     let parent = args.until_input_ends.then(input_end);
-    // A parent keeps `cluster.json` itself.
+    // If there is a parent, it maintains `cluster.json` itself.
     let (is_alone, me) = (parent.is_none(), std::process::id());
     let signals = runtime.block_on(async {
         node::outlive_hangups();
@@ -97,28 +94,27 @@ pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<ExitCode, Failure
     Ok(ExitCode::SUCCESS)
 }
 
-/// The settings of the member in `dir`.
+/// Loads the settings of the member in `dir`, with `--genesis` applied.
 fn load(common: &Common, dir: &Path) -> Result<Options, Failure> {
     let mut options = Options::load(dir)?;
     if let Some(genesis) = &common.genesis {
-        // Words are read from where they are typed, settings from the member's folder.
+        // `--genesis` is relative to the working directory, but the setting is relative to `dir`.
         let whole = std::path::absolute(genesis).map_err(|error| Failure::file(genesis, &error))?;
         options.config.genesis = whole;
     }
     Ok(options)
 }
 
-/// What follows on the end of a member.
+/// What to do after the member has stopped.
 #[derive(Debug, PartialEq, Eq)]
 enum Next {
-    /// Nothing.
     Stop,
-    /// It was too far behind: it starts again, and fetches a checkpoint first.
+    /// Start it again, because it fell too far behind and must fetch a checkpoint.
     Again,
 }
 
 impl Next {
-    /// Whoever was told to end does, though its member would begin again.
+    /// A request to stop takes precedence over a restart.
     fn after(is_told: bool, restarts: bool) -> Self {
         match restarts && !is_told {
             true => Self::Again,
@@ -127,7 +123,7 @@ impl Next {
     }
 }
 
-/// The member in this process.
+/// The state that outlives restarts of the member within this process.
 struct Life<'a> {
     runtime: &'a Runtime,
     common: &'a Common,
@@ -137,7 +133,7 @@ struct Life<'a> {
 }
 
 impl Life<'_> {
-    /// From its start to its end.
+    /// Runs the member once, from opening its ports to its shutdown.
     fn live(&mut self, dir: &Path, mut options: Options) -> Result<Next, Failure> {
         options.config.pin = self.pin.or(options.config.pin);
         let listener = self.runtime.block_on(open(&mut options))?;
@@ -163,13 +159,13 @@ impl Life<'_> {
             return Ok(Next::Stop);
         };
         let next = Next::after(is_told, node.restarts());
-        // The node's own threads and runtimes end outside of ours.
+        // The node has its own runtimes, which must not be dropped inside ours.
         node.shutdown()?;
         Ok(next)
     }
 
-    /// Starts the member, and waits for its end; nothing where that comes first. Says whether this
-    /// process was told to end.
+    /// Starts the member and waits until it stops. Returns it with whether this process was asked
+    /// to stop, or `None` if that request came during startup.
     async fn run(
         &mut self,
         launch: &Launch,
@@ -185,7 +181,8 @@ impl Life<'_> {
             return Ok(None);
         };
         let is_told = tokio::select! {
-            // The member hears signals too; one that is not taken here ends the next life.
+            // The member receives signals too. Check ours first, so that a signal is not mistaken
+            // for a restart.
             biased;
             () = ends(&mut self.signals, self.parent.clone()) => true,
             () = node.wait() => false,
@@ -194,8 +191,8 @@ impl Life<'_> {
     }
 }
 
-/// Shows how far a start is: as a bar on a terminal, or as lines of JSON where they are asked for;
-/// the log says it otherwise.
+/// Shows the progress of startup as a bar on a terminal, or as JSON lines if requested. In other
+/// cases the member logs it.
 async fn show(common: &Common, progress: &node::Progress) -> Infallible {
     let is_bar = common.progress == Progress::Auto && std::io::stderr().is_terminal();
     if !is_bar && common.progress != Progress::Json {
@@ -223,7 +220,7 @@ async fn show(common: &Common, progress: &node::Progress) -> Infallible {
     }
 }
 
-/// Keeps the `cluster.json` beside the member's folder true; who made it may be gone.
+/// Updates this member's process id in `cluster.json`, if it belongs to a `dev` ledger.
 fn note(dir: &Path, change: impl Fn(Option<u32>) -> Option<u32>) {
     let Ok(dir) = dir.canonicalize() else { return };
     let Some(folder) = dir.parent() else { return };
@@ -232,16 +229,16 @@ fn note(dir: &Path, change: impl Fn(Option<u32>) -> Option<u32>) {
     }
 }
 
-/// Opens both addresses, and waits until no other process owns the data.
+/// Binds both addresses and waits until no other process has locked the data.
 ///
-/// A process that was killed holds all three until its last write to the disk is through; who
-/// starts it again at once should not have to try twice.
+/// A killed process keeps all three until its last disk write completes. Waiting briefly lets an
+/// immediate restart succeed.
 async fn open(options: &mut Options) -> Result<TcpListener, Failure> {
     let config = &mut options.config;
     let deadline = Instant::now() + LEFT_BEHIND_MAX;
     let door = bind(config.listen_api, "listen_api", deadline).await?;
     let p2p = bind(config.listen_p2p, P2P, deadline).await?;
-    // Port 0 is whichever the system chose.
+    // Record the actual ports, in case the settings asked for port 0.
     config.listen_api = door.local_addr().unwrap_or(config.listen_api);
     config.listen_p2p = p2p.local_addr().unwrap_or(config.listen_p2p);
     let data = options.dir.join(&config.data);
@@ -276,7 +273,7 @@ async fn bind(
     }
 }
 
-/// What to do about an address in the settings that this process cannot listen at.
+/// Returns advice for a failure to listen on the address in `setting`.
 fn next_of_address(setting: &str, error: &io::Error) -> NextStep {
     if error.kind() == io::ErrorKind::AddrInUse {
         return format!(
@@ -302,7 +299,7 @@ fn next_of_address(setting: &str, error: &io::Error) -> NextStep {
     ]
 }
 
-/// Prints the trust root: people compare it by eye.
+/// Prints the chain id, which operators compare by hand, and the addresses.
 fn greet(dir: &Path, config: &Config) -> Result<(), Failure> {
     let genesis = crate::node::read_genesis(dir, config).map_err(NodeError::from)?;
     let (name, chain) = (&genesis.name, genesis.chain());
@@ -312,7 +309,7 @@ fn greet(dir: &Path, config: &Config) -> Result<(), Failure> {
         config.listen_api, config.listen_p2p
     ));
     if let Some(warning) = config.exposure() {
-        // Past every filter of the log.
+        // Printed directly, so that no log filter can hide it.
         say(format!("warning: {warning}"));
     }
     Ok(())
@@ -332,14 +329,14 @@ fn listen_to_talk(config: &Config) -> Result<(), Failure> {
         .with_env_filter(filter)
         .with_writer(move || writer(is_terminal))
         .with_ansi(is_terminal)
-        // It would be told where nobody listens any more, and that panics.
+        // Reporting a failed write would itself write to the closed standard error, and panic.
         .log_internal_errors(false);
-    // A second subscriber in one process is a test's; the first goes on.
+    // Only tests initialize logging twice, and the first subscriber then stays.
     let _already = talk.try_init();
     Ok(())
 }
 
-/// Where a line of talk goes; on a terminal a bar may stand where it begins.
+/// Returns the writer for one log line. On a terminal it first clears a progress bar.
 fn writer(is_terminal: bool) -> Stderr {
     let mut talk = std::io::stderr();
     if is_terminal {
@@ -348,7 +345,7 @@ fn writer(is_terminal: bool) -> Stderr {
     talk
 }
 
-/// Ready once standard input ends: who held its other end is gone.
+/// Returns a future that completes when standard input is closed.
 fn input_end() -> oneshot::Receiver<()> {
     let (tell, told) = oneshot::channel();
     thread::spawn(move || {
@@ -359,7 +356,7 @@ fn input_end() -> oneshot::Receiver<()> {
     told
 }
 
-/// Ready once this process is to end.
+/// Waits until a signal arrives or the parent exits.
 async fn ends(signals: &mut Signals, parent: Option<Shared<oneshot::Receiver<()>>>) {
     let orphaned = async {
         match parent {

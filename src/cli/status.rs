@@ -1,10 +1,8 @@
-//! `status`: every member, asked now, side by side.
+//! The `status` command, which queries all members in parallel and prints one row for each.
 //!
-//! Source: `docs/operate/monitor.md`. In: members' addresses. Out: one row each, unreachable
-//! ones too. Holds: no member is waited for longer than [`STATUS_LIMIT`]; one that starts is not
-//! reachable before it serves, and says how far it is; the ledger's condition is the worst that
-//! members tell, but for as many of them as may lie or be cut off.
-//! Elsewhere: what a member says of itself (`api`).
+//! A member that is unreachable or still starting is listed too. The condition of the whole ledger
+//! is the worst one that more than f members report, so a few lying or partitioned members cannot
+//! raise a false alarm. See `docs/operate/monitor.md`.
 
 use std::cmp::Reverse;
 use std::path::Path;
@@ -31,7 +29,7 @@ use crate::client::{AskError, Surroundings};
 use crate::committee::{Height, MemberId, Regency, Sizes, ViewId};
 use crate::crypto::Digest;
 
-/// How long one member may take: with the start of the program below half a second.
+/// The timeout per member, chosen so that the whole command takes less than half a second.
 const STATUS_LIMIT: Duration = Duration::from_millis(450);
 
 #[derive(Serialize)]
@@ -39,12 +37,12 @@ struct Report {
     members: Vec<Row>,
     quorum: u64,
     faults_tolerated: u64,
-    /// The worst that more members say than may be faulty.
+    /// The worst condition that more than f members report.
     condition: Option<Condition>,
-    /// Why it is no better.
+    /// The reason for that condition, unless the ledger is live.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
-    /// The newest view and its committee, by seat.
+    /// The newest view. `committee` lists its members in the order of their seats.
     view: Option<ViewId>,
     committee: Vec<SeatEntry>,
 }
@@ -54,12 +52,12 @@ struct Row {
     id: Option<MemberId>,
     name: String,
     api: String,
-    /// Whether it serves.
+    /// Whether the member responded and has finished starting.
     reachable: bool,
-    /// Why there is no answer.
+    /// Why it did not respond.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
-    /// How far its start is, where it answers and does not serve yet.
+    /// Its progress, if it is still starting.
     #[serde(skip_serializing_if = "Option::is_none")]
     bootstrap: Option<Bootstrap>,
     #[serde(flatten)]
@@ -81,7 +79,7 @@ struct Place {
     first_block: Option<Height>,
 }
 
-/// What a member says of its view, without the committee, which is the same for all of that view.
+/// A member's view status without the committee, which the report lists only once.
 #[derive(Serialize)]
 struct Views {
     state: String,
@@ -122,19 +120,19 @@ struct Part {
     regency: Option<Regency>,
     leader: Option<MemberId>,
     faults_seen: Option<u64>,
-    /// Where the view and the next one stand there.
+    /// The state of its current view and of the change to the next.
     views: Option<Views>,
-    /// Why it takes no part, where it does not.
+    /// Why it is not participating, if it is not.
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
-    /// What is to be mended there, whether it takes part or not.
+    /// Problems that its operator should fix.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
-    /// Its clock beside the others', where it tells.
+    /// How its clock compares with the other members' clocks.
     #[serde(skip_serializing_if = "Option::is_none")]
     clocks: Option<Clocks>,
     version: Option<String>,
-    /// The programs that share or apply tables with its folder, where that is on this machine.
+    /// The `share` and `apply` processes that use its directory, if that is on this machine.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     databases: Vec<standing::Standing>,
 }
@@ -165,14 +163,14 @@ pub(crate) async fn run(common: &Common) -> Result<ExitCode, Failure> {
     Err(targets.all_unreachable(answers.iter().filter_map(|it| it.as_ref().err())))
 }
 
-/// The member that speaks for the ledger: the worst that is said counts once more members say it
-/// than may lie or be cut off.
+/// Returns the status of a member that reports the ledger's condition, which is the worst one that
+/// more than f members report.
 pub(crate) fn voice<'a>(serving: impl Iterator<Item = &'a Status> + Clone) -> Option<&'a Status> {
     highest(serving, |status| status.views.condition)
 }
 
-/// The member that says the highest `of` that counts: one that as many say, or exceed, as are sure
-/// to have a correct one among them.
+/// Returns the status with the (f + 1)th highest value of `of`, so that at least one correct member
+/// reports that value or a higher one. Observers count only if no seated member responded.
 fn highest<'a, K: Ord>(
     serving: impl Iterator<Item = &'a Status> + Clone,
     of: impl Fn(&Status) -> K,
@@ -182,7 +180,7 @@ fn highest<'a, K: Ord>(
     if voices.is_empty() {
         voices = serving.collect();
     }
-    // Of what they say of this the one in the middle counts: no minority moves it.
+    // Members also report f itself. A minority cannot shift the median.
     let mut borne: Vec<u64> = voices.iter().map(|s| s.order.faults_tolerated).collect();
     borne.sort_unstable();
     let borne = usize::try_from(*borne.get(borne.len() / 2)?).unwrap_or(usize::MAX);
@@ -190,7 +188,8 @@ fn highest<'a, K: Ord>(
     voices.get(borne.min(voices.len() - 1)).copied()
 }
 
-/// Why the ledger is no better than `spoken` says, and what to do where so many do not answer.
+/// Returns the reason that `spoken` gives, with a hint about `restore` if more than f members are
+/// down.
 fn reason(spoken: &Status, silent_count: usize) -> Option<String> {
     let reason = spoken.views.reason.as_ref()?;
     let borne = spoken.order.faults_tolerated;
@@ -225,7 +224,7 @@ fn row(target: &Target, answer: &Result<Standing, AskError>, top: Height) -> Row
 }
 
 impl Row {
-    /// Takes over what a member says that starts.
+    /// Fills in the row of a member that is still starting.
     fn starts(&mut self, starting: &Starting, top: Height) {
         let Starting {
             member,
@@ -244,7 +243,7 @@ impl Row {
         self.part.version = Some(version.clone());
     }
 
-    /// Takes over what a member says that serves.
+    /// Fills in the row of a running member.
     fn serves(&mut self, status: &Status, top: Height) {
         let row = self;
         row.reachable = true;
@@ -278,7 +277,7 @@ impl Row {
 }
 
 impl Part {
-    /// Takes over what the member says of its machine; `dir` is its folder, where that is known.
+    /// Adds the member's clocks and warnings, and fills its directory `dir` into their commands.
     fn place(&mut self, dir: Option<&Path>, surroundings: Surroundings) {
         self.clocks = surroundings.clocks;
         let said = |text: &String| fill_member_note(dir, text);
@@ -288,7 +287,7 @@ impl Part {
 }
 
 impl Report {
-    /// What `members` answered, each at its place.
+    /// Builds the report from one response per member, in the same order.
     fn of(members: &[Target], answers: &[Result<Standing, AskError>]) -> Self {
         let serving = answers.iter().filter_map(|answer| match answer {
             Ok(Standing::Serving(status)) => Some(&**status),
@@ -301,7 +300,7 @@ impl Report {
         let quorum = newest.map(|status| status.order.quorum);
         let borne = newest.map(|status| status.order.faults_tolerated);
         let spoken = voice(serving);
-        // Of lost seats those know best who say how the ledger is.
+        // Prefer the member that reports the condition, so that the lost seats match it.
         let seats = spoken.filter(|s| newest.is_some_and(|n| n.order.view == s.order.view));
         let seats = seats.or(newest);
         let silent_count = answers.iter().filter(|answer| answer.is_err()).count();
@@ -321,7 +320,8 @@ impl Report {
         report
     }
 
-    /// Notes who sees the ledger in a worse condition than it is in: that is about the member.
+    /// Adds a note to each member that reports a worse condition than the ledger's, which indicates
+    /// a problem with that member.
     fn note_dissent(&mut self) {
         let (condition, quorum) = (self.condition, self.quorum);
         for part in self.members.iter_mut().map(|row| &mut row.part) {
@@ -397,7 +397,7 @@ fn word(condition: Condition) -> &'static str {
 }
 
 impl Report {
-    /// How far clocks are apart, as the member in the middle says.
+    /// Returns the median of the clock differences that the members report.
     fn clocks_apart_ms(&self) -> Option<u64> {
         let told = self.members.iter().filter_map(|row| row.part.clocks);
         let mut apart: Vec<u64> = told.map(|clocks| clocks.apart_ms).collect();
@@ -405,7 +405,7 @@ impl Report {
         apart.get(apart.len() / 2).copied()
     }
 
-    /// The newest view, who sits in it, and when the next one is due.
+    /// Formats the view with its committee, and when the next view is due.
     fn view_line(&self, view: ViewId) -> String {
         let seat = |seat: &SeatEntry| match seat.lost {
             true => format!("{} (lost)", seat.name),
@@ -433,7 +433,7 @@ impl Views {
         }
     }
 
-    /// When the next view comes.
+    /// Describes when the next view starts.
     fn next(&self) -> String {
         match (self.state.as_str(), self.rotation_in, self.due) {
             ("assembling" | "ready", ..) => {
@@ -450,12 +450,11 @@ impl Views {
     }
 }
 
-/// Bytes for people.
 fn mebibytes(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }
 
-/// How far a start is, in a line.
+/// Formats the progress of a member that is starting.
 fn progress(bootstrap: &Bootstrap) -> String {
     let mut text = format!("bootstrapping, {}", bootstrap.brief());
     let mut add = |more: String| text += &format!(", {more}");

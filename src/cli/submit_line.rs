@@ -1,9 +1,7 @@
-//! One line of `submit -`: an operation as words, or as JSON.
+//! Parses one line of `submit -`, which is an operation in words or in JSON.
 //!
-//! Source: `docs/reference/command-line.md`. In: a line as people type it or programs print it.
-//! Out: its operation. Holds: a quoted word is what it is in a shell; the last word may
-//! hold spaces without quotes, but none at its end.
-//! Elsewhere: what words mean (`submit`), which lines there are (`submit`).
+//! Words can be quoted as in a shell. An unquoted last word extends to the end of the line, so that
+//! `put greeting hello world` works as expected.
 
 use bytes::Bytes;
 use serde_json::Value;
@@ -13,22 +11,23 @@ use super::submit::operation_of;
 use crate::application::Registry;
 use crate::blocks::{json, lookalike};
 
-/// White space between words.
+/// The characters that separate words.
 const BETWEEN: [char; 2] = [' ', '\t'];
 
-/// The operation of `line` for a ledger of `application`; nothing where it is empty or a comment.
+/// Encodes the operation in `line`, or returns `None` for an empty line or a comment.
 pub(crate) fn operation_of_line(line: &str, application: &str) -> Result<Option<Bytes>, Failure> {
     let line = line.trim();
     if line.is_empty() || line.starts_with('#') {
         return Ok(None);
     }
-    // An operation can be a text alone; words in quotes are no JSON.
+    // A whole operation can be a JSON string, but a line that merely starts with a quoted word is
+    // not JSON.
     let is_text = line.starts_with('"') && serde_json::from_str::<Value>(line).is_ok();
     if line.starts_with('{') || is_text {
         return operation_of_json(line, application).map(Some);
     }
     if line.contains('\0') {
-        // Unseen in most editors, it would stay in the value for good.
+        // Most editors do not show a zero byte, and it would end up on the ledger permanently.
         let next = "remove it. If it is intended, write the operation as JSON and use \\u0000";
         return Err(Failure::usage("the line contains a zero byte", next));
     }
@@ -51,7 +50,7 @@ pub(crate) fn operation_of_line(line: &str, application: &str) -> Result<Option<
     })
 }
 
-/// The operation that `application` reads in `text`.
+/// Encodes a JSON operation with the parser of `application`.
 pub(crate) fn operation_of_json(text: &str, application: &str) -> Result<Bytes, Failure> {
     let registry = Registry::standard();
     let plugin = registry.and_then(|registry| registry.get(application));
@@ -70,14 +69,15 @@ pub(crate) fn operation_of_json(text: &str, application: &str) -> Result<Bytes, 
     Ok(bytes.into())
 }
 
-/// At most `count` words; without quotes the last one is the rest of the line.
+/// Splits `line` into at most `count` words. An unquoted last word takes the rest of the line.
 fn words(line: &str, count: usize) -> Result<Vec<String>, Failure> {
     let (mut words, mut rest) = (Vec::new(), line);
     while !rest.is_empty() {
         let is_last = words.len() + 1 == count;
         let quoted = quoted(rest);
         let (word, behind) = match quoted {
-            // A quote that goes on is part of a text: 'a' or 'b'.
+            // If text follows the closing quote of the last word, the quotes are literal, as in
+            // `'a' or 'b'`.
             Some((word, behind)) if !is_last || behind.is_empty() => (word, behind),
             Some(_) | None if is_last => (rest.to_owned(), ""),
             Some(_) | None if rest.starts_with(['"', '\'']) => {
@@ -96,7 +96,8 @@ fn words(line: &str, count: usize) -> Result<Vec<String>, Failure> {
     Ok(words)
 }
 
-/// The quoted word that `text` begins with, and what stands behind it; nothing where none does.
+/// Returns the quoted word at the start of `text` and the remainder, or `None` if there is no such
+/// word.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let mut letters = text.char_indices();
     let (_, quote) = letters.next().filter(|(_, c)| matches!(c, '"' | '\''))?;
@@ -107,7 +108,7 @@ fn quoted(text: &str) -> Option<(String, &str)> {
             let ends = behind.is_empty() || behind.starts_with(BETWEEN);
             return ends.then_some((word, behind));
         }
-        // As in a shell: between double quotes a backslash frees a quote and itself.
+        // As in a shell, a backslash between double quotes escapes a quote or another backslash.
         let frees = quote == '"' && letter == '\\';
         let freed = text[at + 1..]
             .chars()

@@ -1,9 +1,8 @@
-//! Which members a verb talks to, and what their answers are checked against.
+//! Finds the members that a command contacts, and the genesis file that it verifies against.
 //!
-//! Source: `docs/reference/command-line.md`. In: `--api`, `--ca`, `--dir`, `--genesis`, or
-//! `cluster.json` here. Out: addresses, rules, a client.
-//! Holds: with a genesis document at hand no answer of another ledger is taken.
-//! Elsewhere: what is asked (the file of each verb).
+//! They come from `--api`, from a `dev` ledger's `cluster.json`, or from one member's settings. If
+//! a genesis file is available, a member that serves another ledger is treated as an error, because
+//! ports are easily reused.
 
 use std::cell::OnceCell;
 use std::fs;
@@ -29,28 +28,27 @@ use crate::committee::MemberId;
 use crate::crypto::SecretKey;
 use crate::node::shell_quoting::word;
 
-/// The file that `dev` writes and other verbs look for.
+/// The file in which `dev` lists its members for the other commands.
 pub(crate) const CLUSTER_FILE: &str = "cluster.json";
 
-/// `cluster.json`.
+/// The contents of `cluster.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cluster {
-    /// The genesis document.
+    /// The path of the genesis file.
     pub(crate) genesis: PathBuf,
-    /// Members with a seat.
+    /// The voting members.
     pub(crate) members: Vec<ClusterMember>,
-    /// Members without one.
     #[serde(default)]
     pub(crate) observers: Vec<ClusterMember>,
 }
 
-/// One member of a `cluster.json`.
+/// One member in `cluster.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClusterMember {
     pub(crate) id: MemberId,
     pub(crate) name: String,
     pub(crate) dir: PathBuf,
-    /// Its process when the file was written.
+    /// Its process id when the file was last written.
     pub(crate) pid: Option<u32>,
     pub(crate) p2p: String,
     pub(crate) api: String,
@@ -58,7 +56,7 @@ pub(crate) struct ClusterMember {
 }
 
 impl Cluster {
-    /// Reads the file in `folder`; nothing where there is none.
+    /// Reads the file in `folder`, or returns `None` if there is none.
     pub(crate) fn read(folder: &Path) -> Result<Option<Self>, Failure> {
         let path = folder.join(CLUSTER_FILE);
         if !path.exists() {
@@ -75,28 +73,27 @@ impl Cluster {
         read.map(Some)
     }
 
-    /// Everybody, those with a seat first.
+    /// Returns the members, followed by the observers.
     pub(crate) fn all(&self) -> impl Iterator<Item = &ClusterMember> {
         self.members.iter().chain(&self.observers)
     }
 
-    /// As [`Cluster::all`].
     pub(crate) fn all_mut(&mut self) -> impl Iterator<Item = &mut ClusterMember> {
         self.members.iter_mut().chain(&mut self.observers)
     }
 
-    /// Writes the file in `folder`, whole or not at all.
+    /// Replaces the file in `folder` atomically.
     pub(crate) fn write(&self, folder: &Path) -> Result<(), Failure> {
         let text = serde_json::to_string_pretty(self);
         let text = text.expect("addresses and names have a JSON form") + "\n";
         let path = folder.join(CLUSTER_FILE);
-        // Two processes that write at once do not meet in one draft.
+        // The process id keeps concurrent writers from sharing a temporary file.
         let draft = folder.join(format!("{CLUSTER_FILE}.{}", std::process::id()));
         let written = fs::write(&draft, text).and_then(|()| fs::rename(&draft, &path));
         written.map_err(|error| Failure::file(&path, &error))
     }
 
-    /// Changes the process of the member in `dir` in the file in `folder`, where it stands there.
+    /// Applies `change` to the process id of the member in `dir`, if the file in `folder` lists it.
     pub(crate) fn note_pid(
         folder: &Path,
         dir: &Path,
@@ -116,17 +113,16 @@ impl Cluster {
     }
 }
 
-/// One member to ask.
+/// One member to contact.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
-    /// What is known of it before it answers.
+    /// Its entry in `cluster.json`, if it came from there.
     pub(crate) known: Option<ClusterMember>,
-    /// Its door.
     pub(crate) api: Api,
 }
 
 impl Target {
-    /// Its folder, where that is on this machine: of `dev`, or what `--dir` names.
+    /// Returns the member's directory, if it is known to be on this machine.
     pub(crate) fn dir<'a>(&'a self, common: &'a Common) -> Option<&'a Path> {
         let given = common.dir.as_deref().filter(|_| common.api.is_empty());
         self.known
@@ -136,14 +132,14 @@ impl Target {
     }
 }
 
-/// The members to ask.
+/// The members to contact.
 #[derive(Clone, Debug)]
 pub(crate) struct Targets {
     pub(crate) members: Vec<Target>,
     pub(crate) genesis: Option<Genesis>,
-    /// Until an answer is given up.
+    /// The value of `--timeout`.
     pub(crate) limit: Duration,
-    /// Asks them, and learns who answers.
+    /// Sends the requests, and remembers which members respond.
     asks: Members,
     /// The advice for when none of them can be reached.
     if_down: NextStep,
@@ -166,7 +162,7 @@ impl Targets {
         }
     }
 
-    /// What the flags name.
+    /// Returns the members that the global options select.
     pub(crate) fn find(common: &Common) -> Result<Self, Failure> {
         let limit = seconds(common.timeout, "--timeout")?;
         let given = common.genesis.as_deref().map(read_genesis).transpose()?;
@@ -202,7 +198,7 @@ impl Targets {
         ))
     }
 
-    /// The other members of a `dev` folder, for the one in `member`, which does not run.
+    /// Returns the other members of the `dev` ledger that contains the directory `member`.
     pub(crate) fn beside(common: &Common, member: &Path) -> Result<Self, Failure> {
         let folder = member.parent().unwrap_or(Path::new("."));
         let Some(mut cluster) = Cluster::read(folder)? else {
@@ -231,7 +227,7 @@ impl Targets {
             .map(|member| doors.target(&member.api, Some(member.clone())));
         let genesis = match given {
             Some(genesis) => genesis,
-            // A folder that was moved as a whole still holds its own document.
+            // The path in `cluster.json` is stale if the directory was moved.
             None if cluster.genesis.exists() => read_genesis(&cluster.genesis)?,
             None => read_genesis(&folder.join("genesis.json"))?,
         };
@@ -243,8 +239,8 @@ impl Targets {
         Ok(Self::new(members, Some(genesis), limit, if_down.into()))
     }
 
-    /// The name of the ledger's application; without a genesis document `records`, which reads the
-    /// operations of `kv` too.
+    /// Returns the name of the ledger's application. Without a genesis file it assumes `records`,
+    /// which also understands the operations of `kv`.
     pub(crate) fn application(&self) -> &str {
         let genesis = self.genesis.as_ref();
         genesis.map_or(records::PLUGIN.name, |genesis| {
@@ -252,12 +248,13 @@ impl Targets {
         })
     }
 
-    /// The doors of those that may order; observers pass submissions on, and are asked as well.
+    /// Returns the HTTP client of every member, including observers, which forward submissions.
     pub(crate) fn doors(&self) -> Vec<Api> {
         self.members.iter().map(|m| m.api.clone()).collect()
     }
 
-    /// What answers are checked against.
+    /// Returns the rules to verify responses against. Without a genesis file, the members must at
+    /// least agree on the chain id.
     pub(crate) async fn rules(&self) -> Result<Rules, Failure> {
         if let Some(genesis) = &self.genesis {
             return Ok(Rules::of(genesis)?);
@@ -285,7 +282,7 @@ impl Targets {
         }
     }
 
-    /// A client that signs with `secret`.
+    /// Returns a client that signs with `secret`.
     pub(crate) async fn client_of(
         &self,
         secret: SecretKey,
@@ -300,8 +297,8 @@ impl Targets {
         Ok(Client::new(doors, rules, &parameters, secret, options))
     }
 
-    /// What `target` says of itself, asked now. Who serves another ledger, or is not who is known
-    /// at that address, did not answer: its port went to another program.
+    /// Fetches the status of `target`. Fails if another ledger or another member has taken over its
+    /// address.
     pub(crate) async fn standing(
         &self,
         target: &Target,
@@ -318,7 +315,7 @@ impl Targets {
         }
     }
 
-    /// Errors: who says this serves another ledger than the genesis document founds.
+    /// Fails if `standing` belongs to another ledger than the genesis file.
     fn recognise(&self, standing: &Standing) -> Result<(), AskError> {
         let chain = self.genesis.as_ref().map(Genesis::chain);
         match chain.is_some_and(|chain| chain != name_of(standing).chain) {
@@ -327,7 +324,7 @@ impl Targets {
         }
     }
 
-    /// What `ask` gives, unless the member serves another ledger than the genesis document founds.
+    /// Runs `ask`, and in parallel checks that the member serves the expected ledger.
     async fn of_ledger<T>(
         &self,
         ask: impl AsyncFn(Api, Duration) -> Result<T, AskError>,
@@ -338,14 +335,15 @@ impl Targets {
         }
         let standing = api.standing(limit.min(QUICK));
         let (answer, standing) = tokio::join!(ask(api.clone(), limit), standing);
-        // Who does not say which ledger it serves has no better answer to anything else.
+        // If the status request failed, `ask` most likely failed too and has the more relevant
+        // error.
         if let Ok(standing) = standing {
             self.recognise(&standing)?;
         }
         answer
     }
 
-    /// Why nobody answered.
+    /// Converts the error of a request that no member could serve into a failure with advice.
     pub(crate) fn in_vain(&self, heard: &AskError) -> Failure {
         let places: Vec<&str> = self.members.iter().map(|it| it.api.base()).collect();
         let places = places.join(", ");
@@ -372,7 +370,7 @@ impl Targets {
         }
     }
 
-    /// Returns the failure of a command that lists every member, if all of them failed with `errors`.
+    /// Returns the failure for a command that lists every member, if none of them responded.
     pub(crate) fn all_unreachable<'a>(
         &self,
         errors: impl Iterator<Item = &'a AskError>,
@@ -385,8 +383,8 @@ impl Targets {
         }
     }
 
-    /// The first answer to `ask`: one member is asked, and others as soon as it is silent for a
-    /// moment, fails, or says no.
+    /// Returns the first successful response to `ask`. Further members are tried as soon as one is
+    /// slow, fails or rejects the request.
     pub(crate) async fn first<T>(
         &self,
         ask: impl AsyncFn(Api, Duration) -> Result<T, AskError>,
@@ -399,7 +397,8 @@ impl Targets {
         asked.map_err(|heard| self.in_vain(&heard))
     }
 
-    /// What each member answers, side by side; who is silent well after the first is passed over.
+    /// Sends `ask` to all members in parallel. A member that is much slower than the first counts
+    /// as silent.
     pub(crate) async fn every<T>(
         &self,
         ask: impl AsyncFn(Api, Duration) -> Result<T, AskError>,
@@ -411,21 +410,20 @@ impl Targets {
         asked.await
     }
 
-    /// The genesis document, which a certified read needs.
+    /// Returns the genesis file, or a usage error if there is none.
     pub(crate) fn need_genesis(&self) -> Result<&Genesis, Failure> {
         let what = "this command verifies what it reads, which requires the genesis file";
         let genesis = self.genesis.as_ref();
         genesis.ok_or_else(|| Failure::usage(what, "add --genesis FILE"))
     }
 
-    /// Asks the members for what proves itself.
+    /// Returns the members as a `client::Members`, for reads that verify their own responses.
     pub(crate) fn asks(&self) -> &Members {
         &self.asks
     }
 
-    /// What those said that answered.
-    ///
-    /// Errors: nobody did; what one says no to counts for more than that another is not reached.
+    /// Returns the successful responses. If there are none, it fails, preferring an error response
+    /// to a connection error as the reason.
     pub(crate) fn heard<T>(&self, answers: Vec<Result<T, AskError>>) -> Result<Vec<T>, Failure> {
         let (mut heard, mut why) = (Vec::new(), AskError::Silent);
         for answer in answers {
@@ -447,12 +445,13 @@ impl Targets {
     }
 }
 
-/// For questions that a member answers from memory.
+/// The timeout for requests that a member serves from memory.
 pub(crate) const QUICK: Duration = Duration::from_secs(2);
 
-/// Makes doors of addresses; what vouches for those of `https` is read once, if there is one.
+/// Creates HTTP clients for addresses. The TLS root certificates are loaded once, and only if
+/// needed.
 struct Addresses<'a> {
-    /// `--ca`.
+    /// The value of `--ca`.
     file: Option<&'a Path>,
     roots: OnceCell<Roots>,
 }
@@ -476,7 +475,7 @@ impl<'a> Addresses<'a> {
         };
         let next = "use an address such as http://127.0.0.1:7200 or https://ledger.example/path";
         let api = api.map_err(|error| {
-            // Nobody gave an answer yet: what is wrong is the address alone.
+            // `Malformed` normally describes a response, but here only the address is wrong.
             let what = if let ClientError::Malformed { place, reason } = &error {
                 format!("{place}: {reason}")
             } else {
@@ -501,7 +500,6 @@ impl<'a> Addresses<'a> {
     }
 }
 
-/// Who says where it stands.
 fn name_of(standing: &Standing) -> &MemberName {
     match standing {
         Standing::Serving(status) => &status.member,
@@ -509,13 +507,13 @@ fn name_of(standing: &Standing) -> &MemberName {
     }
 }
 
-/// The text of a file, however it was saved.
+/// Reads a text file, accepting a byte order mark, UTF-16 and any line endings.
 pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
     let text = fs::read(path).and_then(|bytes| Ok(saved_text(&bytes)?));
     text.map_err(|error| Failure::file(path, &error))
 }
 
-/// Reads and checks a genesis document.
+/// Reads and validates a genesis file.
 pub(crate) fn read_genesis(path: &Path) -> Result<Genesis, Failure> {
     let text = read_text(path)?;
     Genesis::from_json(&text).map_err(|error| {
@@ -528,7 +526,7 @@ pub(crate) fn read_genesis(path: &Path) -> Result<Genesis, Failure> {
     })
 }
 
-/// A time that a person gave.
+/// Validates the number of seconds that was given to `flag`.
 pub(crate) fn seconds(value: f64, flag: &str) -> Result<Duration, Failure> {
     let bad = || {
         Failure::usage(

@@ -1,9 +1,8 @@
-//! Ballots on an operation of the application: moving one, and approving it.
+//! Opens and approves ballots on application operations, such as relaxing the rules of a space.
 //!
-//! Source: `docs/operate/members.md`. In: an operation, the folders of those who vote.
-//! Out: how the ballot stands, or what the application made of it. Holds: a ballot that passed and
-//! whose operation the application refused is a failure that says both.
-//! Elsewhere: all other votes, and rejections (`submit_operation`).
+//! The operation executes with the deciding vote, so that vote returns the application's result
+//! instead of the state of the ballot. The application can still reject an operation that the
+//! members approved.
 
 use std::process::ExitCode;
 
@@ -21,8 +20,8 @@ use crate::cli::outcome::{Kind, describe};
 use crate::crypto::Digest;
 use crate::membership::register::{Act, Done, MOVED_BYTES_MAX, Operation, Refusal};
 
-/// Moves that the application executes `operation` by the members' vote, with the member of
-/// `--dir`; in a folder of `dev` all vote, as on any motion.
+/// Opens a ballot on `operation` as the member in `--dir`. In a `dev` ledger, all members vote in
+/// turn.
 pub(crate) async fn move_application(
     common: &Common,
     operation: Bytes,
@@ -43,7 +42,7 @@ pub(crate) async fn move_application(
     vote(common, &targets, (act.name(), bytes), id).await
 }
 
-/// Approves the ballot `id`, which is on an operation of the application.
+/// Approves the application ballot `id`.
 pub(super) async fn approve(
     common: &Common,
     targets: &Targets,
@@ -53,7 +52,7 @@ pub(super) async fn approve(
     vote(common, targets, (approval.name(), approval.to_bytes()), id).await
 }
 
-/// Each key in turn submits `bytes`, until the ballot `id` has passed or everybody has said it.
+/// Submits `bytes` as each voter in turn, until the ballot `id` has passed or all have voted.
 async fn vote(
     common: &Common,
     targets: &Targets,
@@ -77,7 +76,8 @@ async fn vote(
         if result.code != 0 {
             return Err(in_vain(result));
         }
-        // Whatever does not name this ballot is the application's answer to the deciding vote.
+        // Any result that does not name this ballot is the application's response to the deciding
+        // vote.
         let is_open = |done: &Done| matches!(done, Done::Open { ballot, .. } if *ballot == id);
         let open = Done::from_bytes(&said).filter(is_open);
         let done = open.unwrap_or(Done::Effective);
@@ -100,7 +100,7 @@ async fn vote(
     Ok(ExitCode::SUCCESS)
 }
 
-/// The application refused what the members voted for.
+/// Returns the failure for an approved operation that the application rejected.
 fn in_vain(result: &Outcome) -> Failure {
     let result = describe(Kind::Other, result);
     Failure::refused(

@@ -1,8 +1,8 @@
-//! `client`: the keys that a member lists as its own, each with a name.
+//! The `client` commands, with which a member gives names to its client keys.
 //!
-//! Source: `docs/operate/members.md`. In: names, keys, a member's folder. Out: the list, or what
-//! became of a change. Holds: no secret leaves its machine: a key that is held elsewhere gives its
-//! consent there. Elsewhere: what a listing does (`membership::register`).
+//! A key can be named only with its signed consent, so that a member cannot claim someone else's
+//! key. If the key is on another machine, `client consent` creates the consent there and the secret
+//! never moves. See `docs/operate/members.md`.
 
 use std::process::ExitCode;
 
@@ -25,47 +25,46 @@ use crate::membership::register::{
 };
 use crate::node::shell_quoting::word;
 
-/// `client`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClientsVerb {
-    /// Lists a key as a client of the member in --dir: it signs as MEMBER/NAME from then on.
+    /// Register a key as a client of the member in --dir. It then signs as MEMBER/NAME.
     #[command(after_help = "Example:  consortium client add billing --dir ledger/alice")]
     Add {
-        /// What the member calls it.
+        /// The name to give the client.
         name: String,
-        /// A key file of $CONSORTIUM_HOME, made on first use, without it the one called NAME; or
-        /// what `client consent` printed where the key is held.
+        /// A key in $CONSORTIUM_HOME (created on first use), or the output of `client consent`
+        /// [default: NAME].
         key: Option<String>,
-        /// The member, where --dir is a folder of `dev`.
+        /// The member to act as, if --dir is a `dev` ledger.
         #[arg(long = "as", value_name = "MEMBER")]
         member: Option<String>,
     },
-    /// Strikes a client of the member in --dir off: it is a plain key from then on.
+    /// Remove a client's name. Its key loses the rights that came with the name.
     #[command(after_help = "Example:  consortium client strike billing --dir ledger/alice")]
     Strike {
-        /// What the member calls it.
+        /// The client's name.
         name: String,
-        /// The member, where --dir is a folder of `dev`.
+        /// The member to act as, if --dir is a `dev` ledger.
         #[arg(long = "as", value_name = "MEMBER")]
         member: Option<String>,
     },
-    /// Prints every key that has a name: members, and their clients.
+    /// List the names and keys of all members and their clients.
     #[command(after_help = "Example:  consortium client list -o json")]
     List,
-    /// Prints a key of this machine with its consent to a name, for that member's `client add`.
+    /// Print a local key with its consent to a name, for the member's `client add`.
     #[command(
         after_help = "Example:  consortium client consent alice/billing --api http://host:7200"
     )]
     Consent {
-        /// The member, and what it will call the key.
+        /// The member, and the name that it will give the key.
         #[arg(value_name = "MEMBER/NAME")]
         signer: String,
-        /// A key file of $CONSORTIUM_HOME, made on first use; without it the one called NAME.
+        /// A key in $CONSORTIUM_HOME, which is created on first use [default: NAME].
         key: Option<String>,
     },
 }
 
-/// What became of a listing.
+/// The output of `client add` and `client strike`.
 #[derive(Serialize)]
 struct Changed {
     operation: &'static str,
@@ -74,7 +73,7 @@ struct Changed {
     height: Height,
 }
 
-/// What `client consent` prints.
+/// The output of `client consent`.
 #[derive(Serialize)]
 struct Consented {
     name: String,
@@ -125,12 +124,12 @@ pub(crate) async fn run(common: &Common, verb: &ClientsVerb) -> Result<ExitCode,
     Ok(ExitCode::SUCCESS)
 }
 
-/// The member that acts.
+/// The member that signs the change.
 struct Member {
-    /// What the ledger calls it.
+    /// Its name on the ledger.
     name: String,
     identity: SecretKey,
-    /// The keys that had a name before it acted.
+    /// The named keys before the change.
     named: Signers,
 }
 
@@ -157,7 +156,7 @@ impl Member {
         })
     }
 
-    /// Submits `act`, which is about its client `name`.
+    /// Submits `act`, which concerns this member's client `name`.
     async fn submit(self, targets: &Targets, act: &Act, name: &str) -> Result<Changed, Failure> {
         let name = format!("{}/{name}", self.name);
         let submitted = submit_bytes(targets, self.identity, act.to_bytes()).await?;
@@ -223,7 +222,7 @@ fn check_name(name: &str) -> Result<(), Failure> {
     }
 }
 
-/// The consent that `text` is; none where it names a key file.
+/// Parses `text` as `KEY:SIGNATURE`. Returns `None` if it is the name of a local key instead.
 fn read_consent(text: &str, member: &str, name: &str) -> Result<Option<Consent>, Failure> {
     let (key, signature) = text.split_once(':').unwrap_or((text, ""));
     let Ok(key) = key.parse::<PublicKey>() else {
@@ -239,7 +238,7 @@ fn read_consent(text: &str, member: &str, name: &str) -> Result<Option<Consent>,
     }
 }
 
-/// The consent of the key in the file called `file`.
+/// Signs a consent with the local key called `file`.
 async fn consent_of(
     targets: &Targets,
     file: &str,

@@ -1,9 +1,9 @@
-//! `member remove --gone`: gathers what overlays hold against a member, and moves its exclusion.
+//! `member remove --gone`, which attaches evidence of absence to a ballot on excluding a member.
 //!
-//! Source: `docs/operate/members.md`. In: an id, what each member's overlay knows. Out: how the
-//! ballot stands. Holds: nothing is moved while half of those who probe the member do not hold it
-//! for dead; an accusation that the chain would refuse is left out, whoever showed it.
-//! Elsewhere: what the chain checks (`membership::register`).
+//! The evidence consists of the signed accusations that the members' failure detectors have
+//! collected. Nothing is submitted unless most probing members consider the member dead.
+//! Accusations that the ledger would reject are filtered out first, so that one faulty member
+//! cannot spoil the evidence.
 
 use std::process::ExitCode;
 
@@ -21,7 +21,7 @@ use crate::crypto::{Digest, Verifier};
 use crate::membership::register::{ACCUSERS_MIN, Absence, Act, Motion, Operation};
 use crate::membership::{Accusation, Liveness, Status};
 
-/// What is done without evidence.
+/// The alternative that every error here offers.
 const WITHOUT: &str = "or omit --gone to exclude it by vote alone";
 
 pub(super) async fn remove(
@@ -40,7 +40,7 @@ pub(super) async fn remove(
     }
     let ask = async |api: Api, limit| api.overlay(limit).await;
     let mut overlays = targets.heard(targets.every(ask).await)?;
-    // What observers hold counts for nothing.
+    // Observers have no vote, so their opinion does not count.
     overlays.retain(|one| {
         list.members
             .iter()
@@ -59,7 +59,7 @@ pub(super) async fn remove(
     Ok(ExitCode::SUCCESS)
 }
 
-/// What those who probe know of `id`, where most of them hold it for dead.
+/// Returns what each probing member knows about `id`, provided that most of them consider it dead.
 fn sights(overlays: Vec<OverlayStatus>, id: MemberId) -> Result<Vec<OverlayMember>, Failure> {
     let probes = |one: &OverlayStatus| one.offers.iter().any(|it| it == "failure_detection");
     let probing = overlays.into_iter().filter(probes);
@@ -94,7 +94,7 @@ fn evidence(
     list: &Membership,
     chain: &Digest,
 ) -> Result<Absence, Failure> {
-    // The middle one, which no minority moves: accusations below it were refuted.
+    // Accusations against an earlier incarnation were refuted. A minority cannot shift the median.
     let mut incarnations: Vec<_> = sights.iter().map(|sight| sight.incarnation).collect();
     incarnations.sort_unstable();
     let present = incarnations.get(incarnations.len() / 2).copied().flatten();

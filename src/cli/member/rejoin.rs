@@ -1,11 +1,12 @@
-//! `rejoin`: a member that lost its data, or whose data is wrong, comes back with a fresh key.
+//! The `rejoin` command, which brings back a member that lost its data or its consensus key.
 //!
-//! Source: `docs/operate/recover.md`. In: the folder of a member that does not run, addresses of
-//! others. Out: the request for a seat; with `--start` the member.
-//! Holds: data goes aside only once the ledger answered and can do without this member's key; where
-//! it was cut short between two steps, the same command goes on.
-//! Elsewhere: data that is moved (`node_access::data`), the key (`node_access`), the member
-//! itself (`start`).
+//! A member that has forgotten its votes must not use the same consensus key again, because it
+//! could contradict them. The command therefore creates a new key and asks the ledger to seat it.
+//! See `docs/operate/recover.md`.
+//!
+//! Invariants:
+//! - Data is moved aside only after the ledger has shown that it can continue without the old key.
+//! - If the command is interrupted, running it again continues where it stopped.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -27,31 +28,29 @@ use crate::crypto::{Digest, PublicKey};
 use crate::membership::register::Operation;
 use crate::node::shell_quoting::word;
 
-/// `rejoin`.
 #[derive(Debug, Args)]
 pub(crate) struct RejoinArgs {
-    /// Erases a key whose data is there, as after a start from an older copy of data/.
+    /// Replace the consensus key even though its data exists, for example an older copy of data/.
     #[arg(long)]
     pub(crate) replace_key: bool,
-    /// Moves data/ that is damaged, or differs from the others', to data.replaced-1 beside it;
-    /// nothing is deleted. The key is replaced with it.
+    /// Move a damaged data/ aside to data.replaced-N, and replace the consensus key.
     #[arg(long)]
     pub(crate) replace_data: bool,
-    /// Starts the member once the ledger took the request, as `consortium start --dir` does.
+    /// Start the member once the ledger has accepted the request.
     #[arg(long)]
     pub(crate) start: bool,
     #[command(flatten)]
     pub(crate) root: Root,
 }
 
-/// A fresh key where the old one must not vote any more, the transaction that asks for a seat with
-/// it, and the member where that is wanted too.
+/// Replaces the consensus key if necessary, requests a seat for it, and with `--start` runs the
+/// member.
 pub(crate) fn run(common: &Common, args: &RejoinArgs) -> Result<ExitCode, Failure> {
     let code = on_runtime(ask(common, args))?;
     if !args.start {
         return Ok(code);
     }
-    // The pin stands in its settings by now.
+    // The pin has already been saved in member.toml.
     let start = StartArgs {
         pin: None,
         until_input_ends: false,
@@ -67,7 +66,7 @@ async fn ask(common: &Common, args: &RejoinArgs) -> Result<ExitCode, Failure> {
         false => Targets::find(common)?,
     };
     let rules = targets.rules().await?;
-    // Owned until the key is changed, so that no start comes between.
+    // Keep the data locked until the key is replaced, so that the member cannot start in between.
     let _data = match args.replace_data {
         true => replace(&targets, &folder, rules.chain(), args.replace_key).await?,
         false => None,
@@ -79,7 +78,8 @@ async fn ask(common: &Common, args: &RejoinArgs) -> Result<ExitCode, Failure> {
         "note: from now on, start this member with `consortium start --dir {}`",
         word(&folder)
     );
-    // Who starts goes on as what the ledger says that it is; else the ledger says why it refuses.
+    // With `--start`, a member that needs no seat just starts. Otherwise the request is sent
+    // anyway, so that the ledger explains why it is rejected.
     let code = match needless(&targets, &folder, &key.key).await? {
         Some((why, is_done)) if is_done || args.start => {
             say(format!("note: no request was needed, because {why}"));
@@ -127,7 +127,8 @@ async fn restore_settings(targets: &Targets, folder: &Path) -> Result<(), Failur
     Ok(())
 }
 
-/// Why the member in `folder` need not ask for a seat with `key`, and whether an earlier try did.
+/// Returns why the member needs no request for `key`, and whether that is because an earlier one
+/// succeeded.
 async fn needless(
     targets: &Targets,
     folder: &Path,
@@ -148,8 +149,8 @@ async fn needless(
     })
 }
 
-/// Moves the data in `folder` aside, once a member of its ledger answered; gives the lock of what
-/// was moved. What an earlier try began with the key that is there stays, unless `moves_all`.
+/// Moves the data in `folder` aside and returns its lock. Data that an earlier attempt started with
+/// the current key is kept, unless `moves_all` is set.
 async fn replace(
     targets: &Targets,
     folder: &Path,
@@ -168,7 +169,7 @@ async fn replace(
     if data.is_there() {
         let heard = targets.every(async |api, limit| api.status(limit).await);
         let heard = targets.heard(heard.await)?;
-        // One that is cut off knows nothing of the ledger's condition.
+        // A single member may be partitioned and misjudge the ledger's condition.
         let status = voice(heard.iter()).expect("`heard` returns at least one response");
         node_access::check_ledger(folder, &status.member.chain)?;
         let me = MemberId::of(&node_access::identity(folder)?.public());
@@ -183,7 +184,7 @@ async fn replace(
     Ok(Some(data))
 }
 
-/// Refuses where the view needs the key that `me` would give up, or cannot order what it asks.
+/// Fails if the ledger cannot commit the request, or would lose its quorum without the key of `me`.
 fn check_spared(order: &Order, views: &ViewStatus, me: MemberId) -> Result<(), Failure> {
     if views.condition != Condition::Live {
         let reason = views.reason.as_deref().unwrap_or("no quorum");

@@ -1,8 +1,5 @@
-//! The list of members and the audit trail, for people.
-//!
-//! Source: `docs/reference/command-line.md`. In: what a member says of the register.
-//! Out: tables. Holds: ids are printed whole where another verb takes them.
-//! Elsewhere: the shapes (`api`).
+//! Formats the members, the ballots and the audit log. Ids that other commands take are shown in
+//! full.
 
 use serde::Serialize;
 
@@ -11,10 +8,10 @@ use super::super::overlay::members;
 use crate::api::{HistoryEntry, Membership, OverlayStatus};
 use crate::committee::{Height, MemberId};
 
-/// What `member log` prints.
+/// The output of `member log`.
 #[derive(Serialize)]
 pub(super) struct Log {
-    /// The height after which it holds.
+    /// The height of the state that was read.
     pub(super) height: Height,
     /// Oldest first.
     pub(super) history: Vec<HistoryEntry>,
@@ -29,12 +26,12 @@ impl Log {
     }
 }
 
-/// What `member list` prints.
+/// The output of `member list`.
 #[derive(Serialize)]
 pub(super) struct Listed {
     #[serde(flatten)]
     pub(super) membership: Membership,
-    /// Where it knows more than the links do.
+    /// One member's overlay status, if its overlay does more than broadcast.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) overlay: Option<OverlayStatus>,
 }
@@ -49,7 +46,7 @@ impl Listed {
     }
 }
 
-/// Everybody, what waits for votes, and the trail where it was asked for.
+/// Formats the members, the open ballots, and the audit log if it was requested.
 fn shown(found: &Membership) -> String {
     let heads = [
         "id",

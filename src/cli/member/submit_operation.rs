@@ -1,9 +1,4 @@
-//! Carries an operation of the ledger out, and says what became of it.
-//!
-//! Source: `docs/reference/formats.md`, operations of the ledger. In: an operation, the folders of
-//! those who may sign it. Out: what it did, or why it is refused.
-//! Holds: a change that waits for others' votes says how many; a refusal says what to do next.
-//! Elsewhere: which operation a verb means (`member`).
+//! Submits a membership operation, decodes its result, and gives advice if it is rejected.
 
 use std::path::PathBuf;
 
@@ -22,11 +17,11 @@ use crate::committee::Height;
 use crate::crypto::{Digest, SecretKey};
 use crate::membership::register::{Done, Operation, Refusal};
 
-/// What became of a change.
+/// The result of a membership operation.
 #[derive(Serialize)]
 pub(crate) struct Told {
     operation: &'static str,
-    /// `done`, `open` or `fell`.
+    /// `done`, `open` if it needs more votes, or `fell` if the ballot was rejected.
     pub(super) result: &'static str,
     pub(crate) height: Height,
     ballot: Option<Digest>,
@@ -34,7 +29,8 @@ pub(crate) struct Told {
     votes_needed: Option<u32>,
 }
 
-/// Each key in turn submits the operation, until it holds or everybody has said it.
+/// Submits the operation as each member in `folders` in turn, until it is decided or all have
+/// voted.
 pub(crate) async fn submit(
     targets: &Targets,
     folders: &[PathBuf],
@@ -43,7 +39,7 @@ pub(crate) async fn submit(
     submit_as(targets, folders, operation, &operation.to_bytes()).await
 }
 
-/// As [`submit`], of `bytes` that do what `operation` does.
+/// Like [`submit`], but sends `bytes`, which must have the same effect as `operation`.
 pub(super) async fn submit_as(
     targets: &Targets,
     folders: &[PathBuf],
@@ -64,7 +60,8 @@ pub(super) async fn submit_as(
                 }
             }
             Err(refusal) => {
-                // One of several may have voted before, or have no vote.
+                // Continue with the others, because this member may have voted already or have no
+                // vote.
                 if folders.len() > 1 {
                     say(format!("{}: {refusal}", folder.display()));
                 }
@@ -82,7 +79,7 @@ pub(super) async fn submit_as(
     }
 }
 
-/// Submits an operation, and waits until it is durable.
+/// Submits an operation and waits until it is durable.
 pub(super) async fn submit_bytes(
     targets: &Targets,
     secret: SecretKey,
@@ -96,7 +93,7 @@ pub(super) async fn submit_bytes(
     Ok(client.submit(Bytes::from(operation), Wait::Durable).await?)
 }
 
-/// Refuses a ledger of version 1, which does not have `what`.
+/// Fails if the ledger has format 1, which lacks the feature `what`.
 pub(super) fn check_format(targets: &Targets, what: &str) -> Result<(), Failure> {
     match targets.genesis.as_ref().is_none_or(Genesis::knows_acts) {
         true => Ok(()),
@@ -108,7 +105,7 @@ pub(super) fn check_format(targets: &Targets, what: &str) -> Result<(), Failure>
     }
 }
 
-/// The answer is none that this program knows.
+/// Returns the failure for a result that this program cannot decode.
 pub(super) fn unreadable() -> Failure {
     Failure::refused(
         "this program does not understand the result that the ledger returned",
@@ -119,7 +116,7 @@ pub(super) fn unreadable() -> Failure {
     )
 }
 
-/// What a submission did, or why it was refused.
+/// Decodes the result of a membership operation.
 fn outcome(submitted: &Submitted) -> Result<Result<Done, Refusal>, Failure> {
     let Outcome {
         code,

@@ -1,8 +1,4 @@
-//! What the verbs take from `node` about archives.
-//!
-//! Source: `docs/operate/archive.md`. In: addresses and folders.
-//! Out: archivers, findings, or what to do. Holds: no credential is printed.
-//! Elsewhere: extents and their proofs (`node`).
+//! Opens and verifies archives for the commands, and gives advice for their errors.
 
 use std::path::Path;
 
@@ -15,7 +11,8 @@ use crate::cli::verify::Report;
 use crate::node::{self, ArchiveError, Archiver, Legacy, VerifyArchive, VerifyError};
 use crate::storage::{Access, Objects, ObjectsError};
 
-/// Opens the archive at `address` for the member in `dir`.
+/// Opens the archive at `address` for the member in `dir`. The inner error is one that `--follow`
+/// may retry.
 pub(crate) fn open(dir: &Path, address: &str) -> Result<Result<Archiver, ArchiveError>, Failure> {
     super::check_folder(dir)?;
     if !super::has_settings(dir) {
@@ -28,8 +25,8 @@ pub(crate) fn open(dir: &Path, address: &str) -> Result<Result<Archiver, Archive
     Ok(objects.and_then(|objects| Archiver::open(dir, objects)))
 }
 
-/// Reads every object of the archive at `address` and checks it against `genesis`, which stands in
-/// the file `document`.
+/// Verifies every object of the archive at `address` against `genesis`, which was read from
+/// `document`.
 pub(crate) fn verify(
     common: &Common,
     address: &str,
@@ -38,7 +35,7 @@ pub(crate) fn verify(
     look(common, address, (genesis, document), node::archive_group).map(report_with_group)
 }
 
-/// As [`verify`], and what the ledger leaves to a successor.
+/// Like [`verify`], but also returns the state that a successor would inherit.
 pub(crate) fn legacy(
     common: &Common,
     address: &str,

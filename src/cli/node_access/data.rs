@@ -1,9 +1,6 @@
-//! The `data/` of a member that does not run: owned while it is replaced, and moved aside.
+//! Locks a stopped member's data directory and moves it aside, for `rejoin --replace-data`.
 //!
-//! Source: `docs/operate/recover.md`. In: a member's folder. Out: the lock, where the old data
-//! went. Holds: nothing is deleted, and no member starts on what is being moved.
-//! Elsewhere: the key that goes with it (`node_access::fresh_admission`), who asks for
-//! it (`member`).
+//! Nothing is deleted, and the lock keeps the member from starting while its data is moved.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,14 +11,14 @@ use crate::cli::next_step::{Piece, next};
 use crate::node::{NodeError, folder_access, keys, process_on};
 use crate::storage::{Store, StoreError};
 
-/// The data of one member; no other process owns it until this is dropped.
+/// A member's data directory, locked until this value is dropped.
 pub(crate) struct Data {
     path: PathBuf,
     _lock: Option<File>,
 }
 
 impl Data {
-    /// Owns the data of the member in `dir`, whatever is left of it.
+    /// Locks the data of the member in `dir`, even if it is damaged.
     pub(crate) fn hold(dir: &Path) -> Result<Self, Failure> {
         let path = dir.join(&super::load(dir)?.data);
         folder_access::check_keys(dir)?;
@@ -36,19 +33,20 @@ impl Data {
         Ok(Self { path, _lock: lock })
     }
 
-    /// Whether there is anything.
+    /// Returns whether the data directory exists.
     pub(crate) fn is_there(&self) -> bool {
         self.path.is_dir()
     }
 
-    /// Whether it belongs to the key of the member in `dir`, and that key never voted.
+    /// Returns whether the data belongs to the member's current consensus key, and that key has
+    /// never voted.
     pub(crate) fn is_begun(&self, dir: &Path) -> Result<bool, Failure> {
         let [key, _] = keys::held(dir).map_err(NodeError::from)?;
         let store = Store::read_id(&self.path).ok();
         Ok(key.is_some_and(|key| !key.is_bound && Some(key.store) == store))
     }
 
-    /// Moves it to a free name beside it, durably; gives that, or nothing where there is no data.
+    /// Durably renames the data to an unused name and returns that, or `None` if there is no data.
     pub(crate) fn set_aside(&self) -> Result<Option<PathBuf>, Failure> {
         self.shift().map_err(|error| {
             Failure::refused(
@@ -62,7 +60,8 @@ impl Data {
     }
 
     fn shift(&self) -> io::Result<Option<PathBuf>> {
-        // What a link leads to is moved and made anew there: the data stays on the disk it is for.
+        // If the path is a symbolic link, move and recreate its target, so that the data stays on
+        // that disk.
         let link = fs::read_link(&self.path).ok();
         let beside = self.path.parent().unwrap_or(Path::new("."));
         let place = match &link {
@@ -82,7 +81,8 @@ impl Data {
         if let (Some(aside), Some(_)) = (&aside, &link) {
             fs::set_permissions(&place, fs::metadata(aside)?.permissions())?;
         }
-        // Before the key changes: that key and the old data do not fit.
+        // The rename must be durable before the key changes, because the new key does not match the
+        // old data.
         if let Some(folder) = place.parent().filter(|_| aside.is_some()) {
             File::open(folder)?.sync_all()?;
         }
@@ -90,7 +90,7 @@ impl Data {
     }
 }
 
-/// `data.replaced-1`, or the first number behind it that is free.
+/// Returns the first unused name of the form `data.replaced-N`.
 fn free_name(place: &Path) -> io::Result<PathBuf> {
     let name = place.file_name();
     let name = name.ok_or_else(|| io::Error::other("it has no name"))?;

@@ -1,8 +1,7 @@
-//! What the verbs take from `node` about the folder of a member that is looked at.
+//! Runs the checks of `node::verify` on a member's directory, with a progress bar and advice.
 //!
-//! Source: `docs/use/proofs.md`. In: a folder, a genesis document. Out: findings, or what to do.
-//! Holds: nothing is written there, and what cannot be read is no finding.
-//! Elsewhere: the checks (`node::verify`), archives (`archive`).
+//! Nothing is written. A file that cannot be read is an error of the command, not a fault in the
+//! data.
 
 use std::path::Path;
 
@@ -16,7 +15,7 @@ use crate::committee::Height;
 use crate::node::folder_access::{self, Purpose};
 use crate::node::{self, VerifyError};
 
-/// Reads every file below the `data/` of the member in `dir` and checks it against `genesis`.
+/// Verifies all data of the member in `dir` against `genesis`.
 pub(crate) fn verify_dir(
     common: &Common,
     dir: &Path,
@@ -25,7 +24,7 @@ pub(crate) fn verify_dir(
     look(common, LOG, dir, genesis, node::verify_group).map(report_with_group)
 }
 
-/// Checks the snapshots below the `data/` of the member in `dir` against `genesis`, and only them.
+/// Verifies only the snapshots of the member in `dir` against `genesis`.
 pub(crate) fn verify_snapshots(
     common: &Common,
     dir: &Path,
@@ -40,7 +39,7 @@ pub(crate) fn verify_snapshots(
     )
 }
 
-/// As [`verify_dir`], and what the ledger leaves to a successor.
+/// Like [`verify_dir`], but also returns the state that a successor would inherit.
 pub(crate) fn verify_legacy(
     common: &Common,
     dir: &Path,
@@ -50,10 +49,10 @@ pub(crate) fn verify_legacy(
     Ok((report(verdict), legacy))
 }
 
-/// What `verify` shows the progress of.
+/// The label of the progress bar.
 const LOG: &str = "bytes of the log";
 
-/// Reads a folder with a bar that shows how far it is.
+/// Runs `verify` on a member's directory while showing its progress.
 fn look<T>(
     common: &Common,
     what: &'static str,
@@ -83,7 +82,7 @@ fn look<T>(
     looked
 }
 
-/// What to do where a folder could not be looked at.
+/// Returns advice for an error that prevented the verification.
 fn next_of_look(error: &VerifyError) -> &'static str {
     match error {
         VerifyError::Carried(_) => {
@@ -107,7 +106,7 @@ fn next_of_look(error: &VerifyError) -> &'static str {
     }
 }
 
-/// As [`report`], with what was seen of the whole membership.
+/// Like [`report`], with the results of the group engine.
 pub(super) fn report_with_group((verdict, group): (node::Verdict, node::GroupSeen)) -> Report {
     Report {
         members: Some(group.members),
@@ -116,7 +115,7 @@ pub(super) fn report_with_group((verdict, group): (node::Verdict, node::GroupSee
     }
 }
 
-/// What was found, as it is printed.
+/// Prints the notes of `verdict` and converts it to the output of `verify`.
 pub(crate) fn report(verdict: node::Verdict) -> Report {
     verdict.notes.iter().for_each(say);
     let found = |fault: node::Fault| Found {

@@ -1,8 +1,7 @@
-//! `tail`: executed transactions in the order of the ledger, all or those that are chosen.
+//! The `tail` command, which prints executed transactions in ledger order.
 //!
-//! Source: `docs/reference/command-line.md`. In: a sequence, a prefix, a signer. Out: one line for
-//! each transaction. Holds: without `--follow` it ends where the ledger stood when it began.
-//! Elsewhere: streams that go on at another member (`client`), who chooses (`node`).
+//! Without `--follow`, it stops at the point that the ledger had reached when the command started.
+//! `client::Tail` verifies the events and switches members if one fails.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -27,48 +26,47 @@ use crate::client::{AskError, Rules, Tail};
 use crate::crypto::Digest;
 use crate::tables::{Part, row_events};
 
-/// Transactions that `tail` shows without `--from` and `--follow`.
+/// The number of transactions to print without `--from` and `--follow`.
 const LAST: usize = 10;
-/// Where too few of them are chosen, so many times as far is looked back.
+/// If a filter matches too few transactions, the search goes back this many times further.
 const FURTHER: u64 = 8;
 
-/// `tail`.
 #[derive(Debug, Args)]
 pub(crate) struct TailArgs {
-    /// The first sequence to print; without it, with --follow the next one, else the last ten.
+    /// Start at this sequence number [default: the last ten, or with --follow the next one].
     #[arg(long, value_name = "SEQUENCE")]
     from: Option<u64>,
-    /// Waits for more.
+    /// Keep waiting for new transactions.
     #[arg(long)]
     follow: bool,
-    /// Only transactions about a key that begins so.
+    /// Show only transactions on keys that start with this prefix.
     #[arg(long)]
     prefix: Option<String>,
-    /// The prefix is given in hex digits.
+    /// Read the prefix as hexadecimal.
     #[arg(long, requires = "prefix")]
     hex: bool,
-    /// Only those of a member with its clients, of MEMBER/CLIENT, or of a key in hex.
+    /// Show only transactions signed by MEMBER (including its clients), MEMBER/CLIENT or a key.
     #[arg(long, value_name = "WHO")]
     signer: Option<Whose>,
-    /// Prints each in a form that other programs know, whatever --output says.
+    /// Print events in this format instead of the one that --output selects.
     #[arg(long, value_enum)]
     format: Option<Form>,
-    /// Instead of transactions, each row of a shared table that they change: before and after.
+    /// Print one event per changed row of a shared table, with its old and new values.
     #[arg(long, requires = "format")]
     rows: bool,
 }
 
-/// A form of events.
+/// A standard event format.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Form {
-    /// CloudEvents 1.0 in JSON, one a line.
+    /// CloudEvents 1.0 as JSON, one per line.
     Cloudevents,
 }
 
-/// Where the ledger stands.
+/// The chain id and the range of available events.
 struct Reach {
     chain: Digest,
-    /// The sequences that members keep.
+    /// The sequence numbers that members retain.
     kept: Range<u64>,
 }
 
@@ -85,7 +83,8 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
     }
     let output = Output::new(common);
     let Reach { chain, kept } = match (reach(&targets).await, args.from, args.format) {
-        // Who follows from a place needs nobody to answer yet, unless the chain is to be named.
+        // Following from a given point can wait for members to come up, unless the output needs the
+        // chain id.
         (Err(_), Some(from), None) if args.follow => Reach {
             chain: Digest::ZERO,
             kept: 0..from.saturating_add(1),
@@ -138,7 +137,7 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
     Ok(ExitCode::SUCCESS)
 }
 
-/// What is said where the first transaction that is asked for does not exist yet.
+/// Returns the note for a `--from` that is beyond the last transaction.
 fn beyond(from: u64, end: u64, follows: bool) -> String {
     let what = match follows {
         true => "Waiting for it",
@@ -149,7 +148,7 @@ fn beyond(from: u64, end: u64, follows: bool) -> String {
     )
 }
 
-/// No one member that lies or lags decides it.
+/// Queries all members, so that a single one that lies or lags cannot decide the range.
 async fn reach(targets: &Targets) -> Result<Reach, Failure> {
     let answers = targets.every(async |api, _| api.status(QUICK).await);
     let heard = targets.heard(answers.await)?;
@@ -164,7 +163,7 @@ async fn reach(targets: &Targets) -> Result<Reach, Failure> {
     })
 }
 
-/// The last [`LAST`] events among `kept` that `filter` takes; none is read twice.
+/// Returns the last [`LAST`] events in `kept` that match `filter`, reading no event twice.
 async fn last(
     targets: &Targets,
     filter: &EventFilter,
@@ -200,7 +199,7 @@ pub(crate) async fn follow(
     read(targets, targets.asks().events(from), end, take).await
 }
 
-/// Returns the events that `filter` takes, which are verified if there is a genesis document.
+/// Returns the stream of events that match `filter`, which is verified if there is a genesis file.
 fn open(targets: &Targets, filter: &EventFilter, from: u64) -> Result<Tail, Failure> {
     let events = targets.asks().events(from).only(filter.clone());
     Ok(match &targets.genesis {
@@ -211,8 +210,8 @@ fn open(targets: &Targets, filter: &EventFilter, from: u64) -> Result<Tail, Fail
 
 /// Passes the `events` below sequence `end` to `take`.
 ///
-/// Without an end it goes on for ever, through restarts of members. Errors: for as long as the
-/// timeout there is no event that should be there, or no member to be reached.
+/// If `end` is `u64::MAX`, this continues indefinitely, even while members restart. It fails if no
+/// member is reachable, or an expected event does not arrive, for the whole timeout.
 async fn read(
     targets: &Targets,
     mut events: Tail,

@@ -1,8 +1,7 @@
-//! `list`, `history`, `diff` and `get --at`: pages of one state, printed as one document.
+//! The commands `list`, `history`, `diff` and `get --at`.
 //!
-//! Source: `docs/use/records.md`. In: a query. Out: its items. Holds: what is printed comes out of
-//! proofs, which are checked against the genesis document wherever one is at hand.
-//! Elsewhere: pages and their proofs (`client`), tables (`show`).
+//! They fetch pages from one consistent state and print them as one document. Every page is read
+//! out of a proof, which is verified if a genesis file is available.
 
 use std::process::ExitCode;
 
@@ -22,7 +21,7 @@ use crate::application::records::{Answer, Moment, Next, Query};
 use crate::blocks::{WithChance, time};
 use crate::client::{Page, Rules};
 
-/// The members, and what their pages are checked against.
+/// The members to query, and the rules that their proofs are verified against.
 pub(super) struct Reader {
     pub(super) targets: Targets,
     rules: Rules,
@@ -61,7 +60,7 @@ impl Reader {
         Ok(page)
     }
 
-    /// `first` with the items of the pages after it, as many as `how` wants.
+    /// Appends the following pages to `first`, up to the limit in `how`.
     async fn gather(&self, first: Page, how: &Reading, bar: &ProgressBar) -> Result<Page, Failure> {
         let (mut all, mut page) = (first.clone(), first);
         while how.proof.is_none() && how.page_limit(count(&all.answer)) > 0 {
@@ -85,7 +84,7 @@ impl Reader {
         Ok(all)
     }
 
-    /// Prints `page` as JSON, or `text`.
+    /// Prints `page` as JSON, or else prints `text`.
     async fn print(&self, common: &Common, page: &Page, text: String) -> Result<(), Failure> {
         let mut document = page.answer.to_json(&page.query);
         document.insert("height".into(), page.height.0.into());
@@ -140,7 +139,7 @@ fn count(answer: &Answer) -> usize {
     answer.entries.len() + answer.differences.len() + answer.spaces.len()
 }
 
-/// The flag that goes on at `key`.
+/// Returns the option that continues a listing at `key`.
 fn from(key: &[u8], is_hex: bool) -> String {
     let text = str::from_utf8(key).ok().filter(|text| show::is_plain(text));
     match text.and_then(|text| shlex::try_quote(text).ok()) {
@@ -150,7 +149,7 @@ fn from(key: &[u8], is_hex: bool) -> String {
     }
 }
 
-/// Prints what the ledger answers to `query`.
+/// Runs `query` and prints all of its pages.
 pub(super) async fn print(
     common: &Common,
     query: Query,
@@ -161,7 +160,8 @@ pub(super) async fn print(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints the versions of `key` from a number down, or from the one of a moment.
+/// Prints the versions of `key`, starting at the version `from` or at the one that was current at
+/// `at`.
 pub(super) async fn history(
     common: &Common,
     key: Bytes,
@@ -194,7 +194,7 @@ pub(super) async fn history(
     }
 }
 
-/// `get --at`.
+/// Prints the value that a key had at `at`.
 pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Result<Lookup, Failure> {
     let reader = Reader::find(common, args.certified || args.proof.is_some()).await?;
     let key = key_of(&args.key, args.hex)?;

@@ -1,7 +1,8 @@
-//! `share` and `apply`: their flags, whose tables are meant, and how the programs end.
+//! The `share` and `apply` commands, which turn their options into a plan for `postgres` and run
+//! it.
 //!
-//! Source: `docs/use/postgres.md`. In: words. Out: a plan for `postgres`, an exit code.
-//! Holds: no message has the connection string. Elsewhere: what is told meanwhile (`report`).
+//! Messages never contain the connection string, because it can include a password. See
+//! `docs/use/postgres.md`.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -25,63 +26,62 @@ use crate::postgres::apply::{self, Checked};
 use crate::postgres::share::{self, Choice};
 use crate::postgres::{Address, Halt, Ledger};
 
-/// What both understand.
+/// The arguments that both commands share.
 #[derive(Debug, Args)]
 struct DatabaseArgs {
-    /// As psql takes it: postgres://USER@HOST/NAME?sslmode=verify-full, key=value pairs, or a name.
+    /// The database, as for psql: postgres://USER@HOST/NAME, key=value pairs, or a name.
     database: String,
-    /// Serves /metrics at this address.
+    /// Serve Prometheus metrics on this address.
     #[arg(long, value_name = "ADDRESS")]
     metrics: Option<SocketAddr>,
 }
 
-/// `share`.
 #[derive(Debug, Args)]
 pub(crate) struct ShareArgs {
     #[command(flatten)]
     at: DatabaseArgs,
-    /// The tables, with commas; one that is named no more stays on the ledger as it was.
+    /// Tables to share, separated by commas. A table that you later omit stays on the ledger.
     #[arg(long, value_delimiter = ',', required_unless_present_any = ["publication", "end"])]
     tables: Vec<String>,
-    /// Instead, the tables of a publication of your own, with its column lists and row filters.
+    /// Share the tables of this existing publication, with its column lists and row filters.
     #[arg(long, value_name = "NAME", conflicts_with = "tables")]
     publication: Option<String>,
-    /// Shares a row that is too large without its longest values, instead of stopping.
+    /// If a row is too large, omit its longest values instead of stopping.
     #[arg(long)]
     leave_out: bool,
-    /// Gives the slot up once it keeps so much of the database's log.
+    /// Drop the replication slot once it retains this much write-ahead log.
     #[arg(long, value_name = "MIB", default_value_t = 10_240)]
     keep_mib: u32,
-    /// Begins with a new slot, and shares how the tables differ from the ledger.
+    /// Start from a new replication slot, and share the differences from the ledger.
     #[arg(long)]
     again: bool,
-    /// Removes the slot and the publication, and ends; what was shared stays.
+    /// Drop the replication slot and the publication, and exit. Shared rows stay on the ledger.
     #[arg(long, conflicts_with = "again")]
     end: bool,
     #[command(flatten)]
     signing: Signing,
 }
 
-/// `apply`.
 #[derive(Debug, Args)]
 pub(crate) struct ApplyArgs {
     #[command(flatten)]
     at: DatabaseArgs,
-    /// Keeps each version in consortium.history, for consortium.as_of.
+    /// Record every version in consortium.history, for queries with consortium.as_of.
     #[arg(long)]
     history: bool,
-    /// Members whose tables are left out, beside the one in --dir.
+    /// Skip the tables of these members, in addition to those of the member in --dir.
     #[arg(long, value_name = "MEMBERS", value_delimiter = ',')]
     except: Vec<String>,
-    /// Begins by filling the copies anew from the certified state.
+    /// First reload all copies from the certified state.
     #[arg(long)]
     again: bool,
-    /// Compares whole copies with the certified state, and ends; exit 4 where they differ.
+    /// Compare the copies with the certified state and exit, with code 4 if they differ.
     #[arg(long, conflicts_with = "again")]
     check: bool,
 }
 
-/// Runs `act`, whose steps follow each other: a second thread would only pass them to and fro.
+/// Runs `act` on a single-threaded runtime. Its steps are sequential, so more threads would only
+/// add hand-offs.
 pub(super) fn on_one_thread<T>(
     act: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
@@ -181,7 +181,7 @@ impl DatabaseArgs {
         })
     }
 
-    /// Does `work` until it stops, or a signal comes.
+    /// Runs `work` until it fails or a signal arrives.
     async fn until_ended(
         &self,
         report: &Reporter<'_>,
@@ -218,7 +218,7 @@ fn ledger(common: &Common) -> Result<(Targets, Ledger), Failure> {
     Ok((targets, Ledger { members, rules }))
 }
 
-/// The folder and the name of the member in `--dir`, if that is a member's.
+/// Returns the directory and name of the member in `--dir`, if that is a member's directory.
 fn own_member(common: &Common) -> Result<Option<(PathBuf, String)>, Failure> {
     let dir = common.dir.clone().unwrap_or_else(|| ".".into());
     match node_access::has_keys(&dir) {
@@ -227,7 +227,7 @@ fn own_member(common: &Common) -> Result<Option<(PathBuf, String)>, Failure> {
     }
 }
 
-/// The member that answers for `key`; where the ledger is away, the one whose folder is `own`.
+/// Returns the member that `key` belongs to. If the ledger is unreachable, falls back to `own`.
 async fn owner(targets: &Targets, key: PublicKey, own: Option<String>) -> Result<String, Failure> {
     let named = match targets
         .first(async |api, limit| api.signers(limit).await)

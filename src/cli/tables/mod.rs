@@ -1,8 +1,5 @@
-//! The verbs for shared tables: `share`, `apply` and `row`.
-//!
-//! Source: `docs/use/postgres.md`. In: words. Out: a call of the verb's file.
-//! Holds: `row` needs no database, and is there in every build.
-//! Elsewhere: the two that do (`database`), what `status` shows of them (`standing`).
+//! The commands for shared tables. `share` and `apply` need the feature `postgres`, but `row` does
+//! not.
 
 #[cfg(feature = "postgres")]
 mod database;
@@ -23,37 +20,37 @@ use super::{on_runtime, reads};
 use crate::application::records::Moment;
 use crate::tables::{Place, join_key};
 
-/// Verbs about the tables that members share.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TablesVerb {
-    /// Shares tables of a PostgreSQL: everybody sees every row, and none can be taken back.
+    /// Publish PostgreSQL tables and their changes on the ledger.
+    ///
+    /// Every member can read every shared row, and a shared row cannot be taken back.
     #[cfg(feature = "postgres")]
     #[command(
         after_help = "Example:  consortium share postgres:///erp --tables invoice,shipment --dir \
                       ledger/alice"
     )]
     Share(database::ShareArgs),
-    /// Keeps copies of the tables that others share in a PostgreSQL, a schema for each member.
+    /// Keep copies of the other members' shared tables in PostgreSQL.
     #[cfg(feature = "postgres")]
     #[command(after_help = "Example:  consortium apply postgres:///erp --history --dir ledger/bob")]
     Apply(database::ApplyArgs),
-    /// Prints a row of a shared table, proved; exit 1 where it is absent.
+    /// Print one verified row of a shared table.
     #[command(after_help = "Example:  consortium row alice.invoice 17 --proof row.proof")]
     Row(RowArgs),
 }
 
-/// `row`.
 #[derive(Debug, Args)]
 pub(crate) struct RowArgs {
-    /// MEMBER.TABLE.
+    /// The table, as MEMBER.TABLE.
     table: String,
-    /// The value of each column of its key, as psql prints it.
+    /// The value of each primary key column, as psql prints it.
     #[arg(required = true, allow_negative_numbers = true)]
     key: Vec<String>,
-    /// The row as it was then; a time is UTC unless it has an offset.
+    /// Read the row as of this block height or time (UTC unless it has an offset).
     #[arg(long, value_name = "HEIGHT|TIME")]
     at: Option<Moment>,
-    /// Writes the offline proof there; of absence too.
+    /// Write a proof of the row, or of its absence, to FILE.
     #[arg(long, value_name = "FILE")]
     proof: Option<PathBuf>,
 }

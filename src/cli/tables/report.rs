@@ -1,7 +1,5 @@
-//! Tells how `share` and `apply` get on: on standard error, as metrics, and in a file for `status`.
-//!
-//! Source: `docs/use/postgres.md`. In: notes, progress, lag. Out: text.
-//! Holds: the same thing is said once. Elsewhere: what is measured (`postgres`).
+//! Reports the progress of `share` and `apply` on standard error, as metrics, and in a file for
+//! `status`.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -31,10 +29,10 @@ use crate::postgres::{Lag, Report};
 const WRITE_EVERY: Duration = Duration::from_secs(1);
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Hears of one program's work.
+/// Receives the reports of one `share` or `apply` process, and prints each note only once.
 pub(super) struct Reporter<'a> {
     common: &'a Common,
-    /// Where `status` looks; none without a member's folder.
+    /// The file that `status` reads, or `None` if there is no member directory.
     path: Option<PathBuf>,
     standing: watch::Sender<Standing>,
     meter: RefCell<Option<Meter>>,
@@ -59,7 +57,7 @@ impl<'a> Reporter<'a> {
         }
     }
 
-    /// Answers `GET /metrics` at `address` from now on.
+    /// Starts serving `GET /metrics` on `address`.
     pub(super) async fn serve(&self, address: SocketAddr) -> Result<(), Failure> {
         let listener = TcpListener::bind(address).await.map_err(|error| {
             Failure::refused(format!("{address}: {error}"), "give --metrics a free port")
@@ -75,7 +73,7 @@ impl<'a> Reporter<'a> {
         Ok(())
     }
 
-    /// Keeps the file current.
+    /// Rewrites the status file periodically.
     pub(super) async fn keep_file(&self) -> Infallible {
         loop {
             self.write();
@@ -83,7 +81,7 @@ impl<'a> Reporter<'a> {
         }
     }
 
-    /// The program ends, maybe for a `trouble`.
+    /// Records that the process is stopping, with the error if there is one.
     pub(super) fn close(&self, trouble: Option<String>) {
         self.end();
         let close = |it: &mut Standing| (it.running, it.trouble) = (false, trouble);
@@ -91,7 +89,7 @@ impl<'a> Reporter<'a> {
         self.write();
     }
 
-    /// Nothing is left that `status` should tell of.
+    /// Removes the status file, so that `status` no longer lists this process.
     pub(super) fn remove_file(&self) {
         let _was_not_there = self.path.as_ref().map(fs::remove_file);
     }

@@ -1,8 +1,7 @@
-//! What `share` and `apply` leave in a member's folder of how they stand, for `status`.
+//! The status files that `share` and `apply` write into a member's directory every second.
 //!
-//! Source: `docs/use/postgres.md`. In, out: a small file for each, written every second.
-//! Holds: nothing depends on these files; one that is old tells of a program that does not run.
-//! Elsewhere: who writes them (`report`).
+//! Only `status` reads them. A file that has not been updated recently means that its process has
+//! died.
 
 use std::fmt;
 use std::path::Path;
@@ -10,26 +9,26 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
-/// Below a member's folder.
+/// The subdirectory of a member's directory that contains the files.
 pub(super) const FOLDER: &str = "databases";
-/// A program whose file is older does not run.
+/// The age from which a file's process counts as not running.
 const SILENT_SECONDS: u64 = 10;
 
-/// One program at one database.
+/// The state of one process that works on one database.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Standing {
     /// `share` or `apply`.
     pub(super) verb: String,
     pub(super) database: String,
     pub(super) running: bool,
-    /// What it waits for, or what stopped it.
+    /// What it is waiting for, or the error that stopped it.
     pub(super) trouble: Option<String>,
     pub(super) lag_rows: u64,
     pub(super) lag_bytes: u64,
     pub(super) lag_seconds: f64,
 }
 
-/// Those in the folder of a member.
+/// Reads all status files of the member in `dir`.
 pub(crate) fn read(dir: &Path) -> Vec<Standing> {
     let files = std::fs::read_dir(dir.join(FOLDER)).into_iter().flatten();
     let mut paths: Vec<_> = files.flatten().map(|file| file.path()).collect();
