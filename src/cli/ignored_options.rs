@@ -13,10 +13,11 @@ use super::processes::MEMBERS_USUAL;
 use super::target::read_genesis;
 use crate::blocks::Genesis;
 
-/// Options that `command` ignores if `applies` returns true.
+/// Options that `commands` ignore if `applies` returns true.
 struct Rule {
-    command: &'static str,
-    /// Their long names, separated by spaces.
+    /// The names of the commands, separated by spaces.
+    commands: &'static str,
+    /// The long names of the options, separated by spaces.
     options: &'static str,
     applies: fn(&ArgMatches) -> bool,
     /// Completes the sentence "--option has no effect …".
@@ -25,7 +26,13 @@ struct Rule {
 
 const RULES: &[Rule] = &[
     Rule {
-        command: "dev",
+        commands: "get list history diff tail block row",
+        options: "dir",
+        applies: |given| is_set(given, "api") && !is_set(given, "genesis"),
+        why: "with --api, so the result is not verified; add --genesis FILE",
+    },
+    Rule {
+        commands: "dev",
         options: "application format overlay tables rotation-blocks everyone-below \
                   checkpoint-blocks checkpoint-bytes segment-bytes",
         applies: |given| existing_ledger(given).is_some(),
@@ -33,7 +40,7 @@ const RULES: &[Rule] = &[
     },
     // `dev` itself rejects any other count that differs from the ledger's.
     Rule {
-        command: "dev",
+        commands: "dev",
         options: "members",
         applies: |given| {
             let count = given.get_one::<u16>("members").copied().map(usize::from);
@@ -43,37 +50,37 @@ const RULES: &[Rule] = &[
         why: "because the ledger in --dir already exists with a different number of members",
     },
     Rule {
-        command: "dev",
+        commands: "dev",
         options: "api genesis",
         applies: |_| true,
         why: "because 'dev' chooses its own addresses and creates its own genesis file",
     },
     Rule {
-        command: "start",
+        commands: "start",
         options: "api",
         applies: |_| true,
         why: "on 'start'; set listen_api in member.toml instead",
     },
     Rule {
-        command: "init",
+        commands: "init",
         options: "out",
         applies: |given| !is_set(given, "founder"),
         why: "without --founder; the genesis file is written to --dir",
     },
     Rule {
-        command: "init",
+        commands: "init",
         options: "dir",
         applies: |given| is_set(given, "founder"),
         why: "with --founder; the genesis file is written to --out",
     },
     Rule {
-        command: "init",
+        commands: "init",
         options: "genesis",
         applies: |_| true,
         why: "on 'init'; name the new genesis file with --out",
     },
     Rule {
-        command: "key",
+        commands: "key",
         options: "name address",
         applies: |given| {
             let action = given.get_one::<super::args::KeyAction>("action");
@@ -82,7 +89,7 @@ const RULES: &[Rule] = &[
         why: "on 'key rotate'",
     },
     Rule {
-        command: "submit",
+        commands: "submit",
         options: "wait",
         applies: |given| {
             is_set(given, "proof") && given.get_one::<WaitFor>("wait") != Some(&WaitFor::Durable)
@@ -90,50 +97,50 @@ const RULES: &[Rule] = &[
         why: "with --proof, which always waits until the transaction is durable",
     },
     Rule {
-        command: "space",
+        commands: "space",
         options: "key",
         applies: |given| is_set(given, "vote"),
         why: "with --vote, because members vote with their identity keys",
     },
     Rule {
-        command: "verify",
+        commands: "verify",
         options: "archive views dir predecessor predecessor-dir predecessor-archive",
         applies: |given| is_set(given, "evidence"),
         why: "with --evidence; only the evidence is verified",
     },
     Rule {
-        command: "verify",
+        commands: "verify",
         options: "proof archive",
         applies: |given| is_set(given, "views") && !is_set(given, "evidence"),
         why: "with --views; only the view chain is verified",
     },
     Rule {
-        command: "bench",
+        commands: "bench",
         options: "members application tables",
         applies: |given| is_set(given, "api") || is_set(given, "dir"),
         why: "because --api or --dir selects a running ledger",
     },
     Rule {
-        command: "bench",
+        commands: "bench",
         options: "etcd",
         applies: |given| !is_set(given, "beside"),
         why: "without --beside etcd",
     },
     Rule {
-        command: "simulate",
+        commands: "simulate",
         options: "first members steps strength rotation-blocks membership sample checkpoint-blocks \
                   joiners committee-engine application shrink",
         applies: |given| is_set(given, "twins"),
         why: "with --twins",
     },
     Rule {
-        command: "simulate",
+        commands: "simulate",
         options: "rounds",
         applies: |given| !is_set(given, "twins"),
         why: "without --twins",
     },
     Rule {
-        command: "simulate",
+        commands: "simulate",
         options: "first",
         applies: |given| is_set(given, "seed"),
         why: "with --seed",
@@ -146,8 +153,9 @@ pub(super) fn notes(matches: &ArgMatches) -> Vec<String> {
         return Vec::new();
     };
     let given = given.subcommand().map_or(given, |(_, inner)| inner);
+    let is_relevant = |rule: &&Rule| rule.commands.split(' ').any(|name| name == command);
     let mut notes = Vec::new();
-    for rule in RULES.iter().filter(|rule| rule.command == command) {
+    for rule in RULES.iter().filter(is_relevant) {
         for option in rule.options.split(' ') {
             if source(given, option) == Some(ValueSource::CommandLine) && (rule.applies)(given) {
                 notes.push(format!("note: --{option} has no effect {}", rule.why));
@@ -183,13 +191,14 @@ mod tests {
         let mut whole = command();
         whole.build();
         for rule in RULES {
-            let command = whole.find_subcommand(rule.command).expect(rule.command);
-            let commands = command.get_subcommands().chain([command]);
+            let named = rule.commands.split(' ');
+            let named = named.filter_map(|name| whole.find_subcommand(name));
+            let commands = named.flat_map(|command| command.get_subcommands().chain([command]));
             let options: Vec<_> = commands.flat_map(clap::Command::get_arguments).collect();
             for option in rule.options.split(' ') {
                 let id = option.replace('-', "_");
                 let exists = options.iter().any(|known| known.get_id() == id.as_str());
-                assert!(exists, "{} --{option}", rule.command);
+                assert!(exists, "{} --{option}", rule.commands);
             }
         }
     }
@@ -201,6 +210,7 @@ mod tests {
             ("--api http://b start --dir a", &["--api"]),
             ("init --members 4 --dir a --out b", &["--out"]),
             ("init --founder a --out b", &[]),
+            ("get k --dir a --api http://b", &["--dir"]),
             ("key rotate --dir a --name b", &["--name"]),
             ("submit --proof p --wait ordered put a b", &["--wait"]),
             ("submit --proof p --wait durable put a b", &[]),

@@ -263,7 +263,7 @@ pub(crate) fn member_name(dir: &Path) -> Result<String, Failure> {
     Ok(last.map_or_else(|| "member".into(), |name| name.into_owned()))
 }
 
-/// Writes the settings of a new member that listens for members and clients at `listen`.
+/// Writes the settings of a new member with the peer and HTTP addresses in `listen`.
 pub(crate) fn write_settings(
     dir: &Path,
     name: &str,

@@ -443,9 +443,9 @@ impl Views {
                     self.state
                 )
             }
-            (_, _, true) => "the next one is due now".into(),
-            (_, Some(blocks), false) => format!("the next one is due in {blocks} blocks"),
-            (_, None, false) => "the next one is due when the list of members changes".into(),
+            (_, _, true) => "the next view is due now".into(),
+            (_, Some(blocks), false) => format!("the next view is due in {blocks} blocks"),
+            (_, None, false) => "the next view is due when the list of members changes".into(),
         }
     }
 }

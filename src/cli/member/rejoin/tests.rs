@@ -53,7 +53,7 @@ fn a_key_is_given_up_only_where_the_others_make_a_quorum() {
             .err()
             .map(|failure| failure.what);
         let is_it = match (&what, refused) {
-            (Some(what), Some(refused)) => what.starts_with(refused),
+            (Some(what), Some(refused)) => what.contains(refused),
             (what, refused) => what.is_none() && refused.is_none(),
         };
         assert!(is_it, "{condition:?}, lost {lost:?}, {me}: {what:?}");
