@@ -196,7 +196,7 @@ fn a_ledger_of_kv_says_that_it_has_no_records() {
     let _dev = Dev::start(&place, &["--members", "1", "--application", "kv"]);
     for line in ["list", "history a", "space create a --writers everybody"] {
         let said = refused(&place, line, 1);
-        assert!(said.contains("this ledger runs kv"), "{line}: {said}");
+        assert!(said.contains("runs the application kv"), "{line}: {said}");
     }
 }
 

@@ -225,7 +225,9 @@ pub(crate) fn verbs(verb: &[&str]) -> BTreeSet<String> {
 pub(crate) fn flags(help: &str) -> BTreeSet<String> {
     let lines = help.lines().map(str::trim_start);
     let lines = lines.filter(|line| line.starts_with('-'));
-    let words = lines.flat_map(|line| line.split([' ', ',']));
+    // A description may follow on the same line, after a gap.
+    let names = lines.filter_map(|line| line.split("  ").next());
+    let words = names.flat_map(|names| names.split([' ', ',']));
     let flags = words.filter(|word| word.starts_with("--"));
     flags.map(str::to_owned).collect()
 }
