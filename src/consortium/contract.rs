@@ -1,7 +1,7 @@
-//! What the replica's driver tells it and is told: commands, records, timers, events.
+//! The interface between the replica and its driver (`node` or `sim`).
 //!
-//! Holds: every event that wants an answer names what the answer must name.
-//! Elsewhere: the drivers (`node`, `sim`).
+//! The driver sends [`Command`]s and receives [`Event`]s. Some events are requests, and the
+//! documentation of each names the command with which the driver must respond.
 
 use std::sync::Arc;
 
@@ -23,349 +23,358 @@ use crate::crypto::{Digest, PublicKey, SecretKey, Verified};
 use crate::fsm;
 use crate::membership::register::Register;
 
-/// What the driver asks for, and its answers to events.
+/// A request from the driver to the replica, or the driver's response to an [`Event`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Everything from the disk was handed to the constructor: begin.
+    /// Starts the replica from the state that was passed to its constructor.
     Start,
-    /// A client's group arrived here; the raw form travels on, the decoded one is looked into.
+    /// Submits a client's group. The signed form goes into a batch, and the decoded form is used
+    /// for the admission checks.
     Submit(Verified<(SignedGroup, Group)>),
     /// Like [`Command::Submit`], for a group that is expected to read this many bytes of stored
     /// values. They count towards its client's share of the pool.
     SubmitReading(Verified<(SignedGroup, Group)>, usize),
-    /// Answers [`Event::Execute`].
+    /// Responds to [`Event::Execute`] with the application's results.
     Executed(Execution),
-    /// A link to this member stands; what was sent before may be lost.
+    /// A connection to this member was established. Messages sent earlier may have been lost.
     Connected(MemberId),
-    /// A link to this member fell.
+    /// The connection to this member was lost.
     Disconnected(MemberId),
-    /// A refused frame convicts a member, see [`super::FrameChecker::convict`].
+    /// Reports a rejected frame that proves a member faulty. See [`super::FrameChecker::convict`].
     Accuse(Fault),
-    /// Answers [`Event::MakeKey`]: our fresh key. Its secret is durable.
+    /// Responds to [`Event::MakeKey`] with our new key, after its secret has been stored durably.
     Key(Box<NextKey>),
-    /// Answers [`Event::View`]: secrets of the view before are erased where they had to be. With
-    /// our secret in this view, where we have a seat, and whether it was made in this life of the
-    /// process and has never signed.
+    /// Responds to [`Event::View`], after the previous view's secret has been erased if required.
+    /// Carries our secret key for the new view if we have a seat, and whether that key was created
+    /// by this process and has never signed.
     Enter(ViewId, Option<Box<SecretKey>>, bool),
-    /// A frame was refused since its sender stands in another view.
+    /// A frame was rejected because its sender is in this other view.
     Elsewhere(MemberId, ViewId),
-    /// Answers [`Event::Snapshot`]: it is durable. Also said at a start of one that is open still.
+    /// Responds to [`Event::Snapshot`] once the snapshot is durable. It is also sent at startup for
+    /// a stored snapshot that can still become a checkpoint.
     Taken(Taken),
-    /// Log files are about to be given up: what stands in old ones and still holds is saved again;
-    /// answered by [`Event::Resaved`] with the same number.
+    /// Asks the replica to save all records that it still needs again, because old log files are
+    /// about to be deleted. It responds with [`Event::Resaved`] and the same number.
     Resave(u64),
-    /// What stands in log files below this number and still holds is saved again, so that a start
-    /// need not read them; answered by [`Event::Settled`] with the same number.
+    /// Asks the replica to save all records that a restart needs again, so that the restart can
+    /// skip the log files below this number. It responds with [`Event::Settled`] and the same
+    /// number.
     Settle(u64),
 }
 
-/// The application's answer for one block.
+/// The application's results for one block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Execution {
-    /// The block.
+    /// The height of the block.
     pub height: Height,
     /// One outcome per operation, in order.
     pub outcomes: Vec<Outcome>,
-    /// The root of its authenticated map when the block is sealed and it keeps one.
+    /// The root of the application's authenticated map, if it has one and the block is sealed.
     pub state: Option<Digest>,
 }
 
-/// What must be durable. Each record is appended to the log whole.
+/// A record that the driver must append atomically to the write-ahead log.
 #[expect(
     clippy::large_enum_variant,
     reason = "a record is made, encoded and dropped"
 )]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
-    /// A promise of the voter in a view.
+    /// A vote, lock or other promise that our voter made in a view.
     Voter(ViewId, VoterRecord),
-    /// A proposal that a WRITE names.
+    /// A proposal that we vote for with WRITE.
     Payload(Height, fsm::Payload),
-    /// q ACCEPTs for a height, until a block certificate covers it.
+    /// A quorum of ACCEPTs. It is needed until a block certificate covers its height.
     Decision(Certificate),
-    /// The encoded batch.
+    /// An encoded batch.
     Batch(Bytes),
     /// An applied block.
     Block(Block),
     /// A block certificate.
     Certificate(Certificate),
-    /// What the group engine journals, and the height at which it may be dropped.
+    /// An engine's journal record, with the height at which it may be dropped.
     Engine(u64, Bytes),
-    /// A fault of a member, with what proves it.
+    /// A member's fault, with its evidence.
     Fault(Fault),
 }
 
-/// What a timer of the replica guards.
+/// The replica's timers. Each variant says what happens when it fires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// Ordering: see [`fsm::Timer`].
+    /// A timer of the ordering machines fires. See [`fsm::Timer`].
     Order(fsm::Timer),
-    /// The batch under way is closed even if it is small.
+    /// The queued groups are put into a batch, even if it is small.
     Flush,
-    /// The next block is proposed even if it is small.
+    /// The next block is proposed, even if it is small.
     Propose,
-    /// Missing batches or blocks are asked for again.
+    /// Missing batches or blocks are requested again.
     Fetch,
-    /// The newest certificate is spread.
+    /// The newest certificate and its blocks are broadcast through the overlay.
     Tell,
-    /// Those to whom blocks are pushed are told of a certificate that they should have by now.
+    /// Observers are sent a certificate whose blocks the overlay should have delivered by now.
     Remind,
-    /// A timer of the group engine.
+    /// A timer of the group engine fires.
     Engine(u64),
-    /// A timer of the overlay.
+    /// A timer of the overlay fires.
     Overlay(u64),
-    /// Batches that take long are told of to everybody.
+    /// Batches that are still in the pool are acknowledged to the whole committee.
     Held,
-    /// Own batches that are not committed are spread again.
+    /// Our uncommitted batches are retransmitted.
     Spread,
-    /// Our key for the next view is sent again, and a leader lets a height pass.
+    /// Our key for the next view is retransmitted, and the leader may propose an empty block to
+    /// advance the countdown.
     Key,
-    /// Our word on our snapshot is sent again.
+    /// Our vote for our snapshot is retransmitted.
     Snapshot,
-    /// What waits for the group engine is offered and asked about again.
+    /// The gate repeats its offers and requests for certificates that are not final yet.
     Gate,
-    /// A timer of the engine that orders a committee without a leader.
+    /// A timer of the leaderless committee's engine fires.
     Committee(u64),
 }
 
-/// One block for the application.
+/// A block for the application to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Execute {
-    /// Its height.
+    /// The height of the block.
     pub height: Height,
-    /// Its timestamp.
+    /// The block time in microseconds since the Unix epoch.
     pub timestamp_us: u64,
-    /// Whether the application gives its state root.
+    /// Whether the block is sealed, in which case the application must return its state root.
     pub is_sealed: bool,
-    /// The operations that execute, in order; repeats, conflicts and expired ones are left out.
+    /// The operations to execute, in order. Repeated, conflicting and expired transactions have
+    /// been filtered out.
     pub operations: Vec<Bytes>,
-    /// Who asks for each of them.
+    /// The signer of each operation.
     pub signers: Signers,
 }
 
-/// An applied block with what became of its transactions.
+/// An applied block, with its effects on the ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// The block.
+    /// The header and body.
     pub block: Block,
-    /// Its header's digest.
+    /// The digest of the header.
     pub digest: Digest,
-    /// One per transaction of the body, in order.
+    /// The verdict for each transaction in the body, in order.
     pub answers: Vec<Answer>,
-    /// The receipts appended to the log, in order.
+    /// The receipts that were appended to the receipt log, in order.
     pub receipts: Vec<Receipt>,
-    /// Every node of the receipt tree that they completed, so that nobody hashes them again.
+    /// The nodes of the receipt tree that those receipts completed, so that the store need not hash
+    /// them again.
     pub nodes: Arc<Vec<Digest>>,
-    /// Names of transactions whose memory ended with this block.
+    /// The client and sequence number of each remembered transaction that expired with this block.
     pub forgotten: Vec<(PublicKey, u64)>,
-    /// What its control body effected; nothing for an empty or a common block.
+    /// The effect of the control body, or `None` if the block has none.
     pub effect: Option<Effect>,
-    /// Where views stand behind it, if it had an effect.
+    /// The state of the view change after this block, if the block had an effect.
     pub views: Option<Box<Views>>,
-    /// Where snapshots stand behind it.
+    /// The snapshot schedule after this block.
     pub snapshots: Snapshots,
-    /// The register of members behind this block, where the block changed it.
+    /// The register after this block, if the block changed it.
     pub register: Option<Arc<Register>>,
 }
 
-/// What a client is told of one transaction.
+/// The response to a client for one transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// The client.
+    /// The key that signed the transaction.
     pub client: PublicKey,
-    /// Its sequence.
+    /// The sequence number that the client chose.
     pub sequence: u64,
-    /// What became of it.
+    /// Whether the transaction executed, and with what result.
     pub verdict: Verdict,
 }
 
-/// What became of a transaction.
+/// The ledger's decision about an ordered transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It executed now.
+    /// The transaction executed in this block.
     Executed(Executed),
-    /// The same operation executed before; this is its answer.
+    /// The same transaction executed earlier, with this result.
     Repeated(Executed),
-    /// Another operation has this name.
+    /// The client has already used this sequence number for a different operation.
     Conflict,
-    /// Its expiry has passed, or lies too far ahead.
+    /// The transaction's expiry height has passed, or is too far in the future.
     Expired,
-    /// Too many executed transactions are remembered; try again later.
+    /// The table of remembered transactions is full. The client should retry later.
     Busy,
-    /// Only listed clients may submit, and this one is not.
+    /// The ledger accepts only listed clients, and this client is not listed.
     NotListed,
 }
 
-/// Where a transaction executed and what it gave.
+/// The position and result of an executed transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Executed {
-    /// Place in the receipt log.
+    /// The index in the receipt log.
     pub sequence: u64,
-    /// The block.
+    /// The height of the block.
     pub height: Height,
-    /// Place in the block's list of executed transactions.
+    /// The index among the block's executed transactions.
     pub index: u32,
-    /// The digest of the operation, which tells a repeat from a conflict.
+    /// The digest of the operation, which distinguishes a repeat from a conflict.
     pub operation: Digest,
-    /// The last height at which it is remembered.
+    /// The last height at which the transaction is remembered.
     pub expiry: Height,
-    /// The result; bytes beyond [`super::OUTCOME_BYTES_MAX`] are not remembered.
+    /// The result. When it is remembered, it is truncated to [`super::OUTCOME_BYTES_MAX`] bytes.
     pub outcome: Outcome,
-    /// The digest of the whole result.
+    /// The digest of the untruncated result.
     pub outcome_digest: Digest,
 }
 
-/// Why a submission was not admitted. Nothing was taken in.
+/// The reason why a group was rejected at admission. None of its transactions entered the pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
-    /// The pool is full.
+    /// The pool is full, or the group would wait too long.
     #[error("busy: the pool is full, try again in {retry_after_ms} ms")]
     Busy {
-        /// When to try again.
+        /// How long the client should wait before it retries.
         retry_after_ms: u64,
     },
-    /// Its expiry has passed or lies too far ahead.
+    /// A transaction's expiry height has passed, or is too far in the future.
     #[error("expiry {expiry} is not between height {height} and {most}")]
     Expired {
-        /// What the transaction says.
+        /// The transaction's expiry height.
         expiry: Height,
-        /// The present height.
+        /// The current height.
         height: Height,
-        /// The largest allowed.
+        /// The highest allowed expiry height.
         most: Height,
     },
-    /// Only listed clients may submit.
+    /// The ledger accepts only listed clients, and this client is not listed.
     #[error("this client is not listed")]
     NotListed,
-    /// The node cannot order now.
+    /// The member is still starting, or has halted.
     #[error("this member is {state}")]
     NotReady {
-        /// The state of its normal machine.
+        /// The name of its state in the normal operation machine.
         state: &'static str,
     },
 }
 
-/// Who misbehaved and how; evidence proves it to others where the kind allows.
+/// Misbehaviour of a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
-    /// The member.
+    /// The faulty member.
     pub who: MemberId,
-    /// What it did.
+    /// The rule that it broke.
     pub kind: FaultKind,
-    /// What proves it, where anything does.
+    /// The signed messages that prove the fault to others, if there are any.
     pub evidence: Option<Box<Evidence>>,
 }
 
-/// What the replica tells its driver.
+/// A notification or request from the replica to its driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Run the application on this block; answer with [`Command::Executed`]. Heights come in order.
+    /// Asks the driver to run the application on this block and respond with [`Command::Executed`].
+    /// Blocks come in height order.
     Execute(Execute),
-    /// A group was admitted, or why not.
+    /// Reports whether the group with this digest was admitted.
     Submitted(Digest, Result<(), Denied>),
-    /// These heights and everything below are ordered: q ACCEPTs. Carries the new top.
+    /// All heights up to this one are decided. Carries the client and sequence number of each
+    /// transaction at this height.
     Ordered(Height, Vec<(PublicKey, u64)>),
-    /// A block was applied: executed, and its header is known. Comes behind its save.
+    /// A block has been executed and saved, and its header is known.
     Applied(Box<Applied>),
-    /// Everything up to this certificate's height is durable and can be proved.
+    /// All blocks up to this certificate's height are durable and can be proved.
     Certified(Certificate),
-    /// A member lacks something that the disk has: read it and send it.
+    /// Asks the driver to read data from disk and send it to a member.
     Serve(MemberId, Wanted),
-    /// Something that operators see changed.
+    /// Reports a change that operators should see.
     Changed(Change),
-    /// The next committee has a seat for us: make a key for this call, or find the one that was
-    /// made for it, and answer with [`Command::Key`] once it is durable.
+    /// We have a seat on the next committee. Asks the driver to create a key for this call, or find
+    /// the one that it already created, and to respond with [`Command::Key`] once the key is
+    /// durable.
     MakeKey(Call),
-    /// The certificate that ends the present view is durable, and this view follows: erase the
-    /// secret of the one before unless its key has a seat in this one, and answer with
+    /// The certificate that ends the current view is durable, and this view is next. Asks the
+    /// driver to erase the old secret key, unless it is carried over, and to respond with
     /// [`Command::Enter`].
     View(Box<View>),
-    /// A snapshot is due behind the last executed block: take it before the next one is executed,
-    /// and answer with [`Command::Taken`] once it is durable, if that is before the next one is
-    /// due.
+    /// Asks the driver to take a snapshot before it executes the next block. It responds with
+    /// [`Command::Taken`] if the snapshot becomes durable before the next one is due.
     Snapshot(Box<Base>),
-    /// Answers [`Command::Resave`]: what still holds is durable once more, aside from these
-    /// batches, which are held as well: the log keeps them where they stand.
+    /// Responds to [`Command::Resave`] once the records are durable again. Lists the batches in the
+    /// pool, which the log must retain even if they were not saved again.
     Resaved(u64, Vec<Digest>),
-    /// Answers [`Command::Settle`]: what a start needs of promises, of open heights and of faults
-    /// is durable once more. Batches stay where they stand.
+    /// Responds to [`Command::Settle`] once the promises, open heights and faults are durable
+    /// again. Batches are not saved again.
     Settled(u64),
-    /// A newcomer asks where we stand, and this is our signed word: add the header there and send
-    /// it, see [`crate::bootstrap::snapshot_source::anchor`].
+    /// Asks the driver to add the header to our signed anchor and send it to a newcomer. See
+    /// [`crate::bootstrap::snapshot_source::anchor`].
     Anchored(MemberId, Box<Standing>),
-    /// What we lack nobody who was asked has any more: go on from a checkpoint. Said once, and
-    /// again only after blocks have come.
+    /// Our peers have pruned the blocks that we need, so the driver must fetch a checkpoint. This
+    /// is not repeated unless blocks arrive in between.
     TooFar,
-    /// More members than may be faulty say that a checkpoint is much shorter than the blocks that
-    /// we lack: go on from one, where nothing speaks against it. Said once until we have caught up.
+    /// More than f members report that fetching a checkpoint would be much faster than fetching the
+    /// missing blocks. The driver may do so. This is not repeated while those reports still apply.
     Shorter,
 }
 
-/// Our signed word on where we stand.
+/// Our signed response to a newcomer that asks for an anchor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standing {
-    /// The word.
+    /// Our signature over the newest certified block and the newcomer's nonce.
     pub vote: AnchorVote,
-    /// The certificate of the block that it names; none for the one that opened the view.
+    /// The certificate of that block, or `None` if it is the block that opened the view.
     pub certificate: Option<Certificate>,
 }
 
-/// What to read from the disk and send, see [`super::serve`].
+/// The data that a member has requested from our disk. See [`super::serve`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// These batches.
+    /// The batches with these digests.
     Batches(Vec<Digest>),
-    /// Certified blocks from this height on.
+    /// Certified blocks, starting at this height.
     Blocks(Height),
-    /// The certificate that ended this view, looked for from the reconfiguration block at this
-    /// height downwards.
+    /// The certificate that ended this view. The search goes backwards from the reconfiguration
+    /// block at this height.
     End(ViewId, Height),
-    /// What a newcomer asks for, see [`crate::bootstrap::snapshot_source`].
+    /// A newcomer's request. See [`crate::bootstrap::snapshot_source`].
     Bootstrap(bootstrap::Ask),
-    /// Which block stands at this height, which is final here.
+    /// The digest of the block at this height, which we know to be final.
     Final(Height),
 }
 
-/// Something that operators see.
+/// A change in the replica that operators should see.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// The normal machine is in this state.
+    /// The normal operation machine has entered this state.
     State(&'static str),
-    /// A regency was installed; its leader.
+    /// This regency was installed, with this leader.
     Regency(u64, MemberId),
-    /// A view was entered.
+    /// The replica has entered this view.
     View(ViewId),
-    /// A member misbehaved.
+    /// A member has misbehaved.
     Fault(Fault),
-    /// The overlay reaches a member again, or no more.
+    /// The overlay considers a member reachable (`true`) or suspects it (`false`).
     Reached(MemberId, bool),
-    /// Our log was rolled back: this member holds something of ours that the log lacks. Nothing is
-    /// signed any more.
+    /// Our log was rolled back: this member has a promise of ours that the log does not contain. We
+    /// sign nothing more in this view.
     Lapsed(MemberId, Promised),
-    /// Voting has halted: our header differs from the certified one.
+    /// The replica has halted, because our header differs from the certified one.
     Halted {
-        /// Where.
+        /// The height at which the difference was detected.
         height: Height,
-        /// Ours.
+        /// The header of our last applied block.
         ours: Box<Header>,
-        /// The certified digest.
+        /// The certified header digest, or zero if it is not known.
         certified: Digest,
     },
-    /// The committee certified two blocks at one height: the view is dead.
+    /// The committee certified two different blocks at one height, so the view cannot continue.
     Forked {
-        /// Where.
+        /// The height of the two blocks.
         height: Height,
-        /// The seats that signed both.
+        /// The members that signed both.
         culprits: Vec<MemberId>,
     },
-    /// The group engine could not be made, and why: until the next view this member only follows
-    /// what the others agree on.
+    /// An engine could not be created, for this reason. Until the next view, this member only
+    /// follows what the others agree on.
     EngineRefused(String),
-    /// Voting has halted: our snapshot differs from the certified one of the same height.
+    /// The replica has halted, because our snapshot differs from the certified one at the same
+    /// height.
     Diverged {
-        /// Ours.
+        /// Our snapshot.
         ours: Box<Taken>,
-        /// The certified one.
+        /// The certified snapshot.
         certified: Box<Taken>,
     },
 }

@@ -1,9 +1,8 @@
-//! The replica itself: one place where every input arrives and is routed.
+//! The replica's state, and the entry point that routes every input.
 //!
-//! In: [`Heard`] messages, timers, commands. Out: messages, records, events.
-//! Holds: no decision is made here; every height is applied once, in order, whether it was decided
-//! here or came certified. Elsewhere: applying (`blocks::apply`), sealing (`blocks::certify`),
-//! catching up (`catchup`), ordering (`fsm`).
+//! Each message, timer or command goes to the part that is responsible for it, such as `fsm` for
+//! ordering, `pool`, `blocks` or `catchup`. Afterwards, `settle` does whatever the input has made
+//! possible, for example applying or proposing the next block.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,33 +36,35 @@ use crate::fsm::{self, NormalState, Ordering, PaceOptions, Resumed};
 use crate::machine::{Input, Machine, Outbox, Output, Span, Time, To};
 use crate::membership::{List, OverlayInput, Roster};
 
-/// What a replica is made of.
+/// The configuration of a replica.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// This member.
+    /// This member's ID.
     pub me: MemberId,
-    /// The chain's genesis document.
+    /// The ledger's genesis file.
     pub genesis: Genesis,
     /// The signature scheme.
     pub verifier: Verifier,
-    /// This member's identity key: it signs what the overlay spreads and the group engine says.
+    /// This member's identity key, which signs the messages of the overlay and the engines.
     pub identity: SecretKey,
-    /// The overlay, by name.
+    /// The name of the overlay.
     pub overlay: String,
-    /// Where all chance comes from.
+    /// The seed for all of the replica's randomness.
     pub seed: [u8; 32],
     /// See [`crate::membership::OverlaySetup::first_counter`].
     pub first_counter: u64,
-    /// Bounds of the progress timeout and how long nothing may move before the others are asked.
+    /// The timing parameters that decide when a leader is suspected, such as the limits of the
+    /// progress timeout.
     pub pace: PaceOptions,
     /// See [`fsm::Options::resend`].
     pub resend: Span,
-    /// Whether the driver makes keys for next views: where it does not no committee is called.
+    /// Whether the driver can create keys for later views. If not, the replica proposes no control
+    /// bodies.
     pub makes_keys: bool,
 }
 
 impl Options {
-    /// What frames are checked against in `view`.
+    /// Returns the checker for frames that are received in `view`.
     pub(crate) fn frame_checker(&self, view: &View) -> FrameChecker {
         FrameChecker {
             view: view.clone(),
@@ -73,7 +74,7 @@ impl Options {
         }
     }
 
-    /// What ordering is made with in every view.
+    /// Returns the options of the ordering machines, which are the same in every view.
     pub(crate) fn ordering(&self) -> fsm::Options {
         let parameters = &self.genesis.parameters;
         fsm::Options {
@@ -85,42 +86,43 @@ impl Options {
     }
 }
 
-/// What the disk gave back.
+/// The state that was recovered from disk, from which a replica starts.
 #[derive(Debug)]
 pub struct Restored {
-    /// The ledger at the last block of the log.
+    /// The ledger after the last block in the log.
     pub ledger: Ledger,
-    /// The view that orders here: the newest whose opening certificate is durable.
+    /// The current view, which is the newest one whose opening certificate is durable.
     pub view: View,
-    /// That certificate; none in view 0.
+    /// The certificate that opened the view, or `None` in view 0.
     pub opened: Option<Certificate>,
-    /// The identity keys of the members that its block lists; none in view 0.
+    /// The members' identity keys in the block that opened the view. It is empty in view 0.
     pub listed: Vec<PublicKey>,
-    /// The last block of the view, where it is applied and its certificate is not durable.
+    /// The last block of the view, if it is applied but its certificate is not durable yet.
     pub ending: Option<(Opening, Box<Reconfiguration>)>,
-    /// The voter, its records applied; none without a seat.
+    /// The voter with its promises restored, or `None` if we have no key for a seat.
     pub voter: Option<Voter>,
-    /// The newest block certificate.
+    /// The newest block certificate of the view.
     pub certificate: Option<Certificate>,
-    /// Applied blocks from the certificate's height on: header digest and whether it is sealed.
+    /// The height, header digest and sealed flag of each applied block, from the certificate's
+    /// height up.
     pub recent: Vec<(Height, Digest, bool)>,
-    /// Headers of applied blocks above the certificate.
+    /// The headers of the applied blocks above the certificate.
     pub headers: Vec<Header>,
-    /// Payloads of heights above the certificate.
+    /// The saved proposals for heights above the certificate.
     pub payloads: Vec<(Height, fsm::Payload)>,
-    /// Decisions of heights above the certificate.
+    /// The saved decisions for heights above the certificate.
     pub decisions: Vec<Certificate>,
-    /// What engines journalled, in order.
+    /// The engines' journal records, in order.
     pub journal: Vec<bytes::Bytes>,
-    /// Faults of others that were kept.
+    /// The saved faults of other members.
     pub faults: Vec<Fault>,
-    /// Batches of the log that stand in no applied block.
+    /// The saved batches that are not in any applied block.
     pub batches: Vec<Verified<CheckedBatch>>,
-    /// Batches of its newest blocks: nobody has them ordered again.
+    /// The digests of recently committed batches, so that they are not ordered again.
     pub committed: Vec<Digest>,
 }
 
-/// One member's replica.
+/// One member's replica, a state machine without I/O. See the [module documentation](super).
 pub struct Consortium {
     pub(crate) options: Options,
     pub(crate) view: View,
@@ -132,43 +134,46 @@ pub struct Consortium {
     pub(crate) catchup: CatchUp,
     pub(crate) plugins: Plugins,
     pub(crate) spreading: Spreading,
-    /// Where the group engine agrees with the others before it emits.
+    /// Present if the group engine runs an agreement protocol among all members.
     pub(crate) gate: Option<Gate>,
-    /// Where an engine orders in the committee, and no leader.
+    /// Present if the committee orders blocks with a leaderless engine.
     pub(crate) leaderless: Option<Leaderless>,
     pub(crate) witnessed: Witnessed,
     pub(crate) roster: Roster,
     pub(crate) faults: Faults,
     pub(crate) handover: Handover,
-    /// The beacon that the next committee waits for.
+    /// The random draw of the next committee, while one is in progress.
     pub(crate) draw: Option<Draw>,
     pub(crate) vacancies: Vacancies,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) anchors: AnchorVotes,
     pub(crate) wall: WallClock,
-    /// Batches of others of which only the leader was told; bounded by what the pool takes.
+    /// Batches that we have acknowledged only to the leader so far. The pool's limits bound their
+    /// number.
     pub(crate) untold: BTreeSet<Digest>,
-    /// What ordering was told last.
+    /// The last workload report that was given to the ordering machines.
     pub(crate) told: fsm::Work,
-    /// Decisions of this input that are not saved yet.
+    /// Decisions from the current input, which `settle` saves.
     pub(crate) decisions: Vec<Certificate>,
-    /// Transactions and control blocks applied since the start.
+    /// The number of transactions and control blocks applied since the start.
     pub(crate) ordered: u64,
     pub(crate) is_flush_armed: bool,
-    /// How often own batches were spread again without a block, where the timer runs.
+    /// The backoff exponent for retransmitting our batches, while that timer is running.
     pub(crate) spread_again: Option<u32>,
-    /// Own batches that were spread again so far: the next ones have their turn.
+    /// The position in our batches at which the next retransmission starts.
     pub(crate) spread_turn: usize,
 }
 
-/// What one input leads to.
+/// The outputs that result from one input.
 pub(crate) type Out = Outbox<Consortium>;
 
 impl Consortium {
-    /// A replica that resumes from what the disk gave back; it does nothing before
+    /// Creates a replica from the recovered state. It is inactive until it receives
     /// [`Command::Start`].
     ///
-    /// Errors: [`PlugError`] when a plug-in is unknown.
+    /// # Errors
+    ///
+    /// Returns [`PlugError`] if an engine or the overlay is unknown or cannot be created.
     pub fn new(options: Options, restored: Restored, now: Time) -> Result<Self, PlugError> {
         let gate = Gate::restore(&options, &restored)?;
         let leaderless = Leaderless::restore(&options, &restored)?;
@@ -203,8 +208,8 @@ impl Consortium {
         let list = List::of(ledger.register(), ledger.height()).map_err(PlugError::new)?;
         let mut pool = Pool::new(pool_options, &view);
         pool.remember(restored.committed);
-        // What is decided or may be needs its batches here, whether or not they still do anything:
-        // where nobody else sits, nobody else can be asked. What is applied needs none.
+        // Keep the batches of every unapplied proposal, even if they would have no effect. The
+        // proposal may be decided, and on a committee of one they could not be fetched again.
         let mut named = BTreeSet::new();
         let open = held_by(&resumed.payloads).split_off(&ledger.height().next());
         for (height, digests) in open {
@@ -212,7 +217,8 @@ impl Consortium {
             named.extend(digests);
         }
         let open = restored.batches.into_iter();
-        // Without a leader only the engine knows what its journal names.
+        // Without a leader, keep all batches, because only the engine knows which ones its journal
+        // refers to.
         let is_open = |batch: &CheckedBatch| leaderless.is_some() || named.contains(&batch.digest);
         for batch in open.filter(|batch| is_open(batch) || !ledger.has_settled(batch)) {
             pool.restore(batch, now);
@@ -249,37 +255,38 @@ impl Consortium {
         })
     }
 
-    /// The ledger of everything applied.
+    /// Returns the ledger as of the last applied block.
     pub fn ledger(&self) -> &Ledger {
         &self.chain.ledger
     }
 
-    /// Who we are.
+    /// Returns this member's ID.
     pub fn me(&self) -> MemberId {
         self.options.me
     }
 
-    /// The view that orders here.
+    /// Returns the current view.
     pub fn view(&self) -> &View {
         &self.view
     }
 
-    /// The members that the chain lists, to read and to follow.
+    /// Returns the roster, which provides the ledger's membership list and its changes.
     pub fn roster(&self) -> &Roster {
         &self.roster
     }
 
-    /// What frames to this replica are checked against.
+    /// Returns the checker for frames that are received in the current view.
     pub fn frame_checker(&self) -> FrameChecker {
         self.options.frame_checker(&self.view)
     }
 
-    /// The newest block certificate; at the start of a view the one that opened it.
+    /// Returns the newest block certificate. At the start of a view, that is the one that opened
+    /// it.
     pub fn certificate(&self) -> Option<&Certificate> {
         self.ordering.certificate().or(self.handover.opened())
     }
 
-    /// The newest certified height that is applied here.
+    /// Returns the newest height that is both certified and applied.
     pub(crate) fn certified(&self) -> Height {
         let opening = self.view.opening().height;
         self.certificate()
@@ -287,7 +294,7 @@ impl Consortium {
     }
 
     fn hear(&mut self, now: Time, from: MemberId, heard: Heard, out: &mut Out) {
-        // It may have been checked before a hand-over, against seats that are no more.
+        // The message may have been verified before a view change, against the old committee.
         if heard.view().is_some_and(|view| view != self.view.id()) {
             return;
         }
@@ -303,7 +310,8 @@ impl Consortium {
             Heard::Request(height) => {
                 out.emit(Event::Serve(from, super::Wanted::Blocks(height)));
             }
-            // Blocks tell who halted nothing: its state is another one.
+            // A halted replica ignores fetched blocks, because its state has diverged from the
+            // chain.
             Heard::Extent(_) | Heard::Pruned(_) | Heard::Shorter(_) if self.chain.has_halted => {}
             Heard::Extent(extent) if self.gate.is_some() => {
                 self.hold_extent(now, from, extent, out)
@@ -344,7 +352,7 @@ impl Consortium {
         };
         if let fsm::Message::Status(status) = &*message {
             self.help(from, status, out);
-            self.tell_vacancy(To::One(from), out); // Lost, or said before it stood in this view.
+            self.tell_vacancy(To::One(from), out); // The member may have missed the notice.
         }
         if matches!(&*message, fsm::Message::Vote(_)) {
             self.on_alive(&from);
@@ -359,7 +367,7 @@ impl Consortium {
         );
     }
 
-    /// Hands one input to the ordering machines and carries out what they want.
+    /// Passes one input to the ordering machines and executes their outputs.
     pub(crate) fn order(&mut self, now: Time, input: Input<Ordering>, out: &mut Out) {
         let mut inner = Outbox::new();
         self.ordering.handle(now, input, &mut inner);
@@ -418,13 +426,14 @@ impl Consortium {
         }
     }
 
-    /// A new leader learns what we hold; a member that leads no more spreads what it kept for
-    /// itself.
+    /// Handles a leader change. Batches of discarded proposals become available again. A follower
+    /// then acknowledges all its batches to the new leader and sends its own again, including any
+    /// that it meant to inline while it was leading.
     fn on_regency(&mut self, regency: Regency, is_synchronised: bool, out: &mut Out) {
         let leader = self.view.member(self.view.leader(regency));
         let Some(leader) = leader else { return };
         out.emit(Event::Changed(Change::Regency(regency.0, leader)));
-        self.pacing = Pacing::default(); // A timer that runs still is harmless.
+        self.pacing = Pacing::default(); // A running pacing timer is harmless.
         self.unpropose_control();
         let closed = self.ordering.decided().max(self.chain.reach());
         self.pool.unpropose_above(closed);
@@ -439,9 +448,12 @@ impl Consortium {
         self.tell_all_held(leader, out);
     }
 
-    /// Batches that proposals of the regency before still bring, or our own of this one from before
-    /// a start: nobody proposes them once more. A proposal that waits may be bound as well: what it
-    /// lacks is taken whoever brings it.
+    /// Returns the batches, by height, that must not be proposed again after a leader change. They
+    /// belong to proposals that the new leader is bound to, or that we made in this regency before
+    /// a restart.
+    ///
+    /// It includes the missing batches of waiting proposals. Those may be bound too, so the pool
+    /// must accept their batches from any member.
     fn still_open(&self) -> BTreeMap<Height, Vec<Digest>> {
         let held = self.ordering.holdings().into_iter();
         let payloads = held.filter_map(|record| match record {
@@ -499,7 +511,7 @@ impl Consortium {
                 self.is_flush_armed = false;
                 self.flush(now, out);
             }
-            Timer::Propose => {} // Behind every input the leader looks whether it may propose.
+            Timer::Propose => {} // `settle` checks after every input whether to propose.
             Timer::Fetch => self.catch_up(now, catchup::Input::Timer, out),
             Timer::Tell => self.spread_newest(now, out),
             Timer::Remind => self.remind(out),
@@ -514,22 +526,25 @@ impl Consortium {
         }
     }
 
-    /// What every input may have made possible.
+    /// Does whatever the last input has made possible. `before` is the normal machine's state
+    /// before that input.
     pub(crate) fn settle(&mut self, now: Time, before: NormalState, out: &mut Out) {
         self.pass_gate(now, out);
         self.apply(now, out);
         self.lead(now, out);
         self.order_without_leader(now, out);
         if !self.decisions.is_empty() {
-            self.apply(now, out); // A seat that is a quorum by itself has just decided.
+            self.apply(now, out); // A committee of one has just decided its own proposal.
         }
-        // Blocks execute meanwhile: what is decided follows from locks that are durable, and our
-        // note of it only helps those who missed it.
+        // Save the decisions last, so that execution need not wait for the sync. That is safe
+        // because a decision follows from durable locks, and our record only helps members that
+        // missed it.
         for certificate in self.decisions.drain(..) {
             out.save(Record::Decision(certificate));
         }
         let is_open = self.chain.has_pending() || self.ordering.has_open();
-        // What a leader has left out for a short while is no backlog of its own making.
+        // A batch that has waited only briefly does not count as a backlog that the leader has
+        // caused.
         let patience = Span(self.ordering.timeout().0 / 2);
         let oldest = self.pool.oldest_wait(now);
         let is_due =
@@ -545,14 +560,15 @@ impl Consortium {
         }
         let state = self.ordering.normal_state();
         if state != before {
-            // A seat that is a quorum by itself goes through all states of a start at once.
+            // Test the old state, because a committee of one passes through all the startup states
+            // in a single input.
             if !before.votes() {
                 self.seal_again(now, out);
             }
             out.emit(Event::Changed(Change::State(state.name())));
         }
         if self.gate.as_ref().is_some_and(Gate::is_stirred) {
-            self.settle(now, state, out); // Our own vote has just made a certificate.
+            self.settle(now, state, out); // Our own vote has just completed a certificate.
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Applications that consist of rules alone: their state is entries of the key-value machine.
+//! Builds a complete [`Application`] from a [`Handler`], which only defines operations on a
+//! key-value map.
 //!
-//! Source: `docs/use/write-an-application.md`. In: operations as JSON, a [`Handler`]. Out: an
-//! [`Application`] with certified reads, snapshots and tables.
-//! Holds: an operation that is refused changed nothing, whatever its handler had put before.
-//! Elsewhere: the state (`kv`), applications that keep one of their own (`application`).
+//! The `kv` application provides the state, proofs, snapshots and persistence. An operation's
+//! writes are buffered, and are discarded if the handler rejects it.
+//! `docs/use/write-an-application.md` is a tutorial.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,55 +21,62 @@ use super::{Code, KEY, Kv, VALUE, ValueRef, entry_bytes, key_path, outcome};
 use crate::blocks::json;
 use crate::crypto::Digest;
 
-/// The code of an operation that would make the state larger than
+/// The result code for an operation that would make the state larger than
 /// [`STATE_BYTES_MAX`](super::STATE_BYTES_MAX).
 pub const FULL: u16 = 255;
 
-/// The code of an operation that cannot be read, that puts a key or a value of a length that no
-/// entry has, or that its handler refuses with a code that is not the handler's to give.
+/// The result code for an operation that is invalid, that writes a key or value of an invalid
+/// length, or that its handler rejects with a code outside the allowed range.
 pub const UNFIT: u16 = 254;
 
-/// The rules of an application whose state is a map from keys to values.
+/// The logic of an application whose state is a key-value map. Wrap it in [`Handled`] to get an
+/// [`Application`].
 ///
-/// [`Handled`] makes an [`Application`] of them. Every member runs them: the same operation on the
-/// same state gives the same result everywhere, so they use no clock, no chance and no files.
+/// Every member runs the handler, and all must get the same result. It must therefore not use the
+/// system clock, randomness or files.
 pub trait Handler: Send + Sync + 'static {
-    /// What people submit. Its JSON is what stands in blocks.
+    /// The type of operations. They are stored in blocks as JSON.
     type Operation: Serialize + DeserializeOwned;
 
-    /// Whether `operation` may enter a block: by what it says alone, never by state.
+    /// Checks whether `operation` may be submitted. The result must depend only on the operation
+    /// itself.
     ///
-    /// Errors: [`CheckError`] with what to write instead; whoever submits it reads that.
+    /// # Errors
+    ///
+    /// Return a [`CheckError`] that tells the submitter what to correct.
     fn check(&self, operation: &Self::Operation) -> Result<(), CheckError> {
         let _ = operation;
         Ok(())
     }
 
-    /// Does `operation` and gives what its submitter is told.
+    /// Executes `operation` and returns its result for the submitter.
     ///
-    /// Errors: an outcome with a code from 1 to 253, and the reason as its bytes. The operation
-    /// stays in its block with them, and changes nothing.
+    /// # Errors
+    ///
+    /// To reject the operation, return an [`Outcome`] with a code from 1 to 253 and the reason as
+    /// its bytes. The operation then stays in its block with that outcome, and its writes are
+    /// discarded.
     fn apply(&self, operation: Self::Operation, state: &mut State<'_>) -> Result<Bytes, Outcome>;
 
-    /// An operation that a new ledger takes and does: `dev` shows it to those who try this
-    /// application for the first time.
+    /// Returns a sample operation that succeeds on a new ledger. `consortium dev` shows it to
+    /// first-time users.
     fn first_operation(&self) -> Option<Self::Operation> {
         None
     }
 }
 
-/// The state as one operation sees it, with what that operation changed.
+/// The state as one operation sees it, including that operation's own writes.
 #[derive(Debug)]
 pub struct State<'a> {
     kv: &'a Kv,
     timestamp_us: u64,
     signer: &'a Signer,
     changes: BTreeMap<Bytes, Option<Bytes>>,
-    /// What the whole state counts with these changes.
+    /// The accounted size of the whole state, including these writes.
     bytes: u64,
 }
 
-/// When an operation executes, and who asks for it.
+/// The block time and the signer of an operation.
 type Asked<'a> = (u64, &'a Signer);
 
 impl<'a> State<'a> {
@@ -83,17 +90,19 @@ impl<'a> State<'a> {
         }
     }
 
-    /// The timestamp of the block in microseconds: the only clock that members share.
+    /// Returns the block time in microseconds since the Unix epoch. This is the only clock that is
+    /// the same on all members.
     pub fn timestamp_us(&self) -> u64 {
         self.timestamp_us
     }
 
-    /// Who asks for this operation: a key, with its name where it has one, or the members' vote.
+    /// Returns who authorised the operation: a key, with its name if it has one, or a vote of the
+    /// members.
     pub fn signer(&self) -> &'a Signer {
         self.signer
     }
 
-    /// The value of `key`.
+    /// Returns the value of `key`.
     pub fn get(&self, key: &[u8]) -> Option<&Bytes> {
         let changed = self.changes.get(key).or_else(|| self.kv.changes.get(key));
         match changed {
@@ -104,7 +113,10 @@ impl<'a> State<'a> {
 
     /// Sets the value of `key`.
     ///
-    /// Errors: the outcome [`UNFIT`] or [`FULL`], to be handed on with `?`.
+    /// # Errors
+    ///
+    /// Returns an outcome with the code [`UNFIT`] if the key or value has an invalid length, or
+    /// [`FULL`] if the state is full. Propagate it with `?`.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<(), Outcome> {
         let (key, value) = (key.as_ref(), value.into());
         let fits = KEY.check(key.len()).and_then(|()| VALUE.check(value.len()));
@@ -119,14 +131,14 @@ impl<'a> State<'a> {
         Ok(())
     }
 
-    /// Removes `key`; one that is absent stays so.
+    /// Removes `key`, if it exists.
     pub fn remove(&mut self, key: impl AsRef<[u8]>) {
         let key = key.as_ref();
         self.bytes -= self.counts(key);
         self.changes.insert(Bytes::copy_from_slice(key), None);
     }
 
-    /// What the entry of `key` counts now.
+    /// Returns the accounted size of the current entry for `key`, or 0 if there is none.
     fn counts(&self, key: &[u8]) -> u64 {
         let value = match self.changes.get(key) {
             Some(changed) => changed.as_ref().map(ValueRef::Shared),
@@ -141,7 +153,7 @@ fn refused(code: u16, reason: String) -> Outcome {
     Outcome { code, bytes }
 }
 
-/// The application whose rules are `H`.
+/// The [`Application`] that the handler `H` defines.
 #[derive(Clone, Debug)]
 pub struct Handled<H> {
     handler: H,
@@ -149,14 +161,14 @@ pub struct Handled<H> {
 }
 
 impl<H: Handler> Handled<H> {
-    /// An empty state at height 0, under the rules of `handler`.
+    /// Creates the application with an empty state at height 0.
     pub fn new(handler: H) -> Self {
         let kv = Kv::new();
         Self { handler, kv }
     }
 }
 
-/// The operation that `bytes` are, where `handler` lets it pass.
+/// Decodes an operation, and checks it with `handler`.
 fn read<H: Handler>(handler: &H, bytes: &[u8]) -> Result<H::Operation, CheckError> {
     let operation = serde_json::from_slice(bytes).map_err(unreadable)?;
     handler.check(&operation)?;
@@ -168,10 +180,10 @@ fn unreadable(error: serde_json::Error) -> CheckError {
     CheckError { reason }
 }
 
-/// Does one operation on `kv`: all of it, or nothing.
+/// Executes one operation atomically on `kv`.
 fn apply<H: Handler>(handler: &H, kv: &mut Kv, operation: &[u8], asked: Asked<'_>) -> Outcome {
     let Ok(operation) = read(handler, operation) else {
-        // Members let no such operation pass.
+        // Correct members do not admit such an operation.
         return refused(UNFIT, "it is no operation".to_owned());
     };
     let mut state = State::new(kv, asked);

@@ -1,12 +1,15 @@
-//! Operations of the key-value machine, their one encoding and the codes of their outcomes.
+//! The operations of the `kv` application, their canonical encoding, and their result codes.
 //!
-//! Source: this file is the specification. In: bytes. Out: [`Operation`]s, and back.
-//! Holds: one operation has one encoding; what decodes is within every bound.
-//! Elsewhere: what operations do (`kv`).
+//! An operation is a tag byte followed by its fields. Each key or value is prefixed with its length
+//! as a little-endian u32, and trailing bytes are not allowed.
 //!
-//! Bytes, lengths u32 little-endian, nothing follows: `01` put: key length, key, value length,
-//! value. `02` get: key length, key. `03` delete: key length, key. `04` compare and set: key
-//! length, key, `00` or `01` with old length, old; new length, new. `05` raw: length, bytes.
+//! | Tag | Operation | Fields |
+//! |---|---|---|
+//! | `01` | put | key, value |
+//! | `02` | get | key |
+//! | `03` | delete | key |
+//! | `04` | compare-and-set | key, then `00` or `01` and the old value, then the new value |
+//! | `05` | raw | bytes |
 
 use super::super::map::{KEY, VALUE, VALUE_BYTES_MAX};
 use super::super::read::{Bound, Cursor, ReadError};
@@ -21,44 +24,44 @@ const OLD: Bound = Bound {
     ..VALUE
 };
 
-/// One act on the map, borrowed from its bytes.
+/// A `kv` operation, which borrows from its encoded form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation<'a> {
-    /// Sets a value.
+    /// Sets the value of a key.
     Put {
-        /// 1 to 1024 bytes.
+        /// The key, of 1 to 1024 bytes.
         key: &'a [u8],
-        /// At most 128 KiB.
+        /// The value, of at most 128 KiB.
         value: &'a [u8],
     },
-    /// Reads a value at its place in the order.
+    /// Reads a value as part of the total order of transactions.
     Get {
-        /// 1 to 1024 bytes.
+        /// The key, of 1 to 1024 bytes.
         key: &'a [u8],
     },
     /// Removes a key.
     Delete {
-        /// 1 to 1024 bytes.
+        /// The key, of 1 to 1024 bytes.
         key: &'a [u8],
     },
-    /// Sets a value where the present one is as expected.
+    /// Sets the value of a key if its current value is the expected one.
     CompareAndSet {
-        /// 1 to 1024 bytes.
+        /// The key, of 1 to 1024 bytes.
         key: &'a [u8],
-        /// The value expected, or `None` where the key must be absent.
+        /// The expected value, or `None` if the key must be absent.
         old: Option<&'a [u8]>,
-        /// The value to set, at most 128 KiB.
+        /// The new value, of at most 128 KiB.
         new: &'a [u8],
     },
-    /// Bytes that mean nothing to this machine, which orders and refuses them.
+    /// Opaque bytes, which are ordered but change nothing. The result code is [`Code::Raw`].
     Raw {
-        /// At most 128 KiB.
+        /// The payload, of at most 128 KiB.
         bytes: &'a [u8],
     },
 }
 
 impl<'a> Operation<'a> {
-    /// The key that it is about; none for raw bytes.
+    /// Returns the operation's key, or `None` for [`Operation::Raw`].
     pub fn key(&self) -> Option<&'a [u8]> {
         match *self {
             Operation::Put { key, .. }
@@ -77,9 +80,11 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// The encoding that the head describes.
+    /// Encodes the operation.
     ///
-    /// Errors: [`ReadError::Length`] where a field is out of its bound.
+    /// # Errors
+    ///
+    /// Returns [`ReadError::Length`] if a key or value has an invalid length.
     pub fn to_bytes(&self) -> Result<Vec<u8>, ReadError> {
         let mut out = Vec::new();
         match *self {
@@ -113,9 +118,11 @@ impl<'a> Operation<'a> {
         Ok(out)
     }
 
-    /// Reads what [`Operation::to_bytes`] wrote, without copying.
+    /// Decodes an operation without copying.
     ///
-    /// Errors: [`ReadError`] for everything else.
+    /// # Errors
+    ///
+    /// Returns [`ReadError`] if `bytes` is not a valid encoding.
     pub fn from_bytes(bytes: &'a [u8]) -> Result<Self, ReadError> {
         let mut cursor = Cursor(bytes);
         let operation = match cursor.u8()? {
@@ -158,29 +165,30 @@ impl<'a> Operation<'a> {
     }
 }
 
-/// What an operation's outcome says. The bytes that go with a code are stated at each.
+/// The result code of a `kv` operation. The result bytes are empty unless the variant says
+/// otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u16)]
 pub enum Code {
-    /// It was done. Put: `01` where the key was there before, else `00`. Get: the value. Delete
-    /// and compare-and-set: nothing.
+    /// The operation succeeded. A get returns the value. A put returns `01` if the key already
+    /// existed, and `00` if not.
     Done = 0,
-    /// Get, delete: the key is absent. Nothing.
+    /// The key of a get or delete does not exist.
     Absent = 1,
-    /// Compare-and-set: the value is another. The
-    /// [`value_digest`](super::super::map::value_digest) of the present value, 32 bytes; nothing
-    /// where the key is absent.
+    /// A compare-and-set found a different value. The result is the 32-byte
+    /// [`value_digest`](super::super::map::value_digest) of the current value, or empty if the key
+    /// does not exist.
     Mismatch = 2,
-    /// The state would exceed [`STATE_BYTES_MAX`](super::STATE_BYTES_MAX). Nothing.
+    /// The state would exceed [`STATE_BYTES_MAX`](super::STATE_BYTES_MAX).
     Full = 3,
-    /// The bytes are no operation. Nothing.
+    /// The operation cannot be decoded.
     Malformed = 4,
-    /// Raw bytes mean nothing here. Nothing.
+    /// The operation is [`Operation::Raw`], which has no effect.
     Raw = 5,
 }
 
 impl Code {
-    /// Its name in output, in snake case.
+    /// Returns the code's name as it appears in output, in snake case.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Done => "done",

@@ -1,8 +1,4 @@
-//! One state of the key-value machine, to read from any thread.
-//!
-//! Source: this file is the specification of requests and answers.
-//! In: requests, keys, sealed roots. Out: answers, encoded proofs.
-//! Holds: what it reads never changes. Elsewhere: how a state comes about (`kv`), proofs (`map`).
+//! The [`Reader`] of the `kv` application, which serves reads and proofs from an immutable state.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +7,18 @@ use super::super::{QueryError, Reader};
 use super::Operation;
 use crate::crypto::Digest;
 
-/// The answer to a request for a key: an encoded [`Operation::Get`].
+/// The response to a read request, which is an encoded [`Operation::Get`].
 ///
-/// Bytes: `00` absent, or `01` and the value.
+/// It is encoded as `00` if the key is absent, and otherwise as `01` followed by the value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer(pub Option<Vec<u8>>);
 
 impl Answer {
-    /// Reads what [`Reader::query`] gave.
+    /// Decodes a response from [`Reader::query`].
     ///
-    /// Errors: [`QueryError::Malformed`].
+    /// # Errors
+    ///
+    /// Returns [`QueryError::Malformed`] if `bytes` is not a valid response.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, QueryError> {
         match bytes.split_first() {
             Some((0, [])) => Ok(Self(None)),
@@ -32,8 +30,8 @@ impl Answer {
     }
 }
 
-/// One state and the sealed states before it that must stay provable. A clone costs one count per
-/// retained root.
+/// The state at one height, with the sealed states that are retained for proofs. Cloning it only
+/// increments a reference count for each state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct View {
     pub(super) height: u64,

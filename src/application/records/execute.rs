@@ -1,8 +1,9 @@
-//! What each operation of `records` does.
+//! Executes the operations of `records`, as `docs/reference/records.md` specifies.
 //!
-//! Source: `docs/reference/records.md`. In: one operation and who asks for it. Out: its outcome.
-//! Holds: everything is checked before anything changes; outside of spaces the operations of `kv`
-//! have the outcomes that they have there. Elsewhere: who may (`rights`), the state (`draft`).
+//! Invariants:
+//! - All checks happen before the first change, so a rejected operation changes nothing.
+//! - Outside spaces and reserved keys, a `kv` operation has the same outcome as in the `kv`
+//!   application.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -21,10 +22,11 @@ use super::rows::{self, ENTRY, Head, SPACE, Version};
 use super::space::{Keep, Space};
 use crate::crypto::{Digest, PublicKey};
 
-/// Deleted keys under a prefix, at most, for it to become a space: each is looked at.
+/// The maximum number of deleted keys under a prefix that becomes a space. It bounds the work of
+/// purging them.
 const DELETED_MAX: usize = 1024;
 
-/// One operation at its place.
+/// The context in which one operation executes.
 pub(super) struct Step<'a> {
     pub(super) draft: &'a mut Draft,
     pub(super) spaces: &'a mut Spaces,
@@ -160,7 +162,8 @@ impl Step<'_> {
         }
         let is_told = transaction.changes.iter().any(|(key, _)| is_reserved(key));
         let mut told = String::new();
-        // Read again, since thousands of long values should not be in memory at once.
+        // Read each entry again, because keeping those from the checks could hold thousands of long
+        // values in memory.
         for (key, new) in transaction.changes {
             let head = self.draft.head(&key);
             let version = head.as_ref().map_or(0, |head| head.version.number) + 1;
@@ -175,7 +178,7 @@ impl Step<'_> {
         Ok(Bytes::copy_from_slice(told.trim_end().as_bytes()))
     }
 
-    /// What stands under `key`, if the signer may make `new` of it.
+    /// Checks that the signer may set `key` to `new`, and returns the key's current head.
     fn allowed(&self, key: &[u8], new: Option<&[u8]>) -> Result<Option<Head>, Outcome> {
         let head = self.draft.head(key);
         if let Some(space) = self.spaces.of(key) {
@@ -204,8 +207,8 @@ impl Step<'_> {
         self.draft.write((key, self.spaces.of(key)), head, next);
     }
 
-    /// Refuses a prefix with entries, and drops the history of deleted ones: a space would lend
-    /// them its owner's name, whoever wrote them.
+    /// Prepares `prefix` to become a space. Fails if it has entries, and purges the history of
+    /// deleted keys, which would otherwise appear to belong to the space's owner.
     fn clear(&mut self, prefix: &[u8]) -> Result<(), Outcome> {
         let found = self.heads(prefix, DELETED_MAX + 1);
         let stays = |(_, head): &(Bytes, Head)| {
@@ -222,7 +225,8 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// At most `count` keys of `prefix`, and none after one that has a value.
+    /// Returns up to `count` keys under `prefix` with their heads, stopping at the first that has a
+    /// value.
     fn heads(&self, prefix: &[u8], count: usize) -> Vec<(Bytes, Head)> {
         let mut found = Vec::new();
         self.draft.rows_of(&rows::row(ENTRY, prefix), |row, body| {

@@ -1,18 +1,21 @@
-//! The application `records`: the key-value machine with owners, history and lists.
+//! The `records` application, which extends `kv` with access control, history and provable range
+//! queries.
 //!
-//! Source: `docs/use/records.md`; its bytes and rules are in `docs/reference/records.md`.
-//! In: operations with their signers, queries. Out: outcomes, roots, proofs, changes.
-//! Holds: an operation whose code is not 0 changed nothing; a key is proved as in `kv`.
-//! Elsewhere: who a signer is (`consortium::ledger`), the two trees (`map`, `tree`).
+//! The state is two Merkle trees. The map, which `kv` also uses, proves the current value of a key
+//! and provides the state root. The ordered tree contains the values, their history and the spaces,
+//! and proves queries. An operation whose result code is not 0 changes nothing.
 //!
 //! ```text
-//! state root = root of the map     key -> digest of its value          in memory
-//!                                  ""  -> root of the ordered tree
-//! ordered tree                     e key         newest version        leaves on disk
-//!                                  h key number  earlier version
-//!                                  s prefix      space
-//!                                  x time key    something may expire
+//! map (in memory)                 key           -> digest of its value
+//!                                 ""            -> root of the ordered tree
+//! ordered tree (leaves on disk)   e key         -> newest version
+//!                                 h key number  -> earlier version
+//!                                 s prefix      -> space
+//!                                 x time key    -> (check this key for expiry)
 //! ```
+//!
+//! `docs/use/records.md` is the guide, and `docs/reference/records.md` specifies the rules and
+//! encodings.
 
 mod answer;
 mod draft;
@@ -67,7 +70,7 @@ use super::{
 };
 use crate::crypto::{Digest, Domain, Hasher};
 
-/// How a genesis document names this machine.
+/// The plug-in that a genesis file selects with the name `records`.
 pub static PLUGIN: Plugin = Plugin {
     name: "records",
     about: "keys and values with owners, rights, history and lists, all of them provable",
@@ -76,7 +79,7 @@ pub static PLUGIN: Plugin = Plugin {
 
 inventory::submit!(Registration(&PLUGIN));
 
-/// The machine.
+/// The `records` application.
 #[derive(Debug)]
 pub struct Records {
     height: u64,
@@ -92,7 +95,7 @@ impl Default for Records {
 }
 
 impl Records {
-    /// An empty machine at height 0.
+    /// Creates an empty state at height 0.
     pub fn new() -> Self {
         let state = State::new(Map::new(), Tree::default());
         Self {
@@ -103,7 +106,7 @@ impl Records {
         }
     }
 
-    /// Keeps the present state under its root.
+    /// Retains the current state for proofs, and returns its root.
     fn seal(&mut self) -> Digest {
         let state = &self.draft.state;
         let root = state.map.root();
@@ -125,7 +128,7 @@ impl Records {
     }
 }
 
-/// What needs no state is left to `kv`, unless the operation is one of [`Operation`].
+/// The stateless methods delegate to `kv` for anything that is not an [`Operation`] of `records`.
 impl Application for Records {
     fn check(&self, operation: &[u8]) -> Result<(), CheckError> {
         match Operation::is_meant(operation) {
@@ -193,7 +196,8 @@ impl Application for Records {
         })
     }
 
-    /// Under the empty key stands the root of the tree, and its proof is that of an answer.
+    /// For the empty key, `proof` is a query proof, and the verified value is the root of the
+    /// ordered tree.
     fn verify(
         &self,
         root: &Digest,

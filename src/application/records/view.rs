@@ -1,7 +1,5 @@
-//! One state of `records`, to read from any thread.
-//!
-//! In: the request of `kv`, queries, keys, sealed roots. Out: the answer of `kv`, proofs.
-//! Holds: what it reads never changes. Elsewhere: how a state comes about (`records`).
+//! The [`Reader`] of the `records` application, which serves reads and proofs from an immutable
+//! state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,10 +15,10 @@ use super::query::Query;
 use super::rows::{self, ENTRY, Head};
 use crate::crypto::Digest;
 
-/// The sealed states that must stay provable, by height.
+/// The sealed states that are retained for proofs, by height.
 pub(super) type Sealed = BTreeMap<u64, (Digest, State)>;
 
-/// One state and the sealed ones before it.
+/// The state at one height, with the retained sealed states.
 pub(super) struct View {
     pub(super) height: u64,
     pub(super) state: State,
@@ -40,7 +38,7 @@ impl Reader for View {
         self.height
     }
 
-    /// A [`Query`] is answered by its proof under the root of this state.
+    /// The response to a [`Query`] is its proof under this state's root.
     fn query(&self, request: &[u8]) -> Result<Vec<u8>, QueryError> {
         if let Some(rows) = super::wanted::answer(&self.state.tree, request) {
             return Ok(rows);

@@ -1,8 +1,8 @@
-//! What the host of `records` needs to know to keep the bytes of forgettable values.
+//! Lets the member find out which forgettable values it must store and which it must erase.
 //!
-//! Source: `docs/use/forgetting.md`. In: a reader, changes, operations. Out: keys and stand-ins.
-//! Holds: nothing here changes a state or is a rule of the chain; no step reads more rows than one
-//! key has, or one page. Elsewhere: the stand-in (`forgettable`), the bytes themselves (`node`).
+//! The member has only a [`Reader`], so it reads raw rows through a private request. Nothing here
+//! changes the state or affects results. Each call reads a bounded amount, such as one key's
+//! history or one page of keys. The values themselves are managed by `node::forgettable`.
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -19,13 +19,13 @@ use super::rows::{self, ENTRY, Head, SPACE, Version};
 use super::space::Space;
 use crate::crypto::Digest;
 
-/// The first byte of the host's request for rows; then their count u8, the length u16 of the
-/// prefix that they share, and the lowest key.
+/// The tag of the request for raw rows. It is followed by the row count (u8), the length of the
+/// prefix that all rows must share (u16), and the first key.
 const ROWS: u8 = 0x1f;
-/// Rows that are read at once.
+/// How many rows are read per request.
 const PAGE_ROWS: u8 = 64;
 
-/// The rows of `tree` that `request` asks for; none where it is another request.
+/// Responds to a request for raw rows. Returns `None` for any other request.
 pub(super) fn answer(tree: &Tree, request: &[u8]) -> Option<Vec<u8>> {
     let [ROWS, count, low, high, from @ ..] = request else {
         return None;
@@ -43,7 +43,8 @@ pub(super) fn answer(tree: &Tree, request: &[u8]) -> Option<Vec<u8>> {
     scanned.ok().map(|()| out)
 }
 
-/// At most `count` rows from the key `from` on that begin with its first `shared` bytes.
+/// Reads up to `count` rows, starting at `from`, whose keys begin with the first `shared` bytes of
+/// `from`.
 fn read_rows(reader: &dyn Reader, from: &[u8], shared: usize, count: u8) -> Vec<(Bytes, Bytes)> {
     let shared = u16::try_from(shared).unwrap_or(u16::MAX).to_le_bytes();
     let request = [&[ROWS, count], &shared[..], from].concat();
@@ -59,11 +60,11 @@ fn read_body(reader: &dyn Reader, row: &[u8]) -> Option<Bytes> {
     (key == row).then_some(body)
 }
 
-/// The prefix of the forgettable space that `key` is in.
+/// Returns the prefix of the forgettable space that contains `key`.
 pub(crate) fn forgettable_space<'a>(reader: &dyn Reader, key: &'a [u8]) -> Option<&'a [u8]> {
     for length in 1..=key.len() {
         let (prefix, row) = (&key[..length], rows::row(SPACE, &key[..length]));
-        // Where no space begins like this, none begins with more of the key.
+        // If no space starts with this prefix, none starts with a longer one either.
         let (found, body) = read_rows(reader, &row, row.len(), 1).pop()?;
         if found == row {
             return is_forgettable(prefix, &body).then_some(prefix);
@@ -76,7 +77,8 @@ fn is_forgettable(prefix: &[u8], body: &[u8]) -> bool {
     Space::from_body(prefix, body).is_ok_and(|space| space.rules.is_forgettable)
 }
 
-/// The keys for which `operation` names a value that is no stand-in, as a condition too.
+/// Returns the keys for which `operation` contains a plain value instead of a stand-in, including
+/// values in conditions.
 pub(crate) fn plain_keys(operation: &[u8]) -> Vec<Bytes> {
     let is_plain = |value: &[u8]| digest_in(value).is_none();
     if let Ok(Operation::Transact(transaction)) = Operation::from_bytes(operation) {
@@ -102,12 +104,12 @@ pub(crate) fn plain_keys(operation: &[u8]) -> Vec<Bytes> {
     }
 }
 
-/// The prefixes of the forgettable spaces.
+/// The prefixes of all forgettable spaces.
 #[derive(Debug, Default)]
 pub(crate) struct Prefixes(BTreeSet<Bytes>);
 
 impl Prefixes {
-    /// Those of the state of `reader`.
+    /// Reads the prefixes from the state of `reader`.
     pub(crate) fn of(reader: &dyn Reader) -> Self {
         let (mut prefixes, mut from) = (Self::default(), vec![SPACE]);
         loop {
@@ -120,7 +122,8 @@ impl Prefixes {
         }
     }
 
-    /// The keys of forgettable spaces whose entries `changes` touch, which ascend by key.
+    /// Updates the prefixes from `changes`, which must be sorted by key, and returns the changed
+    /// keys that are in forgettable spaces.
     pub(crate) fn touched(&mut self, changes: &[Change]) -> Vec<Bytes> {
         let of_kind = |kind: u8| {
             let first = changes.partition_point(|(row, _)| row.first() < Some(&kind));
@@ -138,7 +141,8 @@ impl Prefixes {
         keys.map(Bytes::copy_from_slice).collect()
     }
 
-    /// The next few keys of these spaces from `from` on, deleted ones too; none at the end.
+    /// Returns the next page of keys in these spaces, including deleted ones, starting at `from`.
+    /// The page is empty at the end.
     pub(crate) fn keys(&self, reader: &dyn Reader, from: &[u8]) -> Vec<Bytes> {
         let later = self.0.range::<[u8], _>((Excluded(from), Unbounded));
         let mut pages = self.around(from).into_iter().chain(later).map(|prefix| {
@@ -164,7 +168,7 @@ impl Prefixes {
     }
 }
 
-/// The versions of one key of a forgettable space.
+/// Access to the versions of one key in a forgettable space.
 pub(crate) struct StandIns<'a> {
     reader: &'a dyn Reader,
     key: &'a [u8],
@@ -172,24 +176,26 @@ pub(crate) struct StandIns<'a> {
 }
 
 impl<'a> StandIns<'a> {
-    /// Those of `key`; none where it has no version, or is in no forgettable space.
+    /// Looks up `key`. Returns `None` if it has no version or is not in a forgettable space.
     pub(crate) fn of(reader: &'a dyn Reader, key: &'a [u8]) -> Option<Self> {
         forgettable_space(reader, key)?;
         let head = Head::from_body(&read_body(reader, &rows::row(ENTRY, key))?).ok()?;
         Some(Self { reader, key, head })
     }
 
-    /// The number below which every version is forgotten or dropped; it never falls.
+    /// Returns the number below which every version is forgotten or no longer retained. It never
+    /// decreases.
     pub(crate) fn floor(&self) -> u64 {
         self.head.oldest.max(self.head.forgotten.saturating_add(1))
     }
 
-    /// The number of the newest version.
+    /// Returns the number of the newest version.
     pub(crate) fn newest(&self) -> u64 {
         self.head.version.number
     }
 
-    /// The salted digest of version `number`, where that is kept and no deletion.
+    /// Returns the salted digest in version `number`, unless that is a deletion or is no longer
+    /// retained.
     pub(crate) fn digest(&self, number: u64) -> Option<Digest> {
         if number == self.newest() {
             return digest_in(self.head.version.value.as_deref()?);
@@ -198,7 +204,7 @@ impl<'a> StandIns<'a> {
         digest_in(&Version::read(&body, 0).ok()?.value?)
     }
 
-    /// The highest number whose value the owner had erased.
+    /// Returns the highest version number whose value the owner has had erased.
     pub(crate) fn forgotten(&self) -> u64 {
         self.head.forgotten
     }

@@ -1,10 +1,12 @@
-//! The one act that changes the ordered tree: a batch of edits, from the root down.
+//! Applies a sorted batch of edits to the ordered tree, splitting and merging pages as needed.
 //!
-//! Source: this file is the specification of where pages end, a rule of the chain.
-//! In: a root, edits by ascending key. Out: the next root, and which fences came and went.
-//! Holds: what no edit touches is shared; a leaf has at most [`LEAF_BYTES_MAX`] or one row, an
-//! inner page at most [`CHILDREN_MAX`] rows; a root that is no leaf has two children or more.
-//! Elsewhere: the bytes of a page (`page`).
+//! The page boundaries determine the root digest, so all members must compute the same ones, and
+//! this algorithm and its constants must not change.
+//!
+//! Invariants:
+//! - Untouched subtrees are shared with the old tree.
+//! - A leaf has at most [`LEAF_BYTES_MAX`] bytes of rows, or a single row.
+//! - An inner page has at most [`CHILDREN_MAX`] children, and an inner root has at least two.
 
 use bytes::Bytes;
 
@@ -14,22 +16,22 @@ use super::fence;
 use super::node::{Child, Node};
 use super::page::{Page, Row, row_bytes};
 
-/// Bytes of the rows of a leaf: with its first byte it fills one page of the system.
+/// The maximum size of a leaf's rows. Together with the kind byte, they fill a 4 KiB page.
 pub(crate) const LEAF_BYTES_MAX: usize = 4095;
-/// Rows of an inner page.
+/// The maximum number of children of an inner page.
 pub(super) const CHILDREN_MAX: usize = 16;
-/// Neighbours become one where that fills no more than these, so that it is not split again soon.
+/// Neighbours are merged if the result is at most half full, so that it is not split again soon.
 const LEAF_BYTES_JOINED: u64 = 2048;
 const CHILDREN_JOINED: usize = 8;
 
-/// What an edit needs beside the nodes.
+/// The context of a batch: the cache for new leaves, and the list of added and removed fences.
 pub(super) struct Editor<'a> {
     pub(super) cache: &'a mut Cache,
     pub(super) fences: &'a mut Vec<Change>,
 }
 
 impl Editor<'_> {
-    /// The root after `edits`.
+    /// Returns the new root after applying `edits`.
     pub(super) fn root(&mut self, root: &Node, edits: &[Change]) -> Node {
         let (low, node) = (Bytes::new(), root.clone());
         let mut level = Vec::new();
@@ -44,7 +46,7 @@ impl Editor<'_> {
         root
     }
 
-    /// Appends to `out` what `child` is after `edits`: one node of its level, or several.
+    /// Applies `edits` to `child`, and appends the resulting nodes of the same level to `out`.
     fn edit(&mut self, child: Child, mut edits: &[Change], out: &mut Vec<Child>) {
         if edits.is_empty() {
             return out.push(child);
@@ -68,7 +70,7 @@ impl Editor<'_> {
         self.cut_children(&joined, out);
     }
 
-    /// Appends leaves of about equal size that hold `rows`, the first from `low` on.
+    /// Splits `rows` into leaves of about equal size. The first has the lower bound `low`.
     fn cut_rows(&mut self, mut low: Bytes, mut rows: &[Row<'_>], out: &mut Vec<Child>) {
         let mut left: usize = rows.iter().copied().map(row_bytes).sum();
         loop {
@@ -87,14 +89,14 @@ impl Editor<'_> {
                 return;
             };
             left -= bytes;
-            // The shortest key above the last one that is not above the next.
+            // Use the shortest separator that is above `last` and not above `next`.
             let shared = last.iter().zip(*next).take_while(|(a, b)| a == b).count();
             low = Bytes::copy_from_slice(&next[..=shared]);
             self.fences.push((fence(0, &low), Some(Bytes::new())));
         }
     }
 
-    /// Appends inner nodes of about equal size above `children`.
+    /// Groups `children` into inner nodes of about equal size.
     fn cut_children(&mut self, children: &[Child], out: &mut Vec<Child>) {
         let share = children
             .len()
@@ -109,7 +111,7 @@ impl Editor<'_> {
         }
     }
 
-    /// `children`, where neighbours that are small or empty have become one, from the left.
+    /// Merges small or empty neighbours in `children`, from left to right.
     fn join(&mut self, children: Vec<Child>) -> Vec<Child> {
         let mut joined: Vec<Child> = Vec::with_capacity(children.len());
         for child in children {
@@ -139,7 +141,7 @@ fn fit_one(left: &Node, right: &Node) -> bool {
     }
 }
 
-/// The rows of `page` after `edits`.
+/// Returns the rows of `page` after applying `edits`.
 fn edited<'a>(page: &'a Page, edits: &'a [Change]) -> Vec<Row<'a>> {
     let mut rows = Vec::with_capacity(32 + edits.len());
     let mut old = page.rows().peekable();

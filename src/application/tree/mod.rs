@@ -1,14 +1,15 @@
-//! The ordered tree: rows by key under one root digest, their leaves on disk.
+//! The *ordered tree*: a copy-on-write Merkle B+ tree (Comer, 1979), whose pages are hashed with
+//! BLAKE3 and whose leaves can be moved to disk.
 //!
-//! Source: B+ trees (Comer, 1979), copied on write, with BLAKE3 over each page.
-//! In: edits in the order of keys. Out: roots, rows, the pages that prove them, entries to store.
-//! Holds: the same batches of edits give the same pages at every member; a clone costs one count
-//! and never changes; no choice of keys makes a page large or the tree deep.
-//! Elsewhere: what rows mean (`records`), the map whose shape follows from its keys alone (`map`).
+//! Unlike the shape of the map, the page boundaries depend on the history of edits, so they are
+//! part of the state. Each page that is not the first on its level is recorded as a *fence*. A
+//! fence is stored as an entry whose key is `!`, the level (0 for leaves) and the page's lower
+//! bound. Row keys must sort after `!`.
 //!
-//! Where a page ends depends on the order of edits, so it is part of the state: beside its rows
-//! the tree stores one *fence* for each page that is not the first of its level, as an entry whose
-//! key is `!`, the level (leaves: 0) and the page's lowest key. Rows have keys above `!`.
+//! Invariants:
+//! - The same batches of edits give the same pages on every member.
+//! - A clone takes constant time, and later edits do not affect it.
+//! - No choice of keys can make a page oversized or the tree unbalanced.
 
 mod cache;
 mod edit;
@@ -34,12 +35,12 @@ use crate::crypto::Digest;
 /// The first byte of a fence's key.
 const FENCE: u8 = b'!';
 
-/// The key under which the page of `level` that begins at `low` is stored.
+/// Returns the key of the fence for the page on `level` whose lower bound is `low`.
 fn fence(level: u8, low: &[u8]) -> Bytes {
     [&[FENCE, level], low].concat().into()
 }
 
-/// Rows by key, whose clones are snapshots that cost nothing.
+/// A sorted, authenticated collection of rows. A clone is an independent snapshot.
 #[derive(Clone, Debug)]
 pub(crate) struct Tree {
     root: Node,
@@ -53,17 +54,17 @@ impl Default for Tree {
 }
 
 impl Tree {
-    /// The digest of all rows and pages.
+    /// Returns the root digest, which covers all rows and page boundaries.
     pub(crate) fn root(&self) -> Digest {
         self.root.hash()
     }
 
-    /// Bytes of all rows.
+    /// Returns the total size of all rows.
     pub(crate) fn bytes(&self) -> u64 {
         self.root.bytes()
     }
 
-    /// The body of the row of `key`.
+    /// Returns the body of the row with this `key`.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
         let found = walk::get(&self.root, key, Node::page);
         found.expect("a whole tree has every page")
@@ -80,14 +81,15 @@ impl Tree {
         if bytes > LEAF_BYTES_MAX { bytes } else { 0 }
     }
 
-    /// Gives `each` the rows whose keys begin with `prefix`, as long as it asks for more.
+    /// Calls `each` for the rows whose keys start with `prefix`, in order, until it returns false.
     pub(crate) fn scan(&self, prefix: &[u8], mut each: impl FnMut(Bytes, Bytes) -> bool) {
         let mut each = |key: Bytes, body| Ok(key.starts_with(prefix) && each(key, body));
         let scanned = walk::scan(&self.root, prefix, &Node::page, &mut each);
         scanned.expect("a whole tree has every page");
     }
 
-    /// Does `edits`, which ascend by key, and adds to `fences` what became of those, in order.
+    /// Applies `edits`, which must be strictly sorted by key. Appends the added and removed fences
+    /// to `fences`, in the order in which they changed.
     pub(crate) fn apply(&mut self, edits: &[Change], cache: &mut Cache, fences: &mut Vec<Change>) {
         assert!(
             edits.is_sorted_by(|(one, _), (next, _)| one < next),
@@ -96,7 +98,7 @@ impl Tree {
         self.root = edit::Editor { cache, fences }.root(&self.root, edits);
     }
 
-    /// Fences, then rows, in the order of their keys: what a [`Loader`] takes.
+    /// Returns the fences and then the rows, in key order, as a [`Loader`] expects them.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (Bytes, Bytes)> + Send + use<> {
         let fences = self.fences().into_iter().map(|key| (key, Bytes::new()));
         fences.chain(leaves(vec![self.root.clone()]).flat_map(|page| {
@@ -107,8 +109,8 @@ impl Tree {
         }))
     }
 
-    /// [`Tree::entries`] as [`write_row`] writes them, in pieces of at most `most` bytes or one
-    /// leaf. Pieces of rows end where pages do, so a change alters few of them.
+    /// Encodes [`Tree::entries`] with [`write_row`], in pieces of at most `most` bytes or a single
+    /// leaf. The rows are split at page boundaries, so a change affects few pieces.
     pub(crate) fn pieces(&self, most: usize) -> impl Iterator<Item = Bytes> + Send + use<> {
         let mut fences = vec![Vec::new()];
         for key in self.fences() {
@@ -143,7 +145,7 @@ impl Tree {
     }
 }
 
-/// Cuts `siblings` into runs of at most `most` bytes; one that has more is cut by its children.
+/// Groups `siblings` into runs of at most `most` bytes. A larger node is replaced by its children.
 fn group(siblings: &[Node], most: u64, groups: &mut Vec<Vec<Node>>) {
     let mut room = None;
     for node in siblings {
@@ -161,7 +163,7 @@ fn group(siblings: &[Node], most: u64, groups: &mut Vec<Vec<Node>>) {
     }
 }
 
-/// The pages of the leaves below `nodes`, in order, each read when its turn comes.
+/// Returns the leaf pages below `nodes` in order, reading each only when it is needed.
 fn leaves(mut nodes: Vec<Node>) -> impl Iterator<Item = Page> + Send {
     nodes.reverse();
     std::iter::from_fn(move || {

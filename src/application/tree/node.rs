@@ -1,7 +1,7 @@
-//! Nodes of the ordered tree: inner pages in memory, leaves in memory or in the host's store.
+//! The nodes of the ordered tree. Inner nodes are always in memory, and leaves can be moved to the
+//! host's store.
 //!
-//! In: pages. Out: the same pages, wherever they are.
-//! Holds: what a node holds never changes, only where. Elsewhere: which leaves move (`cache`).
+//! A node's contents never change.
 
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 
@@ -13,16 +13,16 @@ use super::page::Page;
 use super::walk::Missing;
 use crate::crypto::Digest;
 
-/// A shared node.
+/// An immutable, reference-counted subtree.
 #[derive(Clone, Debug)]
 pub(super) enum Node {
     Leaf(Arc<Leaf>),
     Inner(Arc<Inner>),
-    /// What a proof leaves out.
+    /// A subtree that a proof omits.
     Missing,
 }
 
-/// A node, and the lowest key that it may hold.
+/// A node with the lower bound of its keys.
 #[derive(Clone, Debug)]
 pub(super) struct Child {
     pub(super) low: Bytes,
@@ -32,7 +32,7 @@ pub(super) struct Child {
 #[derive(Debug)]
 pub(super) struct Leaf {
     hash: Digest,
-    /// Bytes of its rows.
+    /// The total size of its rows.
     bytes: usize,
     place: RwLock<Place>,
 }
@@ -75,11 +75,11 @@ impl Stored for SharedReads {
 #[derive(Debug)]
 pub(super) struct Inner {
     hash: Digest,
-    /// Bytes of the rows below.
+    /// The total size of the rows below.
     bytes: u64,
     level: u8,
     page: Page,
-    /// One for each row of the page.
+    /// The children, one for each row of the page.
     below: Box<[Node]>,
 }
 
@@ -92,9 +92,7 @@ impl Leaf {
         })
     }
 
-    /// Moves its page into `store`.
-    ///
-    /// Errors: what the store said; the page stays in memory.
+    /// Moves the leaf's page to `store`. If that fails, the page stays in memory.
     pub(super) fn move_to(&self, store: &dyn Store) -> std::io::Result<()> {
         let mut stored = store.put(self.page().bytes())?;
         if self.bytes > LEAF_BYTES_MAX {
@@ -105,7 +103,8 @@ impl Leaf {
         Ok(())
     }
 
-    /// Without its state a member can only end; the next start reads the tables.
+    /// Returns the leaf's page. Panics if the store cannot read it, because a member cannot
+    /// continue without its state. A restart rebuilds the state from the local database.
     fn page(&self) -> Page {
         match &*self.place.read().unwrap_or_else(PoisonError::into_inner) {
             Place::Memory(page) => page.clone(),
@@ -118,7 +117,7 @@ impl Leaf {
 }
 
 impl Node {
-    /// The inner node above `children`, of which there is at least one.
+    /// Creates the parent of `children`, which must not be empty.
     pub(super) fn above(children: &[Child]) -> Self {
         let hashes: Vec<Digest> = children.iter().map(|child| child.node.hash()).collect();
         let rows = children.iter().zip(&hashes);
@@ -127,7 +126,7 @@ impl Node {
         Self::inner(page, below.collect())
     }
 
-    /// The inner node of `page`.
+    /// Creates an inner node from its page and its children.
     pub(super) fn inner(page: Page, below: Box<[Node]>) -> Self {
         Self::Inner(Arc::new(Inner {
             hash: page.hash(),
@@ -146,7 +145,7 @@ impl Node {
         }
     }
 
-    /// Bytes of the rows in it, or below it.
+    /// Returns the total size of the rows in the subtree.
     pub(super) fn bytes(&self) -> u64 {
         match self {
             Self::Leaf(leaf) => leaf.bytes as u64,
@@ -155,7 +154,7 @@ impl Node {
         }
     }
 
-    /// 0 for a leaf.
+    /// Returns the height above the leaves, which are level 0.
     pub(super) fn level(&self) -> u8 {
         match self {
             Self::Inner(inner) => inner.level,
@@ -163,7 +162,7 @@ impl Node {
         }
     }
 
-    /// The nodes of its rows; none for a leaf.
+    /// Returns the children. A leaf has none.
     pub(super) fn below(&self) -> &[Node] {
         match self {
             Self::Inner(inner) => &inner.below,
@@ -171,7 +170,7 @@ impl Node {
         }
     }
 
-    /// [`Node::below`] with their lowest keys.
+    /// Returns the children with their lower bounds.
     pub(super) fn children(&self) -> Vec<Child> {
         let Self::Inner(inner) = self else {
             return Vec::new();
@@ -183,7 +182,7 @@ impl Node {
         inner.page.rows().zip(&inner.below).map(child).collect()
     }
 
-    /// Its page, which may be read from the disk.
+    /// Returns the node's page, reading it from the store if necessary.
     pub(super) fn page(&self) -> Result<Page, Missing> {
         match self {
             Self::Leaf(leaf) => Ok(leaf.page()),
@@ -192,7 +191,7 @@ impl Node {
         }
     }
 
-    /// [`Node::page`] in a tree that is no proof.
+    /// Like [`Node::page`], for a complete tree, in which no page is missing.
     pub(super) fn whole_page(&self) -> Page {
         self.page().expect("a whole tree has every page")
     }

@@ -1,14 +1,15 @@
-//! Snapshots: the ledger and the application as segments, and back.
+//! Encodes the state of the ledger and the application as snapshot segments, and decodes the ledger
+//! from them.
 //!
-//! Source: `docs/reference/formats.md`. In: the state of the ledger, what it remembers, pieces of
-//! the application. Out: segments with their manifest, or a ledger.
-//! Holds: members that applied the same prefix cut the same segments; what is read back has the
-//! state digest that a quorum certified, which no codec makes.
-//! Elsewhere: manifests (`checkpoint`), the pieces (`application`), where segments lie (`storage`).
+//! A snapshot has three sections. The first is the ledger's parts and register, split by length.
+//! The second is the remembered transactions, split at fixed indexes of the receipt log, so that an
+//! unchanged range gives the same segment in the next snapshot. The third is the application's own
+//! pieces. The encodings are in `docs/reference/formats.md`.
 //!
-//! The ledger's section is one encoding, cut by length. The memory's are runs of entries by their
-//! place in the receipt log, each over places `k * G` to `(k + 1) * G`, so that a run that nothing
-//! changed is the same in the next snapshot.
+//! Invariants:
+//! - Members that have applied the same blocks produce the same segments.
+//! - The state digest is computed field by field, so it does not depend on the serialisation
+//!   library.
 
 use std::collections::BTreeSet;
 
@@ -24,32 +25,33 @@ use crate::consortium::ledger::{Base, Name, Parts};
 use crate::crypto::{Digest, Domain, Hasher};
 use crate::membership::register::{ROW_KEYS, Register, RowsError};
 
-/// The version of the segments and of the state digest.
+/// The version of the segment encoding and the state digest.
 const VERSION: u8 = 1;
-/// Bytes that an entry of the memory takes, at most, and what its list adds.
+/// An upper bound on the encoded size of one remembered transaction, including the list's overhead.
 const ENTRY_BYTES: usize = 512;
 
-/// What the ledger's section holds, each behind its length: the parts, then the register's rows.
+/// The number of length-prefixed fields in the ledger's section: the parts, and then the register's
+/// rows.
 const HEAD_PARTS: usize = 1 + ROW_KEYS.len();
 
-/// Why a snapshot could not be cut.
+/// The reason why a snapshot could not be split into segments.
 #[derive(Debug, thiserror::Error)]
 pub enum CutError<E> {
-    /// The application gave a piece that no segment may be, or far too many.
+    /// The application returned an empty or oversized piece, or too many pieces.
     #[error("the application's snapshot: {0}")]
     Manifest(#[from] ManifestError),
-    /// Whoever stores segments failed.
+    /// The sink failed to store a segment.
     #[error(transparent)]
     Sink(E),
 }
 
-/// A snapshot's parts, to be cut.
+/// The complete state that goes into a snapshot.
 pub struct Whole<M, P> {
-    /// The ledger.
+    /// The ledger's parts and register.
     pub base: Base,
-    /// What it remembers, by place in the receipt log.
+    /// The remembered transactions, ordered by their index in the receipt log.
     pub memory: M,
-    /// The application's pieces.
+    /// The application's state, with one piece per segment.
     pub pieces: P,
     /// The digest of the application's state.
     pub application: Digest,
@@ -60,9 +62,12 @@ where
     M: Iterator<Item = (Name, Executed)>,
     P: Iterator<Item = Bytes>,
 {
-    /// Cuts everything into segments of about `segment_bytes` and gives each to `sink`, in order.
+    /// Splits the state into segments of about `segment_bytes`, and passes them to `sink` in order.
+    /// Returns the manifest and the summary that seats vote on.
     ///
-    /// Errors: [`CutError`].
+    /// # Errors
+    ///
+    /// Returns [`CutError`] if a segment violates the manifest's limits, or if `sink` fails.
     pub fn cut<E>(
         self,
         segment_bytes: usize,
@@ -146,8 +151,8 @@ fn read_head(bytes: &[u8]) -> Option<[&[u8]; HEAD_PARTS]> {
     (*version == VERSION && rest.is_empty()).then_some(parts)
 }
 
-/// The digest of a whole state: its version, the ledger's parts and register, each remembered
-/// transaction by its place in the receipt log, how many they are, the application's digest.
+/// Computes the state digest. It covers the version, the parts, the register, the remembered
+/// transactions in receipt order, their count, and the application's digest.
 struct State {
     hasher: Hasher,
     count: u64,
@@ -174,43 +179,43 @@ impl State {
     }
 }
 
-/// Why segments make no ledger. Whoever made the snapshot is at fault; as a quorum certified its
-/// manifest, so is more than a third of its view, or this program.
+/// The segments do not form a valid ledger. A quorum certified their manifest, so this indicates a
+/// bug, or that more than f seats were faulty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// A segment is not in the format.
+    /// A segment cannot be decoded.
     #[error("segment {index}: {what}")]
     Segment {
-        /// Its place.
+        /// The index of the segment.
         index: u32,
-        /// What is wrong.
+        /// A description of the problem.
         what: String,
     },
-    /// The members' register.
+    /// The register cannot be decoded.
     #[error(transparent)]
     Register(#[from] RowsError),
-    /// The state is another one than the checkpoint names.
+    /// The decoded state does not match the checkpoint.
     #[error("the state digest is {got}, the checkpoint names {want}")]
     Other {
-        /// What the segments make.
+        /// The digest of the decoded state.
         got: Digest,
-        /// What was certified.
+        /// The digest in the checkpoint.
         want: Digest,
     },
 }
 
-/// The ledger out of a snapshot.
+/// The ledger's state, as decoded from a snapshot.
 #[derive(Clone, Debug)]
 pub struct Content {
-    /// Where it stands.
+    /// The last header and the state derived from the chain.
     pub parts: Parts,
-    /// The members.
+    /// The members, ballots and clients.
     pub register: Register,
-    /// What it remembers, by place in the receipt log.
+    /// The remembered transactions, ordered by their index in the receipt log.
     pub memory: Vec<(Name, Executed)>,
 }
 
-/// Reads segments in order; those of the application are left to it.
+/// Decodes a snapshot's segments in order. It skips the application's segments.
 #[derive(Debug, Default)]
 pub struct Reader {
     head: Vec<u8>,
@@ -219,9 +224,11 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Takes the next segment of the ledger or of its memory, which was checked against its leaf.
+    /// Adds the next segment, which the caller must have verified against the manifest.
     ///
-    /// Errors: [`ReadError::Segment`].
+    /// # Errors
+    ///
+    /// Returns [`ReadError::Segment`] if the segment is malformed.
     pub fn take(&mut self, section: Section, segment: &[u8]) -> Result<(), ReadError> {
         let index = self.index;
         self.index += 1;
@@ -248,9 +255,12 @@ impl Reader {
         Ok(())
     }
 
-    /// The ledger of `chain` that the segments make.
+    /// Returns the decoded state for the ledger with the ID `chain`.
     ///
-    /// Errors: [`ReadError::Segment`], [`ReadError::Register`].
+    /// # Errors
+    ///
+    /// Returns [`ReadError::Segment`] or [`ReadError::Register`] if the ledger's section is
+    /// malformed.
     pub fn finish(self, chain: &Digest) -> Result<Content, ReadError> {
         let wrong = |what: String| ReadError::Segment { index: 0, what };
         let head = read_head(&self.head);
@@ -278,9 +288,12 @@ fn share_results(run: &mut [(Name, Executed)]) {
 }
 
 impl Content {
-    /// Whether it is, with an application of this digest, the state that `taken` names.
+    /// Checks that this state, together with the `application` digest, is the one that `taken`
+    /// describes.
     ///
-    /// Errors: [`ReadError::Other`].
+    /// # Errors
+    ///
+    /// Returns [`ReadError::Other`] if the state digest or the header differs.
     pub fn check(&self, taken: &Taken, application: &Digest) -> Result<(), ReadError> {
         let mut state = State::of(&self.parts, &self.register);
         let memory = self.memory.iter();

@@ -1,9 +1,7 @@
-//! Makes a block out of a decided body and its results: receipts, answers, the header.
+//! Completes a block from the application's results: appends the receipts, remembers the
+//! transactions and computes the header.
 //!
-//! In: the application's results for the block under way. Out: the applied block, which is the tip
-//! from then on.
-//! Holds: results that do not fit the block change nothing.
-//! Elsewhere: what of a body executes (`verdicts`), what is remembered of it (`memory`).
+//! If the results do not match the block, the ledger is left unchanged.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,32 +18,34 @@ use crate::crypto::Digest;
 use crate::membership::register::{self, Register};
 use crate::mutants::{self, Mutant};
 
-/// Why results do not finish a block. The application or its driver is at fault; nothing changed,
-/// and the block under way is still under way.
+/// The application's results do not match the executing block, which is a bug in the application or
+/// the driver. The ledger is unchanged, and still waits for the results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FinishError {
-    /// No block is under way, or another one.
+    /// No block is executing, or one at a different height is.
     #[error("results for height {got}, under way is {want:?}")]
     Height {
         /// The height of the results.
         got: Height,
-        /// The block under way.
+        /// The height of the executing block, if there is one.
         want: Option<Height>,
     },
-    /// One outcome per operation is needed.
+    /// The number of outcomes differs from the number of operations.
     #[error("{have} outcomes for {need} operations")]
     Outcomes {
-        /// Outcomes given.
+        /// The number of outcomes.
         have: usize,
-        /// Operations that executed.
+        /// The number of operations that the application was given.
         need: usize,
     },
 }
 
 impl Ledger {
-    /// Takes the results of the block under way and makes it the tip.
+    /// Completes the executing block with the application's results, and makes it the tip.
     ///
-    /// Errors: [`FinishError`].
+    /// # Errors
+    ///
+    /// Returns [`FinishError`] if the results do not match that block.
     pub fn finish(&mut self, execution: Execution) -> Result<Applied, FinishError> {
         let got = execution.height;
         let want = self.under_way.as_ref().map(|block| block.height);
@@ -74,7 +74,7 @@ impl Ledger {
                     true => Height(u64::MAX),
                     false => block.height,
                 });
-        // Half of all leaves complete one more node, a quarter of them another one, and so on.
+        // Each leaf adds two tree nodes on average, including itself.
         let mut nodes = Vec::with_capacity(2 * outcomes.len() + 64);
         let (receipts, executed) = self.record(&block, outcomes, &mut nodes);
         for (name, expiry) in &block.judgement.extended {
@@ -101,8 +101,8 @@ impl Ledger {
         })
     }
 
-    /// Carries out the ledger's own operations and puts their outcomes between those of the
-    /// application, in the order of the block.
+    /// Executes the ledger's own operations, and merges their outcomes with the application's
+    /// (`foreign`) in block order.
     fn merge(&mut self, block: &UnderWay, foreign: Vec<Outcome>) -> Vec<Outcome> {
         let bounds = self.parameters.bounds();
         let mut foreign = foreign.into_iter();
@@ -132,8 +132,8 @@ impl Ledger {
         fresh.enumerate().map(outcome).collect()
     }
 
-    /// Appends a receipt for each executed transaction, remembers it, and gives both in order; adds
-    /// to `nodes` what the receipts completed in their tree.
+    /// Appends a receipt for each executed transaction and remembers the transaction. Returns both
+    /// in order, and adds the receipt tree's newly completed nodes to `nodes`.
     fn record(
         &mut self,
         block: &UnderWay,
@@ -181,8 +181,9 @@ impl Ledger {
         (receipts, all)
     }
 
-    /// One answer per transaction of the body, in order; all of one name tell the same. Results of
-    /// those that `executed` now are whole.
+    /// Returns the verdict for each transaction in the body, in order. The results of newly
+    /// `executed` transactions are complete, while repeats get the remembered, possibly truncated
+    /// result.
     fn answers(&self, judgement: &Judgement, executed: Vec<Executed>) -> Vec<Answer> {
         let recall = |(client, sequence): &Name| {
             let before = self.executed(client, *sequence);
@@ -209,7 +210,7 @@ impl Ledger {
             .collect()
     }
 
-    /// Derives the header and makes it the tip.
+    /// Computes the header, applies any control body, and makes the block the tip.
     fn extend_chain(&mut self, block: UnderWay, state: Option<Digest>) -> (Block, Option<Effect>) {
         let parts = &mut self.parts;
         let header = Header {

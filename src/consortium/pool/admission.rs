@@ -1,9 +1,8 @@
-//! Admission: groups of clients and batches of other members come in, and own batches go out.
+//! Connects the replica to the pool: admits clients' groups, accepts other members' batches and
+//! sends our own.
 //!
-//! In: checked groups and batches. Out: batches, acknowledgements, and whether a group was
-//! admitted. Holds: what a block would do nothing with is not ordered: its answer is known.
-//! Elsewhere: bounds and turns (`pool`), what the ledger remembers (`ledger`), spreading
-//! again (`pool::dissemination`).
+//! A group whose result the ledger already knows is not ordered again. The pool itself enforces the
+//! limits and fairness, and `dissemination` handles retransmission.
 
 use super::Adopted;
 use crate::blocks::{BatchRef, Body, CheckedBatch, Group, SignedGroup};
@@ -18,9 +17,11 @@ use crate::machine::{Span, Time, To};
 use crate::mutants::{self, Mutant};
 
 impl Consortium {
-    /// What became of each transaction of `group`, where no block is needed to tell; see
-    /// [`crate::consortium::Ledger::recall`]. Who cannot order, or contradicts the others, recalls
-    /// nothing.
+    /// Returns the verdict of each transaction in `group`, if they are all known without ordering
+    /// it. See [`crate::consortium::Ledger::recall`].
+    ///
+    /// Returns `None` if this member is still starting or has halted, because its state cannot be
+    /// relied on.
     pub fn recall(&self, group: &Group) -> Option<Vec<Answer>> {
         let may_tell = self.may_admit() && !mutants::is(Mutant::TakenAgain);
         self.chain.ledger.recall(group).filter(|_| may_tell)
@@ -42,7 +43,7 @@ impl Consortium {
     ) {
         let digest = submission.1.digest;
         let result = match self.recall(&submission.1) {
-            Some(_) => Ok(()), // The driver has told the client.
+            Some(_) => Ok(()), // The driver has already sent the remembered results.
             None => self.admit(now, submission, read_bytes, out),
         };
         out.emit(Event::Submitted(digest, result));
@@ -59,7 +60,8 @@ impl Consortium {
             let state = self.ordering.state();
             return Err(Denied::NotReady { state });
         }
-        // What waits for longer than this would be taken for a leader's fault.
+        // Reject a group that would wait longer than this, because the progress timer would blame
+        // the leader for the delay.
         let patience = Span(self.ordering.timeout().0 / 2);
         let ledger = &self.chain.ledger;
         if let Some(adopted) = self
@@ -77,7 +79,8 @@ impl Consortium {
         Ok(())
     }
 
-    /// A batch of another is ours too: it is spread until it is committed.
+    /// Takes responsibility for an adopted batch: saves it if necessary, and retransmits it until
+    /// it is committed.
     fn see_to(&mut self, now: Time, adopted: Adopted, out: &mut Out) {
         let digest = adopted.digest;
         let Some(bytes) = self.pool.get(&digest).map(|batch| batch.bytes.clone()) else {
@@ -91,7 +94,8 @@ impl Consortium {
         self.arm_spread(out);
     }
 
-    /// Closes own batches; who lags waits, for most of it may have executed.
+    /// Builds batches from the queued groups, and saves and sends them. A member that lags waits
+    /// instead, because the groups may have executed in blocks that it has not applied yet.
     pub(crate) fn flush(&mut self, now: Time, out: &mut Out) {
         if self.is_lagging() {
             return;
@@ -100,7 +104,7 @@ impl Consortium {
         let (batches, adopted) = self.pool.flush(&self.chain.ledger, now);
         for batch in batches {
             out.save(Record::Batch(batch.bytes.clone()));
-            // What a leader can inline it need not spread.
+            // A leader can inline a small batch in its proposal, so it need not send it.
             if !leads || batch.bytes.len() > pool::INLINE_BYTES_MAX {
                 out.send(To::Committee, Message::Batch(batch.bytes.clone()));
             }
@@ -113,7 +117,7 @@ impl Consortium {
         self.arm_spread(out);
     }
 
-    /// A block was applied: there may be room on the way for what waits here.
+    /// Flushes queued groups after a block was applied, because flow control may have room again.
     pub(crate) fn flush_more(&mut self, now: Time, out: &mut Out) {
         let is_due = !self.is_flush_armed || !self.pool.has_own();
         if is_due && self.pool.has_unsent() {
@@ -144,14 +148,17 @@ impl Consortium {
                 self.note_held(digest, out);
                 self.on_arrived(now, &digest, out);
             }
-            // It comes again since nothing commits it, so the leader may be the one who is away:
-            // everybody must learn that a quorum holds it, or the origin alone would replace him.
+            // The origin is retransmitting because nothing commits the batch, so the leader may be
+            // down. All members must learn that a quorum holds the batch. Otherwise only the origin
+            // would ask for a new leader.
             pool::Taken::Known => self.note_held(digest, out),
             pool::Taken::Late | pool::Taken::OverQuota => {}
         }
     }
 
-    /// A member holds these batches. What it waits for though a leader has dropped it is fetched.
+    /// Records a member's acknowledgement of `digests`. If we lead, or there is no leader, also
+    /// fetches batches that we dropped as superfluous but that others still wait for (see
+    /// `duplicates`).
     pub(crate) fn on_held(&mut self, now: Time, from: MemberId, digests: &[Digest], out: &mut Out) {
         let Some(seat) = self.view.seat_of(&from) else {
             return;
@@ -162,7 +169,7 @@ impl Consortium {
         if !self.ordering.is_leading() && self.leaderless.is_none() {
             return;
         }
-        // One may lag and not know it.
+        // A single member may simply be lagging, so wait for f + 1.
         let enough = self.view.sizes().f + 1;
         let pool = &mut self.pool;
         let missed = digests.iter().copied();
@@ -173,13 +180,14 @@ impl Consortium {
         }
     }
 
-    /// Batches that ride in a proposal are under way like those that come alone.
+    /// Registers a proposal's inline batches with the pool, so that their groups are recognised as
+    /// already in progress.
     pub(crate) fn note_riders(&mut self, body: &Body) {
         let bounds = self.options.genesis.parameters.bounds();
         for batch in body.batches() {
             if let BatchRef::Inline(bytes) = batch {
                 let decoded = CheckedBatch::decode(bytes.clone(), self.view.chain(), &bounds);
-                // Its signatures were checked when the proposal was heard.
+                // The signatures were verified when the proposal arrived.
                 if let Ok((batch, _)) = decoded {
                     self.pool.ride(Verified::vouch(batch));
                 }

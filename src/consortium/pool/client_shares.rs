@@ -1,15 +1,16 @@
-//! What this member admitted from clients and has not seen committed.
+//! Divides this member's admission capacity between clients, so that one client cannot lock out the
+//! others.
 //!
-//! In: checked groups. Out: batches to spread. Holds: what is admitted stays within its bound in
-//! sum; a client that has no more than its fair share is never refused for what the others have;
-//! a group is taken in once. Elsewhere: batches once they are closed (`pool`), whose turn it is
-//! (`fair_queue`), whether a group may execute (`ledger`).
+//! A client's *fair share* is 1/[`FAIR_SHARE`] of the capacity, divided by the number of active
+//! clients in its class. A client that exceeds its fair share is admitted only while the pool is
+//! less than [`CROWDED`] full. The k-th active client's fair share is 1/k of the first one's, so
+//! the fair shares of a class form a harmonic series, whose sum stays below 12/64 of the capacity.
+//! The room above [`CROWDED`] is 24/64, which is enough for both classes.
 //!
-//! The fair share is one part of [`FAIR_SHARE`] of the bound, divided by the clients of the same
-//! class that have something here. A client that has more is admitted only while [`CROWDED`] is not
-//! reached. The k-th client that keeps to its share thus has at most 1/k of that part, all of them
-//! together less than twelve parts, as many as are free beyond [`CROWDED`] for each class: there is
-//! always room for the next.
+//! Invariants:
+//! - The total admitted weight stays within the capacity.
+//! - A client within its fair share is never rejected because of other clients.
+//! - A group is counted once, from its admission until it is released.
 
 use std::collections::BTreeMap;
 
@@ -23,37 +24,38 @@ use crate::committee::Height;
 use crate::consortium::Denied;
 use crate::crypto::{Digest, PublicKey, Verified};
 
-/// The last height at which a transaction of `group` may execute.
+/// Returns the last height at which any transaction of `group` can execute.
 pub(super) fn expiry(group: &Group) -> Height {
     let expiries = group.transactions.iter().map(|t| t.expiry);
     expiries.max().unwrap_or_default()
 }
 
-/// What names a group: equal bytes of two clients are two groups.
+/// Identifies a group. It includes the client, because two clients can sign the same bytes.
 pub(super) type GroupName = (PublicKey, Digest);
 
-/// See [`GroupName`].
+/// Returns the identifier of `group`.
 pub(super) fn name(group: &Group) -> GroupName {
     (group.client, group.digest)
 }
 
-/// What the clients of one class have here.
+/// The admitted weight of one class, per client and in total.
 #[derive(Clone, Debug, Default)]
 struct Tally {
     clients: BTreeMap<PublicKey, Weight>,
     total: Weight,
 }
 
-/// An admitted group.
+/// The accounting entry for an admitted group.
 #[derive(Clone, Copy, Debug)]
 struct Held {
     class: Class,
     weight: Weight,
-    /// Whether it is in no batch yet.
+    /// Whether the group is still queued, and not in a batch yet.
     waits: bool,
 }
 
-/// Admitted groups: those that wait whole, those in batches by weight.
+/// The groups that we have admitted and not yet seen committed. Queued groups are stored here. For
+/// groups that are already in a batch, only the weight is kept.
 #[derive(Clone, Debug)]
 pub(super) struct Admitted {
     bound: Weight,
@@ -62,12 +64,12 @@ pub(super) struct Admitted {
     new: Tally,
     queue: Queue,
     known_clients: KnownClients,
-    /// Bytes at which a batch is closed.
+    /// The maximum size of a batch with more than one group.
     batch_bytes: usize,
 }
 
 impl Admitted {
-    /// Nothing admitted.
+    /// Creates an empty set with the capacity `bound`.
     pub(super) fn new(bound: Weight, batch_bytes_max: usize) -> Self {
         Self {
             bound,
@@ -88,27 +90,27 @@ impl Admitted {
         self.groups.contains_key(&name(group))
     }
 
-    /// Whether something waits for its batch.
+    /// Returns whether any group is queued for a batch.
     pub(super) fn waits(&self) -> bool {
         !self.queue.is_empty()
     }
 
-    /// The groups that wait for their batch.
+    /// Returns the weight of the queued groups.
     pub(super) fn unsent(&self) -> Weight {
         self.queue.weight()
     }
 
-    /// What they cost.
+    /// Returns the cost of the queued groups.
     pub(super) fn waiting(&self) -> u64 {
         cost(self.unsent())
     }
 
-    /// What admitted groups cost that are in batches.
+    /// Returns the cost of the groups that are in batches and not committed yet.
     pub(super) fn sent(&self) -> u64 {
         cost(self.total()).saturating_sub(self.waiting())
     }
 
-    /// Whether enough waits for a batch that costs so much at most.
+    /// Returns whether the queued groups would fill a batch whose cost limit is `cost_max`.
     pub(super) fn is_full(&self, cost_max: u64) -> bool {
         self.waiting() >= cost_max.min(self.batch_bytes as u64)
     }
@@ -134,7 +136,8 @@ impl Admitted {
         }
     }
 
-    /// What waits here that is served up to the end of `group`, and what is in batches.
+    /// Estimates the cost of our own work that must commit before `group` does, including the group
+    /// itself.
     pub(super) fn before(&self, signed: &SignedGroup, group: &Group) -> u64 {
         let (class, cost) = (
             self.class(&group.client),
@@ -143,7 +146,7 @@ impl Admitted {
         self.sent() + self.queue.before(class, &group.client, cost)
     }
 
-    /// Whether so much more of `client` has a place.
+    /// Returns whether `client` may add `weight` to what it already has here.
     fn has_room(&self, class: Class, client: &PublicKey, weight: Weight) -> bool {
         let tally = self.tally(class);
         let used = tally.clients.get(client).copied();
@@ -153,7 +156,7 @@ impl Admitted {
         if with.fits(&self.bound.share(1, FAIR_SHARE * clients)) {
             return total.fits(&self.bound);
         }
-        // One group of each has a chance, however large it is.
+        // A client's first group is exempt from the per-client limit, however large it is.
         let is_little = used.is_none() || with.fits(&self.bound.share(1, CLIENT_SHARE));
         let has_class_room = class == Class::Known
             || tally.total == Weight::default()
@@ -165,7 +168,8 @@ impl Admitted {
         is_little && has_class_room && total.fits(&self.bound.share(parts, of))
     }
 
-    /// Takes a group that is not in it, to wait for its batch.
+    /// Queues a group, which must not have been admitted already. Fails with [`Denied::Busy`] if
+    /// there is no room for it.
     pub(super) fn admit(
         &mut self,
         checked: Verified<(SignedGroup, Group)>,
@@ -177,7 +181,8 @@ impl Admitted {
         // The charge is capped, so that any group fits into an empty pool.
         let charge_max = self.bound.share(1, NEW_SHARE).bytes;
         weight.read_bytes = read_bytes.min(charge_max.saturating_sub(weight.bytes));
-        // What was committed in another way while it waited has its place until its turn.
+        // A group that was committed through another member stays in the queue until its turn, so
+        // the queue needs its own check.
         let has_place = self.unsent().plus(weight).fits(&self.bound);
         if !has_place || !self.has_room(class, &queued.group.client, weight) {
             return Err(Denied::Busy {
@@ -205,7 +210,7 @@ impl Admitted {
         }
     }
 
-    /// Counts the groups of a batch that was admitted before a restart.
+    /// Accounts for the groups of a batch that was restored from the log.
     pub(super) fn restore(&mut self, batch: &CheckedBatch) {
         for group in &batch.groups {
             let operations = group.transactions.iter().map(|t| t.operation.len() + 24);
@@ -225,7 +230,8 @@ impl Admitted {
         }
     }
 
-    /// These groups executed, whoever admitted them.
+    /// Releases groups that were committed, whichever member admitted them, and marks their clients
+    /// as known.
     pub(super) fn committed(&mut self, groups: &[Group]) {
         let mut last = None;
         for client in groups.iter().map(|group| group.client) {
@@ -236,7 +242,7 @@ impl Admitted {
         self.release(groups);
     }
 
-    /// Forgets groups that were committed or can never execute; others are left alone.
+    /// Releases the capacity used by `groups`. Groups that we did not admit are ignored.
     pub(super) fn release(&mut self, groups: &[Group]) {
         for group in groups {
             let Some(Held { class, weight, .. }) = self.groups.remove(&name(group)) else {
@@ -253,8 +259,8 @@ impl Admitted {
         }
     }
 
-    /// Takes the next group out of what waits, clients in turn, where it fits into a batch that
-    /// costs so much at most; it stays counted until it is released.
+    /// Dequeues the next group in fair order, if it fits into `open` within `cost_max`. An empty
+    /// batch accepts any group. The group still uses capacity until it is released.
     pub(super) fn next(&mut self, open: &OpenBatch, cost_max: u64) -> Option<Queued> {
         loop {
             let with = open.weight().plus(self.queue.first()?.weight());
@@ -263,7 +269,7 @@ impl Admitted {
                 return None;
             }
             let queued = self.queue.pop()?;
-            // What was released while it waited came another way.
+            // Skip groups that were released while queued, because they were committed elsewhere.
             let held = self.groups.get_mut(&name(&queued.group));
             if let Some(held) = held.filter(|held| held.waits) {
                 held.waits = false;

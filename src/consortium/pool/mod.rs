@@ -1,21 +1,27 @@
-//! The pool: transactions on their way from admission to commit.
+//! The transaction pool (mempool), which holds transactions from admission until they are
+//! committed.
 //!
-//! In: groups of clients, batches and acknowledgements of members, what is proposed and
-//! committed. Out: batches to spread and to propose.
-//! Holds: what this member admitted leaves only when committed or when it can never execute any
-//! more; a regency change loses nothing; every list has a bound.
-//! Elsewhere: exactly-once execution (`ledger`), when to propose (`fsm`), durability and sending.
+//! Clients submit signed *groups* of transactions. The member that admits a group queues it, packs
+//! it into a *batch* and sends the batch to the committee. That member is the batch's *origin*. A
+//! batch is *ready* once a quorum has acknowledged it, and the leader can then propose it by
+//! digest. A proposal is *open* until its height is applied or a leader change discards it.
 //!
-//! | bound | when full |
-//! |---|---|
-//! | own groups: [`POOL_BYTES_MAX`], [`POOL_TRANSACTIONS_MAX`], shares of them | `Busy` |
-//! | one origin: its share of [`ORIGINS_BYTES_MAX`], [`ORIGINS_TRANSACTIONS_MAX`] | refused |
-//! | batches of others that are ours too: one part of [`ADOPTED_SHARE`] of what is own | a copy |
-//! | batches named by open proposals: window × `BLOCK_BATCHES_MAX` | the caller's window |
-//! | acknowledgements ahead of their batch: [`EARLY_MAX`] per seat | oldest forgotten |
-//! | committed digests: [`COMMITTED_MAX`], superfluous ones: as many | oldest forgotten |
-//! | known clients: [`KNOWN_CLIENTS_MAX`] | the older half forgotten |
-//! | predicted wait of a group: half the progress timeout | `Busy` |
+//! Invariants:
+//! - An admitted group leaves the pool only when it is committed or can no longer execute, so a
+//!   leader change loses nothing.
+//! - Every collection is bounded, as the table shows.
+//!
+//! | Resource | Limit | When it is full |
+//! |---|---|---|
+//! | Admitted groups | [`POOL_BYTES_MAX`], [`POOL_TRANSACTIONS_MAX`] | The client gets `Busy`. |
+//! | Predicted wait of a group | Half the progress timeout | The client gets `Busy`. |
+//! | One origin's bytes | A share of [`ORIGINS_BYTES_MAX`] | The batch is dropped. |
+//! | One origin's transactions | A share of [`ORIGINS_TRANSACTIONS_MAX`] | The batch is dropped. |
+//! | Adopted batches | 1/[`ADOPTED_SHARE`] of the capacity | We batch the group ourselves. |
+//! | Batches in open proposals | `BLOCK_BATCHES_MAX` per height | The caller's window limits heights. |
+//! | Early acknowledgements | [`EARLY_MAX`] per seat | The oldest is forgotten. |
+//! | Committed and superfluous digests | [`COMMITTED_MAX`] each | The oldest is forgotten. |
+//! | Known clients | [`KNOWN_CLIENTS_MAX`] | The older half is forgotten. |
 
 pub(super) mod admission;
 mod batch_store;
@@ -78,77 +84,82 @@ use crate::crypto::{Digest, Verified};
 use crate::machine::{Span, Time};
 use crate::mutants::{self, Mutant};
 
-/// Bytes of groups that this member has admitted and not seen committed, at most.
+/// The maximum size of the groups that this member has admitted and not yet seen committed.
 pub const POOL_BYTES_MAX: usize = 64 << 20;
-/// Transactions that this member has admitted and not seen committed, at most.
+/// The maximum number of transactions that this member has admitted and not yet seen committed.
 pub const POOL_TRANSACTIONS_MAX: usize = 50_000;
-/// One client has at most one part of so many of what may be admitted, but at least one group.
+/// One client may use at most 1/`CLIENT_SHARE` of the admission capacity. Its first group is
+/// exempt.
 pub const CLIENT_SHARE: usize = 16;
-/// One part of so many, divided by the clients of its class that have something here, is a client's
-/// fair share: within it nobody is refused for what others have.
+/// A client's fair share is 1/`FAIR_SHARE` of the admission capacity, divided by the number of
+/// active clients in its class. Within that share, it is never rejected because of other clients.
 pub const FAIR_SHARE: usize = 64;
-/// Clients of which nothing executed of late have one part of so many together, beyond fair shares.
+/// New clients can exceed their fair shares only while they together use at most 1/`NEW_SHARE` of
+/// the admission capacity.
 pub const NEW_SHARE: usize = 4;
-/// So many parts of so many are there for those who have more than their fair share.
+/// The fraction of the admission capacity, as numerator and denominator, above which only clients
+/// within their fair share are admitted.
 pub const CROWDED: (usize, usize) = (5, 8);
-/// One part of so many of what may be admitted is as much of others' batches as is ours too.
+/// Adopted batches may weigh at most 1/`ADOPTED_SHARE` of the admission capacity.
 pub const ADOPTED_SHARE: usize = 8;
-/// Clients of which something executed of late, at most.
+/// The maximum number of clients that are remembered as having had a transaction executed recently.
 pub const KNOWN_CLIENTS_MAX: usize = 1 << 16;
-/// Bytes of other members' batches, at most, shared out evenly.
+/// The budget for the size of other members' batches, which is divided evenly between the members.
 pub const ORIGINS_BYTES_MAX: usize = 1 << 30;
-/// Transactions in other members' batches, at most, shared out evenly.
+/// The budget for transactions in other members' batches, which is divided evenly between the
+/// members.
 pub const ORIGINS_TRANSACTIONS_MAX: usize = 800_000;
-/// Bytes at which an own batch is closed.
+/// The size at which this member closes a batch.
 pub const BATCH_BYTES_TARGET: usize = 256 << 10;
-/// How long an own batch gathers while an earlier one is under way: the batch delay.
+/// The batch delay: how long groups are collected while one of our earlier batches is in flight.
 pub const GATHER: Span = Span::from_ms(4);
-/// The same where batches queue up, at most.
+/// The longest batch delay, which applies when our batches spend time in queues.
 const GATHER_MAX: Span = Span::from_ms(20);
-/// Committed batches whose late copies are known, at most.
+/// How many digests of committed batches are remembered, so that late copies can be ignored.
 pub const COMMITTED_MAX: usize = 1 << 16;
-/// Acknowledgements of one seat for batches that have not come yet, at most.
+/// How many acknowledgements are kept per seat for batches that have not arrived yet.
 pub const EARLY_MAX: usize = 4096;
-/// The longest that a client is asked to stay away, in milliseconds.
+/// The longest retry delay that is suggested to a client, in milliseconds.
 pub const RETRY_AFTER_MS_MAX: u64 = 5_000;
-/// When a client that met a full pool should try again, in milliseconds.
+/// The retry delay that is suggested when the pool is full, in milliseconds.
 pub const RETRY_AFTER_MS: u64 = 250;
 
-/// A block that was applied, as the pool sees it.
+/// A summary of an applied block, for the pool's measurements.
 #[derive(Clone, Copy, Debug)]
 pub struct Committed<'a> {
-    /// Its batches.
+    /// The digests of its batches.
     pub batches: &'a [Digest],
-    /// Their bytes.
+    /// The total size of those batches.
     pub bytes: usize,
-    /// Its transactions.
+    /// The number of transactions in them.
     pub transactions: usize,
 }
 
-/// What became of a batch that another member sent.
+/// The result of adding another member's batch to the pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Taken {
-    /// It is in the pool now.
+    /// The batch was added.
     New,
-    /// It was there before.
+    /// The batch was already in the pool.
     Known,
-    /// It is committed; its copy is dropped.
+    /// The batch is already committed, so this copy was dropped.
     Late,
-    /// Its origin has its share here; it is dropped and counted. Fetch it when a proposal names it.
+    /// The batch was dropped because its origin is over its quota. It must be fetched if a proposal
+    /// names it.
     OverQuota,
 }
 
-/// Who must hold a batch before it is proposed by name.
+/// The view-specific state for counting acknowledgements.
 #[derive(Clone, Debug)]
 struct Holding {
     quorum: usize,
-    /// The seat of this member in the view.
+    /// This member's seat, if it has one.
     seat: Option<Seat>,
-    /// Acknowledgements ahead of their batch.
+    /// Acknowledgements that arrived before their batch.
     early: BTreeMap<Seat, RecentDigests>,
 }
 
-/// Transactions between admission and commit.
+/// The transactions that this member holds and has not yet seen committed.
 #[derive(Clone, Debug)]
 pub struct Pool {
     options: Options,
@@ -156,33 +167,34 @@ pub struct Pool {
     own: Admitted,
     batch_store: BatchStore,
     ready_batches: ReadyBatches,
-    /// Batches that someone waits for, by arrival: own ones and those that a quorum holds.
+    /// The batches that we expect the leader to order, by arrival: our own, and those that are
+    /// ready.
     work: BTreeMap<u64, Time>,
-    /// Those of them that no open proposal holds.
+    /// The subset of `work` that is not in any open proposal.
     left_out: BTreeMap<u64, Time>,
-    /// The others, which are no work for anybody here.
+    /// The batches that are not in `work`.
     unheld: Unheld,
     open_proposals: OpenProposals,
-    /// Batches that came inside open proposals and in no other way.
+    /// Batches that are known only because they are inline in an open proposal.
     riders: BTreeMap<Digest, Verified<CheckedBatch>>,
     group_index: GroupIndex,
     committed: RecentDigests,
-    /// Batches that were dropped, or not taken, since nothing in them does anything any more.
+    /// Batches that were dropped or not accepted because ordering them would have no effect.
     superfluous: RecentDigests<Dropped>,
-    /// Batches that may be superfluous: a group in them was committed in another.
+    /// Batches that may be superfluous, because one of their groups was committed in another batch.
     doubtful: BTreeSet<Digest>,
     overtaken: OvertakenBatches,
     expected_wait: ExpectedWait,
     flow_control: FlowControl,
-    /// Whether the last own batch had several groups.
+    /// Whether our last batch had several groups, which suggests that several clients are active.
     has_company: bool,
-    /// The last height that was applied.
+    /// The last applied height.
     applied: Height,
     refused: u64,
 }
 
 impl Pool {
-    /// An empty pool in `view`.
+    /// Creates an empty pool for `view`.
     pub fn new(options: Options, view: &View) -> Self {
         let mut pool = Self {
             options,
@@ -214,7 +226,7 @@ impl Pool {
         pool
     }
 
-    /// Goes over to `view`: what seats of the view before acknowledged counts no more.
+    /// Switches to `view`, and discards the acknowledgements from the previous view.
     pub fn install(&mut self, view: &View) {
         self.holding = Holding {
             quorum: view.sizes().q,
@@ -223,7 +235,8 @@ impl Pool {
         };
         self.overtaken = OvertakenBatches::default();
         if self.holding.seat.is_none() {
-            // Blocks are fetched from now on, which measures nothing.
+            // Without a seat we only see fetched blocks, which yield no measurements, so the old
+            // limit would never change.
             self.flow_control = FlowControl::new();
         }
         let own: SeatSet = self.holding.seat.into_iter().collect();
@@ -264,7 +277,8 @@ impl Pool {
         let own = self.own.before(&group.0, &group.1);
         let others = self.batch_store.before(&self.options.me, own);
         let wait = self.expected_wait.wait(own + others);
-        // As much again as is on its way waits in any case: else nobody knew whether more could be.
+        // Always allow twice the flow control limit. The limit only grows while groups are queued,
+        // so without a queue we would never find out that the ledger can do more.
         let is_idle = self.own.total() == Weight::default() || own <= 2 * self.flow_control.limit();
         if wait > patience && !is_idle {
             let late = Span(wait.0 - patience.0).as_ms();
@@ -276,9 +290,11 @@ impl Pool {
         Ok(None)
     }
 
-    /// How long what waits here gathers for a batch: a lone group goes at once; while own batches
-    /// are under way more gather first, and for longer where batches queue up. There a member with
-    /// several clients may also wait for those that the last batch answered.
+    /// Returns how long to collect groups before building a batch.
+    ///
+    /// If none of our batches is in flight, a group normally goes at once. Otherwise the delay
+    /// grows with the time that our batches spend in queues. Under such load, a member with several
+    /// clients also waits briefly for the clients that its last batch has just served.
     pub fn gathers_for(&self) -> Span {
         let queued = self.flow_control.queued();
         match self.has_own() {
@@ -288,22 +304,23 @@ impl Pool {
         }
     }
 
-    /// Whether another own batch may be on its way. What waits here is served in turn, and what is
-    /// on its way is not.
+    /// Returns whether flow control allows another batch to be sent.
     pub fn may_send(&self) -> bool {
         self.flow_control.has_room(self.own.sent())
     }
 
-    /// Whether a batch has its size and may go: [`Pool::flush`] is due now.
+    /// Returns whether a full batch can be sent, in which case [`Pool::flush`] should be called at
+    /// once.
     pub fn is_full(&self) -> bool {
         self.own.is_full(self.flow_control.batch_cost_max()) && self.may_send()
     }
 
-    /// Closes batches out of what waits, as far as the ledger has use for them, and gives them, to
-    /// be saved and spread. What came in a batch of another meanwhile needs none: see [`Adopted`].
+    /// Builds batches from the queued groups, as far as flow control allows. Returns the new
+    /// batches, which the caller must save and send, and the batches that were [`Adopted`] because
+    /// they already contain some of the groups.
     ///
-    /// Groups whose very batch was committed before, and which is too large to be told from it, are
-    /// dropped: their client signs anew.
+    /// If a new batch would be identical to a committed one and is too large to be padded, its
+    /// groups are dropped, and their clients must sign them again.
     pub fn flush(
         &mut self,
         ledger: &Ledger,
@@ -325,8 +342,7 @@ impl Pool {
         (batches, adopted)
     }
 
-    /// Takes in a batch that this member had saved before a restart and that is not committed; it
-    /// counts as its own.
+    /// Adds an uncommitted batch from this member's log after a restart. It is treated as our own.
     pub fn restore(&mut self, batch: Verified<CheckedBatch>, now: Time) {
         let entry = self.batch_store.get(&batch.digest);
         if entry.is_none_or(|entry| !entry.is_ours()) && !self.committed.contains(&batch.digest) {
@@ -338,7 +354,7 @@ impl Pool {
     fn take_own(&mut self, batch: Verified<CheckedBatch>, since: Time) {
         let digest = batch.digest;
         if self.batch_store.get(&digest).is_some() {
-            // Another member made the very same batch: it is ours too from now on.
+            // Another member built an identical batch, so adopt that one.
             self.batch_store.adopt(&digest);
             self.place(&digest);
         } else {
@@ -346,8 +362,8 @@ impl Pool {
         }
     }
 
-    /// Takes a batch that `origin` sent. One that an open proposal names is taken whatever its
-    /// origin has here, and once more after its commit: without it this member could not vote.
+    /// Adds a batch that `origin` sent. If an open proposal names it, it is accepted even if the
+    /// origin is over its quota or the batch was committed before, because we need it to vote.
     pub fn add(&mut self, origin: MemberId, batch: Verified<CheckedBatch>, now: Time) -> Taken {
         let digest = batch.digest;
         if self.batch_store.get(&digest).is_some() {
@@ -385,7 +401,7 @@ impl Pool {
         self.place(&digest);
     }
 
-    /// Notes that `by` holds a batch; only seats of the present view count.
+    /// Records that the seat `by` of the current view has acknowledged a batch.
     pub fn hold(&mut self, digest: &Digest, by: Seat) {
         let quorum = self.holding.quorum;
         if let Some(entry) = self.batch_store.get_mut(digest) {
@@ -398,7 +414,7 @@ impl Pool {
         }
     }
 
-    /// Puts a batch into the line and among the work where it belongs now.
+    /// Updates every queue and index for a batch after its holders, owner or proposal have changed.
     fn place(&mut self, digest: &Digest) {
         let Some(entry) = self.batch_store.get(digest) else {
             return;
@@ -439,12 +455,12 @@ impl Pool {
         }
     }
 
-    /// What a leader proposes next: the oldest first and fair over origins, about `bytes_target`
-    /// bytes and at least one batch if there is any.
+    /// Selects the batches for the leader's next proposal, fairly between origins and oldest first.
+    /// Selects up to `bytes_target` bytes, but at least one batch if any is available.
     ///
-    /// Batches that a quorum holds go by name; small ones that too few hold ride whole, within
-    /// [`INLINE_BYTES_MAX`] in sum. Batches of open proposals are left out, see
-    /// [`Pool::mark_proposed`], and so are those that hold nothing but what stands in these.
+    /// Ready batches are referred to by digest. Small batches that are not ready yet are included
+    /// inline, up to [`INLINE_BYTES_MAX`] in total. A batch is skipped if it, or each of its
+    /// groups, is already in an open proposal (see [`Pool::mark_proposed`]).
     pub fn pick(&self, bytes_target: usize, count_max: usize) -> Vec<BatchRef> {
         let count_max = count_max.min(BLOCK_BATCHES_MAX);
         let picked = self
@@ -462,15 +478,15 @@ impl Pool {
         picked.into_iter().map(by_ref).collect()
     }
 
-    /// Notes the batches of the open proposal at `height`, here or not; it replaces one noted
-    /// before.
+    /// Records the batches of the open proposal at `height`, whether or not we have them. Replaces
+    /// any earlier proposal for that height.
     pub fn mark_proposed(&mut self, height: Height, digests: &[Digest]) {
         let before = self.open_proposals.remove(height);
         self.open_proposals.insert(height, digests);
         before.iter().chain(digests).for_each(|d| self.settle(d));
     }
 
-    /// Forgets the open proposals above `height`: their batches may be proposed again.
+    /// Forgets the open proposals above `height`, so that their batches can be proposed again.
     pub fn unpropose_above(&mut self, height: Height) {
         let named = self.open_proposals.remove_all(height.next()..);
         named.iter().for_each(|digest| self.settle(digest));
@@ -479,15 +495,15 @@ impl Pool {
         }
     }
 
-    /// Blocks from before a restart name these batches.
+    /// Records the batches that were committed before a restart, so that late copies are ignored.
     pub fn remember(&mut self, committed: Vec<Digest>) {
         for digest in committed {
             self.committed.insert(digest, (), COMMITTED_MAX);
         }
     }
 
-    /// The block at `height` was applied with these batches: they leave, and their late copies are
-    /// not taken in again. Proposals at or below `height` are no longer open.
+    /// Removes the batches of the applied block at `height`, and closes the proposals up to that
+    /// height. Late copies of the batches will be ignored.
     pub fn commit(&mut self, height: Height, digests: &[Digest]) {
         let named = self.open_proposals.remove_all(..=height);
         for digest in digests {
@@ -500,8 +516,9 @@ impl Pool {
         self.applied = self.applied.max(height);
     }
 
-    /// The block at `height`, decided before our eyes, was committed: how fast the ledger is, and
-    /// whom its leader passed over, who may not have heard yet of what was said within `patience`.
+    /// Updates the rate estimates and the censorship check for a block that this member saw being
+    /// decided. Call it after [`Pool::commit`]. `patience` is how long a reminder may take to reach
+    /// the leader.
     pub fn measure(&mut self, now: Time, patience: Span, block: &Committed<'_>) -> Overtaken {
         let weight = Weight {
             bytes: block.bytes,
@@ -523,22 +540,23 @@ impl Pool {
         })
     }
 
-    /// Nothing known of now counts as passing over a batch, or as a measure of the ledger: its
-    /// leader is new, or ourselves, or blocks came that were made without us.
+    /// Restarts the censorship check and discards running measurements. Call this when the blocks
+    /// so far say nothing about the current leader, for example after a leader change or a fetched
+    /// block.
     pub fn excuse(&mut self) {
         self.overtaken.excuse(self.known());
         self.expected_wait.interrupt();
         self.flow_control.interrupt();
     }
 
-    /// The highest height that may have been proposed before now, as far as is known here.
+    /// Returns the highest height that we know to have been proposed.
     fn known(&self) -> Height {
         self.applied.max(self.open_proposals.top())
     }
 
-    /// Drops what can never execute above `height`, the last applied one; gives those batches.
+    /// Drops and returns the batches that have expired at `height`, the last applied height.
     ///
-    /// A batch of an open proposal stays: its block must be applied with it.
+    /// A batch in an open proposal is kept, because it is needed to apply that block.
     pub fn expire(&mut self, height: Height) -> Vec<Digest> {
         let mut over = self.batch_store.expired(height);
         over.retain(|digest| !self.open_proposals.contains(digest));
@@ -550,12 +568,12 @@ impl Pool {
         over
     }
 
-    /// A proposal that named this batch came or went.
+    /// Updates a batch after a proposal that names it was opened or closed.
     fn settle(&mut self, digest: &Digest) {
         if !self.open_proposals.contains(digest) {
             self.dismount(digest);
         }
-        // A copy of a committed batch is here only for a proposal that names it once more.
+        // A committed batch is kept only while another proposal names it.
         if self.committed.contains(digest) && !self.open_proposals.contains(digest) {
             self.remove(digest);
         } else {

@@ -1,8 +1,7 @@
-//! A batch that is being closed.
+//! A batch under construction. Its encoded size is tracked as groups are added, so that it stays
+//! within the limit that other members enforce.
 //!
-//! Source: `docs/reference/formats.md`, batches. In: groups in order.
-//! Out: a batch whose bytes others accept. Holds: its size is known before it is encoded.
-//! Elsewhere: which groups, and when (`pool`).
+//! The encoding is in `docs/reference/formats.md`.
 
 use bytes::Bytes;
 
@@ -11,10 +10,10 @@ use super::weight::Weight;
 use crate::blocks::{Batch, CheckedBatch, Group, SignedGroup, codec};
 use crate::crypto::{Digest, Domain, Verified};
 
-/// Bytes that a batch needs beside its groups: their count.
+/// The size of the group count at the start of an encoded batch.
 const EXTRA_BYTES: usize = 8;
 
-/// Groups that go together.
+/// The groups collected for the next batch.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OpenBatch {
     signed: Vec<SignedGroup>,
@@ -27,7 +26,7 @@ impl OpenBatch {
         self.groups.is_empty()
     }
 
-    /// The batch as it is now.
+    /// Returns the weight that the batch would have if it were closed now.
     pub(super) fn weight(&self) -> Weight {
         self.held.plus(Weight {
             bytes: EXTRA_BYTES,
@@ -41,11 +40,12 @@ impl OpenBatch {
         self.groups.push(queued.group);
     }
 
-    /// The batch, which is none that was `taken` before and has at most so many bytes; the groups
-    /// where there is no such batch.
+    /// Encodes the batch with a digest that is not `taken`. Returns the groups as the error if that
+    /// is impossible within `bytes_max`.
     ///
-    /// The very same groups may have been ordered and not have executed, say because they met a
-    /// full memory. Others drop late copies by digest, so these need another.
+    /// The same groups may have been committed before without executing, for example with the
+    /// verdict `Busy`. Other members would ignore an identical batch as a late copy, so we pad it
+    /// until its digest is new.
     pub(super) fn close(
         mut self,
         taken: impl Fn(&Digest) -> bool,
@@ -75,7 +75,8 @@ impl OpenBatch {
         }
     }
 
-    /// Repeats the smallest group, which executes once all the same; whether it fits.
+    /// Pads the batch by repeating its smallest group, which still executes only once. Returns
+    /// false if that would exceed `most` bytes.
     fn lengthen(&mut self, most: usize) -> bool {
         let smallest = self.signed.iter().zip(&self.groups);
         let smallest = smallest.min_by_key(|(signed, _)| signed.bytes.len());

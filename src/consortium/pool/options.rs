@@ -1,8 +1,4 @@
-//! What a pool is made of, and the bounds that follow.
-//!
-//! In: the view, the genesis document. Out: shares.
-//! Holds: a share has room for several batches, however many members there are.
-//! Elsewhere: what is held against them (`pool`).
+//! The pool's parameters, and the quotas that are derived from them.
 
 use super::overtaken::Allowance;
 use super::weight::Weight;
@@ -11,30 +7,32 @@ use crate::blocks::GROUP_TRANSACTIONS_MAX;
 use crate::blocks::body::BLOCK_BATCHES_MAX;
 use crate::committee::MemberId;
 
-/// Bytes of transactions in one block, as a leader aims for.
+/// The total size of batches at which a leader closes a block.
 pub const BLOCK_BYTES_TARGET: usize = 2 << 20;
-/// Bytes of full blocks, on the average at least: one and what did not fit it any more exceed the
-/// target.
+/// A lower bound on the average size of full blocks. It is half the target, because a full block
+/// and the batch that did not fit together exceed the target.
 const FULL_BLOCK_BYTES: u64 = BLOCK_BYTES_TARGET as u64 / 2;
-/// Blocks that may pass over a batch in any case, beside two windows.
+/// How many blocks may always overtake a ready batch, in addition to two windows.
 pub const TURN_BLOCKS_LEAST: u64 = 8;
-/// What a pool is made of.
+/// The parameters of a [`Pool`](super::Pool).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// This member.
+    /// This member's ID.
     pub me: MemberId,
-    /// Members that may spread batches, this one included.
+    /// The number of members that may send batches, including this one.
     pub members_count: usize,
-    /// Bytes of one batch, at most.
+    /// The maximum size of one batch.
     pub batch_bytes_max: usize,
-    /// Heights open above the decided prefix (W).
+    /// How many heights may be open above the decided prefix.
     pub window: u64,
 }
 
 impl Options {
-    /// What one origin may have here.
+    /// Returns the quota of one origin. It has room for several batches, however many members there
+    /// are.
     ///
-    /// Twice what a member admits, so that one whose view of the chain is ahead is not refused.
+    /// The quota is at least twice what a member admits, because an origin that is ahead of us
+    /// sends new batches before we have seen its old ones commit.
     pub(super) fn share(&self) -> Weight {
         let members = self.members_count.max(1);
         let bytes = (2 * POOL_BYTES_MAX).min(ORIGINS_BYTES_MAX / members);
@@ -46,18 +44,18 @@ impl Options {
         }
     }
 
-    /// Blocks that may pass over a ready batch of an origin that has `queue` here, where so many
-    /// `origins` have something.
+    /// Returns how many blocks may overtake a ready batch before the leader is suspected. `queue`
+    /// is the backlog of the batch's origin, and `origins` is the number of origins with a backlog.
     ///
-    /// Those of two windows, and some, are no fault: they may have been proposed before the
-    /// acknowledgements reached the leader. Nor are as many as a leader that is fair over origins
-    /// needs for the queue. What may stand before the batch at the leader is no more than the share
-    /// of its origin, and is an excuse for full blocks alone.
+    /// Two windows and a margin are always allowed, because those blocks may have been proposed
+    /// before the acknowledgements reached the leader. We add the blocks that a fair leader needs
+    /// for `queue`. The leader may have a longer queue for this origin than we do, up to the
+    /// origin's quota, but that excuses only full blocks.
     pub(super) fn allowance(&self, queue: Weight, origins: usize) -> Allowance {
         let origins = origins.max(self.members_count) as u64;
         let drain = |queue: Weight| {
             let by_bytes = (origins * queue.bytes as u64).div_ceil(FULL_BLOCK_BYTES);
-            // No batch is empty, so there are no more batches than transactions.
+            // No batch is empty, so the number of transactions bounds the number of batches.
             let count = origins * queue.transactions as u64;
             (by_bytes, count.div_ceil(BLOCK_BATCHES_MAX as u64))
         };
@@ -69,13 +67,13 @@ impl Options {
         }
     }
 
-    /// Whether a leader may have closed a block of so many `bytes` and batches though more was
-    /// ready: the next batch may be one of the largest.
+    /// Returns whether a block of this size counts as full, meaning that a batch of the maximum
+    /// size would not have fitted.
     pub(super) fn is_full(&self, bytes: usize, batches: usize) -> bool {
         bytes + self.batch_bytes_max > BLOCK_BYTES_TARGET || batches >= BLOCK_BATCHES_MAX
     }
 
-    /// What this member may admit.
+    /// Returns this member's admission capacity.
     pub(super) fn own(&self) -> Weight {
         let share = self.share();
         Weight {

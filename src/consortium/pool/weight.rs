@@ -1,18 +1,16 @@
-//! An amount of transactions, by bytes and by number.
-//!
-//! In: groups, batches. Out: sums, and whether they fit a bound.
-//! Holds: no more leaves an amount than came in. Elsewhere: what is weighed (`client_shares`,
-//! `batch_store`).
+//! Measures of load. A [`Weight`] is checked against quotas, and its [`cost`] reduces it to one
+//! number for scheduling and rate estimates.
 
 use crate::blocks::{CheckedBatch, Group, SignedGroup};
 
-/// Bytes that a signed group needs in a batch beside its own: client, length, signature.
+/// The encoding overhead of a group in a batch: the client key, the length and the signature.
 pub(super) const GROUP_EXTRA_BYTES: usize = 32 + 8 + 64;
 
-/// What one transaction costs beside its bytes, in bytes: its signature, its receipt, its answer.
+/// The fixed cost of a transaction, in bytes. It accounts for the signature check, the receipt and
+/// the response.
 const TRANSACTION_COST: u64 = 256;
 
-/// An amount of transactions.
+/// The size and number of some transactions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Weight {
     pub(super) bytes: usize,
@@ -61,12 +59,12 @@ impl Weight {
         self
     }
 
-    /// Whether neither bytes nor transactions exceed those of `bound`.
+    /// Returns whether this weight is within `bound` in every dimension.
     pub(super) fn fits(&self, bound: &Self) -> bool {
         self.bytes + self.read_bytes <= bound.bytes && self.transactions <= bound.transactions
     }
 
-    /// So many `parts` of `of`.
+    /// Returns the fraction `parts / of` of this weight.
     pub(super) fn share(self, parts: usize, of: usize) -> Self {
         Self {
             bytes: self.bytes / of * parts,
@@ -76,7 +74,7 @@ impl Weight {
     }
 }
 
-/// What ordering and executing an amount of transactions costs, in bytes.
+/// Estimates the work of ordering and executing `weight`, in bytes.
 pub(super) fn cost(weight: Weight) -> u64 {
     weight.bytes as u64 + TRANSACTION_COST * weight.transactions as u64
 }

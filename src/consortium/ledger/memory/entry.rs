@@ -1,9 +1,7 @@
-//! One remembered transaction in 80 bytes, and what many of them have in common.
+//! Packs a remembered transaction into 80 bytes.
 //!
-//! In: names with what they gave. Out: the same.
-//! Holds: what comes out is what went in, its result cut to [`OUTCOME_BYTES_MAX`]; a client, and a
-//! result with its digest, are kept once for all that have them.
-//! Elsewhere: finding and forgetting entries (`memory`).
+//! Client keys and outcomes are stored in [`Common`], where entries can share them. Packing loses
+//! nothing except that the result is truncated to [`OUTCOME_BYTES_MAX`].
 
 use super::shared::Shared;
 use super::slab::Number;
@@ -13,54 +11,54 @@ use crate::consortium::contract::{Executed, Outcome};
 use crate::consortium::ledger::{Name, result_bytes};
 use crate::crypto::{Digest, PublicKey};
 
-/// Bytes before the result in a packed outcome: its code, and the digest of the whole result.
+/// The size of a packed outcome's prefix: the result code and the digest of the untruncated result.
 const HEAD: usize = 2 + 32;
 
-/// A packed outcome, at its longest.
+/// A buffer for the longest packed outcome.
 type Room = [u8; HEAD + OUTCOME_BYTES_MAX];
 
-/// One remembered transaction.
+/// A remembered transaction in packed form.
 #[derive(Clone, Debug)]
 pub(in crate::consortium::ledger) struct Entry {
     /// The digest of its operation.
     pub(in crate::consortium::ledger) operation: Digest,
     /// The last height at which it is remembered.
     pub(in crate::consortium::ledger) expiry: Height,
-    /// Its place in the receipt log.
+    /// Its index in the receipt log.
     pub(super) place: u64,
     height: Height,
-    /// The client's number for it.
+    /// The sequence number that the client chose.
     sequence: u64,
-    /// Its place in the block.
+    /// Its index among the block's executed transactions.
     index: u32,
     client: Number,
     outcome: Number,
-    /// The next one in a list of the memory.
+    /// The next entry in the same expiry list.
     pub(super) next: Option<Number>,
 }
 
-/// What entries have in common.
+/// The reference-counted client keys and outcomes to which entries refer.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Common {
     clients: Shared<PublicKey>,
-    /// Each as [`pack`] writes it.
+    /// The outcomes, encoded by [`pack`].
     outcomes: Shared<Vec<u8>>,
 }
 
 impl Entry {
-    /// What it is found by.
+    /// Returns the entry's key in the hash index.
     pub(super) fn key(&self) -> (Number, u64) {
         (self.client, self.sequence)
     }
 }
 
 impl Common {
-    /// What an entry of `name` is found by; none where nothing of its client is kept.
+    /// Returns the hash index key for a name, or `None` if no entry has that client.
     pub(super) fn key(&self, (client, sequence): &Name) -> Option<(Number, u64)> {
         Some((self.clients.find(client)?, *sequence))
     }
 
-    /// Makes an entry.
+    /// Packs a transaction into an entry, which must later be passed to [`Common::release`].
     pub(super) fn entry(&mut self, (client, sequence): &Name, executed: &Executed) -> Entry {
         Entry {
             operation: executed.operation,
@@ -75,18 +73,18 @@ impl Common {
         }
     }
 
-    /// Ends an entry.
+    /// Releases an entry's references to its client and outcome.
     pub(super) fn release(&mut self, entry: &Entry) {
         self.clients.release::<PublicKey>(entry.client);
         self.outcomes.release::<[u8]>(entry.outcome);
     }
 
-    /// The name of an entry.
+    /// Returns the entry's client and sequence number.
     pub(super) fn name(&self, entry: &Entry) -> Name {
         (*self.clients.get(entry.client), entry.sequence)
     }
 
-    /// What an entry gave.
+    /// Unpacks an entry.
     pub(super) fn executed(&self, entry: &Entry) -> Executed {
         let (outcome, outcome_digest) = unpack(self.outcomes.get(entry.outcome));
         Executed {
@@ -101,8 +99,8 @@ impl Common {
     }
 }
 
-/// Writes into `room` what is remembered of an outcome: its code, the digest of the whole result,
-/// and the result.
+/// Encodes an outcome into `room` as its code, the digest of the whole result, and the truncated
+/// result.
 fn pack<'a>(executed: &Executed, room: &'a mut Room) -> &'a [u8] {
     let bytes = &executed.outcome.bytes;
     let bytes = &bytes[..bytes.len().min(OUTCOME_BYTES_MAX)];

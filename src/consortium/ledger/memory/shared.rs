@@ -1,7 +1,4 @@
-//! What many entries have in common, kept once.
-//!
-//! In: things. Out: one number for all that are equal. Holds: a thing stays as long as an entry
-//! holds it. Elsewhere: the entries (`entry`).
+//! A reference-counted interner, which stores equal values once and identifies them by number.
 
 use std::borrow::Borrow;
 use std::hash::Hash;
@@ -10,7 +7,7 @@ use std::num::NonZeroU32;
 use super::slab::{Number, Slab};
 use crate::consortium::lookup::Finder;
 
-/// Distinct things, each with the count of those that hold it.
+/// Distinct values with their reference counts.
 #[derive(Clone, Debug)]
 pub(super) struct Shared<T> {
     things: Slab<(T, NonZeroU32)>,
@@ -27,12 +24,12 @@ impl<T> Default for Shared<T> {
 }
 
 impl<T> Shared<T> {
-    /// The thing under a number.
+    /// Returns the value with this number.
     pub(super) fn get(&self, number: Number) -> &T {
         &self.things[number].0
     }
 
-    /// The number of `thing`, if any entry holds it.
+    /// Returns the number of `thing`, if it is interned.
     pub(super) fn find<Q: Eq + Hash + ?Sized>(&self, thing: &Q) -> Option<Number>
     where
         T: Borrow<Q>,
@@ -40,7 +37,7 @@ impl<T> Shared<T> {
         self.numbers.find(thing, |at| self.things[at].0.borrow())
     }
 
-    /// Holds `thing` once more.
+    /// Interns `thing` or increments its reference count, and returns its number.
     pub(super) fn hold<Q>(&mut self, thing: &Q) -> Number
     where
         T: Borrow<Q>,
@@ -57,7 +54,7 @@ impl<T> Shared<T> {
         number
     }
 
-    /// Holds the thing under a number once less.
+    /// Decrements a value's reference count, and removes the value at zero.
     pub(super) fn release<Q: Eq + Hash + ?Sized>(&mut self, number: Number)
     where
         T: Borrow<Q>,
