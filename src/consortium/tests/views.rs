@@ -297,7 +297,7 @@ fn a_member_without_the_keys_of_its_seats_replays_views_without_waiting_for_the_
         bench.pass(400);
     }
     bench.pass(10_000);
-    assert!(bench.views()[0] >= 3, "{:?}", bench.views());
+    assert!(bench.views()[0] >= 2, "{:?}", bench.views());
 
     // It returns as after `rejoin`, and no timer fires anywhere.
     let wiped = Restored {

@@ -1,14 +1,16 @@
 //! A member that is voted out of a ledger on loopback reads up to its last block, and no further.
 
+use std::fs;
+use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use tempfile::TempDir;
 
 use super::checkpoints::parameters;
-use super::cluster::{PATIENCE, admitted, client, executed, prepare_as, put};
+use super::cluster::{PATIENCE, admitted, client, executed, prepare_as, put, put_bytes};
 use crate::api::{ForgettableHost, Host, Refusal, Wait};
-use crate::blocks::{Parameters, SignedGroup, Transaction};
+use crate::blocks::{BatchRef, Parameters, SignedGroup, Transaction};
 use crate::committee::{Height, KeyProof, MemberId, ViewId};
 use crate::consortium::serve::Archive;
 use crate::consortium::{Message, Wanted};
@@ -17,13 +19,13 @@ use crate::membership::register::{Motion, Operation, Request};
 use crate::node::init::member_dir;
 use crate::node::removal::serve::Truncated;
 use crate::node::removal::{Cause, Removal};
-use crate::node::{Node, Options, Promise, keys};
+use crate::node::{Config, Node, Options, Promise, keys};
 
-/// Four founders, of which the last one is removed.
+/// Founders, of which the last one is removed.
 struct Ledger {
     folder: TempDir,
     overlay: &'static str,
-    /// The three members that stay.
+    /// The members that stay.
     members: Vec<Node>,
     sequence: u64,
 }
@@ -42,10 +44,18 @@ async fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
 }
 
 impl Ledger {
-    /// Returns the ledger and its last founder, after that one has applied a block.
     async fn start(parameters: Parameters, overlay: &'static str) -> (Self, Node) {
+        Self::start_with(4, parameters, overlay).await
+    }
+
+    /// Returns the ledger and its last founder, after that one has applied a block.
+    async fn start_with(
+        founders: usize,
+        parameters: Parameters,
+        overlay: &'static str,
+    ) -> (Self, Node) {
         let folder = tempfile::tempdir().expect("a temporary directory");
-        let (sockets, _) = prepare_as(folder.path(), (4, 0), parameters);
+        let (sockets, _) = prepare_as(folder.path(), (founders, 0), parameters);
         let mut ledger = Self {
             folder,
             overlay,
@@ -60,7 +70,7 @@ impl Ledger {
             let node = Node::start(options).expect("it starts");
             ledger.members.push(node);
         }
-        let last = ledger.members.pop().expect("four members");
+        let last = ledger.members.pop().expect("a founder");
         put(&last, 1, 1, Promise::Durable).await;
         (ledger, last)
     }
@@ -178,8 +188,10 @@ async fn a_removed_member_is_told_and_cut_off_whatever_carries_the_blocks() {
         assert_eq!(archive.answer(&Wanted::Blocks(next)), []);
         assert_eq!(archive.answer(&Wanted::Final(next)), []);
         let response = archive.answer(&Wanted::Blocks(Height(1)));
-        let ends_there = |message: &Message| matches!(message, Message::Extent(it) if it.certificate.ballot.height == removal.height);
-        assert!(response.iter().any(ends_there), "{response:?}");
+        let [Message::Extent(extent)] = &response[..] else {
+            panic!("not one extent: {response:?}");
+        };
+        assert_eq!(extent.certificate.ballot.height, removal.height);
         ledger.stop(last);
     }
 }
@@ -239,5 +251,74 @@ async fn a_member_learns_of_its_removal_although_the_blocks_were_pruned() {
     assert_reports(&last, removal).await;
     assert!(last.handle().tip().header.height < removal.height);
     assert!(!last.restarts(), "it does not ask for a snapshot");
+    ledger.stop(last);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_view_ends_although_its_last_certificate_needs_the_member_that_leaves() {
+    let (mut ledger, last) = Ledger::start_with(2, Parameters::default(), "full-gossip").await;
+    let identity = keys::identity(&ledger.dir(1)).expect("its key");
+    ledger.submit(&identity, &Operation::Leave).await;
+    let removal = until("it has left", || last.shared_status.removal()).await;
+    assert_eq!(removal.cause, Cause::Left);
+    ledger.write().await;
+    assert_cut_off(&last, removal).await;
+    ledger.stop(last);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_newcomer_that_is_removed_before_it_has_a_seat_gets_only_earlier_batches() {
+    let (mut ledger, last) = Ledger::start(Parameters::default(), "full-gossip").await;
+    let (dir, genesis) = (ledger.dir(4), last.handle().genesis().clone());
+    let socket = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = socket.local_addr().expect("it is bound").to_string();
+    keys::generate(&dir, "newcomer", &address).expect("new keys");
+    fs::write(dir.join("genesis.json"), genesis.to_json()).expect("written");
+    let identity = keys::identity(&dir).expect("its key");
+    let consensus = keys::consensus(&dir).expect("its key").secret;
+    let request = Request {
+        name: "newcomer".into(),
+        address,
+        tags: Vec::new(),
+        key: KeyProof::make(
+            &genesis.chain(),
+            ViewId(0),
+            &Digest::ZERO,
+            &identity,
+            &consensus,
+        ),
+    };
+    ledger.pass(Motion::Invite(identity.public())).await;
+    ledger.submit(&identity, &Operation::Join(request)).await;
+    // A batch of this size travels separately from its block.
+    let write_batch = async |sequence| {
+        let settled = put_bytes(&last, sequence, &[1; 100 << 10], Promise::Durable).await;
+        let block = last.handle().block(executed(&settled).height);
+        let body = block.expect("readable").expect("applied").body;
+        let digests: Vec<Digest> = body.batches().map(BatchRef::digest).collect();
+        Wanted::Batches(digests)
+    };
+    let earlier = write_batch(100).await;
+    // With five members, the ballot needs a fourth vote.
+    let member = MemberId::of(&identity.public());
+    let (voter, motion) = (&last.handle.parts.who.identity, Motion::Exclude(member));
+    ledger.submit(voter, &Operation::Move(motion)).await;
+    let removal = ledger.exclude(member).await;
+    let later = write_batch(101).await;
+    let index = &last.handle.parts.index;
+    let archive = Truncated::new(index, removal.height, 8);
+    assert_eq!(archive.answer(&earlier).len(), 1);
+    assert_eq!(crate::consortium::serve::answer(&**index, &later).len(), 1);
+    assert_eq!(archive.answer(&later), []);
+
+    let config = Config {
+        observer: true,
+        ..ledger.options(0).config
+    };
+    let p2p = Some(socket);
+    let newcomer = Node::start(Options { dir, config, p2p }).expect("it starts");
+    assert_reports(&newcomer, removal).await;
+    assert_cut_off(&newcomer, removal).await;
+    newcomer.shutdown().expect("a clean end");
     ledger.stop(last);
 }
