@@ -231,7 +231,7 @@ pub enum Denied {
         retry_after_ms: u64,
     },
     /// A transaction's expiry height has passed, or is too far in the future.
-    #[error("expiry {expiry} is not between height {height} and {most}")]
+    #[error("expiry height {expiry} must be above {height} and at most {most}")]
     Expired {
         /// The transaction's expiry height.
         expiry: Height,

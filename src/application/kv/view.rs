@@ -24,7 +24,7 @@ impl Answer {
             Some((0, [])) => Ok(Self(None)),
             Some((1, value)) => Ok(Self(Some(value.to_vec()))),
             _ => Err(QueryError::Malformed {
-                reason: "not an answer".to_owned(),
+                reason: "not a valid response to a get request".to_owned(),
             }),
         }
     }
@@ -51,7 +51,9 @@ impl Reader for View {
                 None => vec![0],
                 Some(value) => [&[1], value].concat(),
             }),
-            Ok(_) => Err(malformed("only get is a request".to_owned())),
+            Ok(_) => Err(malformed(
+                "only get can be used as a read request".to_owned(),
+            )),
             Err(error) => Err(malformed(error.to_string())),
         }
     }

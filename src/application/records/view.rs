@@ -48,7 +48,7 @@ impl Reader for View {
         }
         let kv::Operation::Get { key } = kv::Operation::from_bytes(request).map_err(malformed)?
         else {
-            return Err(malformed("only get is a request"));
+            return Err(malformed("only get can be used as a read request"));
         };
         let value = value(&self.state, key);
         Ok(value.map_or(vec![0], |value| [&[1], &value[..]].concat()))

@@ -93,7 +93,7 @@ impl Tree {
     pub(crate) fn apply(&mut self, edits: &[Change], cache: &mut Cache, fences: &mut Vec<Change>) {
         assert!(
             edits.is_sorted_by(|(one, _), (next, _)| one < next),
-            "edits ascend"
+            "edits are sorted by key"
         );
         self.root = edit::Editor { cache, fences }.root(&self.root, edits);
     }
@@ -120,7 +120,7 @@ impl Tree {
             {
                 fences.push(Vec::new());
             }
-            write_row(&key, &[], fences.last_mut().expect("there is one"));
+            write_row(&key, &[], fences.last_mut().expect("the list is not empty"));
         }
         let mut groups = Vec::new();
         group(std::slice::from_ref(&self.root), most as u64, &mut groups);
@@ -159,7 +159,10 @@ fn group(siblings: &[Node], most: u64, groups: &mut Vec<Vec<Node>>) {
             groups.push(Vec::new());
             room = most.checked_sub(node.bytes());
         }
-        groups.last_mut().expect("there is one").push(node.clone());
+        groups
+            .last_mut()
+            .expect("the list is not empty")
+            .push(node.clone());
     }
 }
 

@@ -109,7 +109,9 @@ impl Leaf {
         match &*self.place.read().unwrap_or_else(PoisonError::into_inner) {
             Place::Memory(page) => page.clone(),
             Place::Store(stored) => {
-                let bytes = stored.read().expect("the disk gives back what was stored");
+                let bytes = stored
+                    .read()
+                    .expect("a page of records can be read back from disk");
                 Page::from_bytes(bytes).expect("a page was stored")
             }
         }

@@ -38,7 +38,7 @@ const HEAD_PARTS: usize = 1 + ROW_KEYS.len();
 #[derive(Debug, thiserror::Error)]
 pub enum CutError<E> {
     /// The application returned an empty or oversized piece, or too many pieces.
-    #[error("the application's snapshot: {0}")]
+    #[error("invalid application snapshot: {0}")]
     Manifest(#[from] ManifestError),
     /// The sink failed to store a segment.
     #[error(transparent)]
@@ -195,7 +195,7 @@ pub enum ReadError {
     #[error(transparent)]
     Register(#[from] RowsError),
     /// The decoded state does not match the checkpoint.
-    #[error("the state digest is {got}, the checkpoint names {want}")]
+    #[error("the state digest is {got}, but the checkpoint has {want}")]
     Other {
         /// The digest of the decoded state.
         got: Digest,
@@ -264,7 +264,9 @@ impl Reader {
     pub fn finish(self, chain: &Digest) -> Result<Content, ReadError> {
         let wrong = |what: String| ReadError::Segment { index: 0, what };
         let head = read_head(&self.head);
-        let [parts, rows @ ..] = head.ok_or_else(|| wrong("no ledger of this version".into()))?;
+        let [parts, rows @ ..] = head.ok_or_else(|| {
+            wrong("the ledger section is malformed or has an unknown version".into())
+        })?;
         let parts = codec::decode(parts, ENCODED_BYTES_MAX);
         Ok(Content {
             parts: parts.map_err(|error| wrong(error.to_string()))?,

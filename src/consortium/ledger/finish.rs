@@ -23,7 +23,7 @@ use crate::mutants::{self, Mutant};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FinishError {
     /// No block is executing, or one at a different height is.
-    #[error("results for height {got}, under way is {want:?}")]
+    #[error("got results for height {got}, but the executing block is {want:?}")]
     Height {
         /// The height of the results.
         got: Height,
@@ -84,7 +84,7 @@ impl Ledger {
         let answers = self.answers(&block.judgement, executed);
         assert!(
             self.memory.len() <= self.parameters.remembered_max as usize,
-            "the memory of transactions keeps its bound"
+            "the remembered transactions stay within their limit"
         );
         let (block, effect) = self.extend_chain(block, execution.state);
         Ok(Applied {
@@ -187,13 +187,13 @@ impl Ledger {
     fn answers(&self, judgement: &Judgement, executed: Vec<Executed>) -> Vec<Answer> {
         let recall = |(client, sequence): &Name| {
             let before = self.executed(client, *sequence);
-            before.expect("what repeats is remembered")
+            before.expect("a repeated transaction is remembered")
         };
         let mut executed = executed.into_iter();
         let verdict = |(name, fate): &(Name, Fate)| match fate {
             Fate::Executes => {
                 let next = executed.next();
-                Verdict::Executed(next.expect("each of them has its outcome"))
+                Verdict::Executed(next.expect("each executed transaction has an outcome"))
             }
             Fate::Repeats => Verdict::Repeated(recall(name)),
             Fate::Refused(verdict) => verdict.clone(),

@@ -18,7 +18,7 @@
 //! | One origin's bytes | A share of [`ORIGINS_BYTES_MAX`] | The batch is dropped. |
 //! | One origin's transactions | A share of [`ORIGINS_TRANSACTIONS_MAX`] | The batch is dropped. |
 //! | Adopted batches | 1/[`ADOPTED_SHARE`] of the capacity | We batch the group ourselves. |
-//! | Batches in open proposals | `BLOCK_BATCHES_MAX` per height | The caller's window limits heights. |
+//! | Batches in open proposals | `BLOCK_BATCHES_MAX` per height | The window bounds heights. |
 //! | Early acknowledgements | [`EARLY_MAX`] per seat | The oldest is forgotten. |
 //! | Committed and superfluous digests | [`COMMITTED_MAX`] each | The oldest is forgotten. |
 //! | Known clients | [`KNOWN_CLIENTS_MAX`] | The older half is forgotten. |
@@ -249,8 +249,8 @@ impl Pool {
         }
     }
 
-    /// Admits a client's group, to wait for its batch. One that is here already, in a batch of
-    /// whomever, is not taken twice: that batch is ours too from now on.
+    /// Admits a client's group and queues it for batching. If any member's batch in the pool
+    /// already contains the group, we adopt that batch instead of queueing the group again.
     ///
     /// `read_bytes` is the size of the stored values that the group is expected to read. It takes
     /// up room in the pool like the group's own bytes.
@@ -469,7 +469,7 @@ impl Pool {
         let by_ref = |waiting: Waiting| {
             if waiting.is_inline {
                 let batch = self.get(&waiting.digest);
-                let batch = batch.expect("what stands in a line is in the pool");
+                let batch = batch.expect("a queued batch is in the pool");
                 BatchRef::Inline(batch.bytes.clone())
             } else {
                 BatchRef::Named(waiting.digest)

@@ -44,10 +44,10 @@ impl Weight {
     }
 
     pub(super) fn subtract(&mut self, other: Self) {
-        assert!(self.bytes >= other.bytes, "no more leaves than came in");
+        assert!(self.bytes >= other.bytes, "a weight never becomes negative");
         assert!(
             self.transactions >= other.transactions,
-            "no more leaves than came in"
+            "a weight never becomes negative"
         );
         self.bytes -= other.bytes;
         self.transactions -= other.transactions;
