@@ -237,7 +237,7 @@ test("lists and histories come in pages, those of a list of one state", async ()
   assert.doesNotMatch(await visit("key/stock/155?from=1", /1\s+old/), /new\s/);
   await visit(
     "spaces",
-    /Checked.*invoices\/\s+alice\/billing\s+alice, bob\s+may change\s+for ever/s,
+    /Checked.*invoices\/\s+alice\/billing\s+alice, bob\s+may change\s+unlimited/s,
   );
 });
 

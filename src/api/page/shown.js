@@ -147,7 +147,7 @@ export function rulesOf({ mode = "change", keepVersions, keepSeconds }) {
     keepSeconds && count(keepSeconds / seconds, unit),
   ];
   return {
-    entries: { change: "may change", grow: "only grow", once: "never change" }[mode],
-    history: bounds.filter(Boolean).join(", at most ") || "for ever",
+    entries: { change: "may change", grow: "can only grow", once: "cannot change" }[mode],
+    history: bounds.filter(Boolean).join(", at most ") || "unlimited",
   };
 }
