@@ -1,4 +1,4 @@
-//! Gives the Rust, Python and JavaScript clients one interface for the table of behaviours.
+//! One interface to the Rust, Python and JavaScript clients, for the table of behaviours.
 //!
 //! A call is a JSON object whose field `call` names it. The reply is `{"ok": VALUE}`, or
 //! `{"error": KIND, "message": TEXT}` where the kind is `unproved` (a proof failed), `rejected`
@@ -186,10 +186,12 @@ impl Rust {
                 }
                 None => client.put_forgettable(&key, &value).await?,
             }),
-            "get_forgettable" => match client.get_forgettable(&key).await? {
-                Forgettable::Value(value) => Ok(shown(&value)),
-                other => Err(Failure::new("failed", format!("{other:?}"))),
-            },
+            "get_forgettable" => {
+                let Forgettable::Value(value) = client.get_forgettable(&key).await? else {
+                    return Err(Failure::new("failed", "the key has no value"));
+                };
+                Ok(shown(&value))
+            }
             "get" => Ok(client.get(&key).await?.value.as_deref().map(shown).into()),
             "history" => {
                 let entries = client.history(key).await?.answer.entries.into_iter();
