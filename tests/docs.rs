@@ -51,6 +51,9 @@ macro_rules! pages {
 
 pages! {
     readme: "README.md",
+    concepts: "docs/concepts.md",
+    tutorial: "docs/tutorial.md",
+    threat_model: "docs/threat-model.md",
     use_http: "docs/use/http.md",
     use_records: "docs/use/records.md",
     use_postgres: "docs/use/postgres.md",
@@ -68,6 +71,7 @@ pages! {
     operate_overlay: "docs/operate/overlay.md",
     operate_checkpoints: "docs/operate/checkpoints.md",
     operate_archive: "docs/operate/archive.md",
+    operate_backup: "docs/operate/backup.md",
     operate_recover: "docs/operate/recover.md",
     operate_monitor: "docs/operate/monitor.md",
     operate_upgrade: "docs/operate/upgrade.md",
@@ -77,6 +81,7 @@ pages! {
     reference_records: "docs/reference/records.md",
     reference_tables: "docs/reference/tables.md",
     reference_glossary: "docs/reference/glossary.md",
+    internals_protocol: "docs/internals/protocol.md",
     internals_committee: "docs/internals/committee.md",
     internals_engines: "docs/internals/engines.md",
     internals_gate: "docs/internals/gate.md",
