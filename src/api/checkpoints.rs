@@ -1,8 +1,7 @@
-//! Checkpoints over HTTP: what a member keeps of the ledger, and its snapshots segment by segment.
+//! The routes `/v1/checkpoints` and `/v1/checkpoints/{height}`, and their JSON types.
 //!
-//! Source: `src/api/openapi.json`. In: what a host knows. Out: JSON, and back for clients.
-//! Holds: a page of segments is bounded; what proves a snapshot is the hex of canonical bytes.
-//! Elsewhere: who keeps them (`node::store::snapshot_store`), what a segment is (`checkpoint`).
+//! They report which snapshots a member has and how much of the ledger it retains. A snapshot can
+//! have many segments, so they are listed in pages.
 
 use axum::Json;
 use axum::extract::State;
@@ -16,88 +15,92 @@ use super::routes::Door;
 use crate::committee::Height;
 use crate::crypto::Digest;
 
-/// Segments in one page of a snapshot, at most.
+/// The maximum number of segments in one page of a snapshot.
 pub const PAGE_SEGMENTS_MAX: u32 = 4096;
 
-/// How much of the ledger a member keeps.
+/// How much of the ledger a member retains after pruning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retained {
-    /// The height of the newest certified snapshot that is here; 0 before the first.
+    /// The height of the member's newest certified snapshot, or 0 if it has none.
     pub checkpoint_height: Height,
-    /// Bytes of log, snapshots and tables on the disk, as `du` counts them.
+    /// The disk space that the log, snapshots and tables use, as `du` would report it.
     pub retained_bytes: u64,
-    /// The lowest block that is here; the next one where there is none.
+    /// The height of the oldest retained block, or of the next block if none is retained.
     pub first_block: Height,
-    /// The lowest sequence of an executed transaction whose block is here; the next one where there
-    /// is none.
+    /// The sequence of the oldest executed transaction whose block is retained, or of the next
+    /// transaction if there is none.
     pub first_sequence: u64,
 }
 
-/// The snapshots of a member.
+/// The response to `GET /v1/checkpoints`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoints {
-    /// By height; certified or not.
+    /// The member's snapshots in order of height, including those that are not certified yet.
     pub checkpoints: Vec<CheckpointEntry>,
-    /// What else is kept.
+    /// How much of the ledger the member retains.
     #[serde(flatten)]
     pub retained: Retained,
-    /// When the next one is due.
+    /// When the next snapshot is due.
     pub next: NextSnapshot,
 }
 
-/// A snapshot that a member holds.
+/// A summary of one snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CheckpointEntry {
-    /// The height behind which it was taken.
+    /// The height of the last block that the snapshot includes.
     pub height: Height,
-    /// The header's digest there.
+    /// The digest of the header at that height.
     pub digest: Digest,
-    /// The root of its manifest.
+    /// The root hash of the snapshot's manifest.
     pub manifest: Digest,
     /// The digest of the whole state.
     pub state_digest: Digest,
-    /// Bytes of all segments.
+    /// The total size of the segments.
     pub bytes: u64,
-    /// Segments.
+    /// The number of segments.
     pub segments: u32,
-    /// Whether a checkpoint block that is certified names it.
+    /// Whether a certified checkpoint block refers to the snapshot.
     pub certified: bool,
-    /// The height of that block.
+    /// The height of that checkpoint block.
     pub block: Option<Height>,
 }
 
-/// When the next snapshot is due, as far as it can be told.
+/// The conditions under which the next snapshot becomes due.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NextSnapshot {
-    /// Behind this block at the latest; none where blocks alone make none due.
+    /// The height after which it is due at the latest, or `None` if the block count does not
+    /// trigger snapshots.
     pub height: Option<Height>,
-    /// Once operations of so many bytes more were ordered; none where bytes alone make none due.
+    /// How many more bytes of operations make it due, or `None` if the byte count does not trigger
+    /// snapshots.
     pub bytes: Option<u64>,
-    /// Whether a member has asked for it.
+    /// Whether a member has requested a snapshot.
     pub asked: bool,
-    /// The snapshot for which votes are gathered now.
+    /// The height of the snapshot for which votes are being collected.
     pub open: Option<Height>,
 }
 
-/// A snapshot, with one page of its segments.
+/// The response to `GET /v1/checkpoints/{height}`: a snapshot with one page of its segments.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// What it is.
+    /// The summary of the snapshot.
     #[serde(flatten)]
     pub entry: CheckpointEntry,
-    /// What proves it to whoever can prove the view; none before it is certified.
+    /// The proof that a quorum certified the snapshot, or `None` if it is not certified yet.
     pub proof: Option<SnapshotProof>,
-    /// One page of its segments, in order.
+    /// One page of the segments, in order.
     pub page: Vec<SegmentEntry>,
 }
 
-/// What proves that a quorum certified a snapshot; each is the hex of an encoding.
+/// The proof that a quorum certified a snapshot. Every field is a canonical encoding in hex.
+///
+/// To verify it, a client needs the view that signed the certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotProof {
-    /// From that of the checkpoint block to the certified one, by height; those between may be left
-    /// out where the certified one names the checkpoint.
+    /// The headers from the checkpoint block to the certified block, in order of height. Those in
+    /// between may be omitted if the certified header refers to the checkpoint directly.
     pub headers: Vec<String>,
-    /// The checkpoint block's body.
+    /// The body of the checkpoint block.
     pub body: String,
     /// The certificate of the last header.
     pub certificate: String,
@@ -106,23 +109,23 @@ pub struct SnapshotProof {
 /// One segment of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SegmentEntry {
-    /// Its place, from 0.
+    /// The position of the segment in the snapshot, starting at 0.
     pub index: u32,
-    /// What it holds.
+    /// The part of the state that the segment contains.
     pub section: SectionName,
-    /// Its length.
+    /// The size of the segment.
     pub bytes: u32,
-    /// Its digest.
+    /// The digest of the segment.
     pub digest: Digest,
 }
 
-/// What a segment holds.
+/// The part of the state that a snapshot segment contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SectionName {
-    /// Where the ledger stands, views and members.
+    /// The ledger's position, its views and its members.
     Ledger,
-    /// Transactions that are remembered.
+    /// The recent transactions that the ledger remembers in order to detect duplicates.
     Memory,
     /// The application's state.
     Application,

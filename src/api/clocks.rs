@@ -1,34 +1,30 @@
-//! The status of a member with two fields more: how far the members' clocks are apart, and what
-//! needs repair.
-//!
-//! Source: `src/api/openapi.json`, `Status`. In: a status, what the host knows of its machine.
-//! Out: JSON. Holds: the fields of [`Status`] and two more, so a reader that does not know these
-//! still reads the rest. Elsewhere: how clocks are compared (`net`).
+//! The response to `GET /v1/status`, which extends [`Status`] with clock skew and warnings.
 
 use serde::{Deserialize, Serialize};
 
 use super::data::Status;
 
-/// The wall clock of a member beside those of the members that it is connected to.
+/// How a member's wall clock compares with the clocks of the members that it is connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Clocks {
-    /// How far its own is ahead of the one in the middle of the others, in milliseconds; negative
-    /// where it is behind.
+    /// How far this member's clock is ahead of the median of the others, in milliseconds. The value
+    /// is negative if the clock is behind.
     pub ahead_ms: i64,
-    /// How far the first and the last of all are apart, in milliseconds.
+    /// The difference between the earliest and the latest of all clocks, in milliseconds.
     pub apart_ms: u64,
-    /// How many others are compared.
+    /// The number of other members in the comparison.
     pub members: u32,
 }
 
-/// What `GET /v1/status` answers.
+/// The status of a running member. The fields of [`Status`] are flattened, so a client that knows
+/// only that type can still parse the response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Now {
     #[serde(flatten)]
     pub(super) status: Status,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) clocks: Option<Clocks>,
-    /// What is to be mended at a member that may take part all the same.
+    /// Problems that the operator should fix, even if the member still takes part in consensus.
     #[serde(default)]
     pub(super) warnings: Vec<String>,
 }

@@ -1,9 +1,8 @@
-//! An event as a CloudEvent, for brokers and routers that know nothing of this ledger.
+//! Formats an event as a CloudEvent, for message brokers that know nothing about this ledger.
 //!
-//! Source: CloudEvents 1.0, its JSON format and its extension `sequence`. In: an event and its
-//! chain. Out: JSON. Holds: `source` and `id` name one event, whichever member gives it; an
-//! attribute that cannot be written is left out, and `data` has everything.
-//! Elsewhere: the event itself (`detailed`), the stream (`events`).
+//! This follows the JSON format of CloudEvents 1.0 and its `sequence` extension. Every member gives
+//! an event the same `source` and `id`, so a broker can remove duplicates. An attribute whose text
+//! CloudEvents does not allow is omitted, but `data` always contains the whole event.
 
 use serde::Serialize;
 
@@ -11,7 +10,7 @@ use super::detailed::{DetailedEvent, is_line};
 use crate::blocks::{Chance, WithChance};
 use crate::crypto::Digest;
 
-/// The structured form of one event.
+/// One event in the structured mode of CloudEvents.
 #[derive(Debug, Serialize)]
 pub(crate) struct CloudEvent<'a> {
     specversion: &'static str,
@@ -22,11 +21,11 @@ pub(crate) struct CloudEvent<'a> {
     time: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     subject: Option<&'a str>,
-    /// Filled up with zeros: the extension asks for text that sorts as the events do.
+    /// Padded with zeros, because the extension requires text that sorts in event order.
     sequence: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     signer: Option<&'a str>,
-    /// Lets a router tell what was done from what was refused.
+    /// Lets a router tell successful operations from rejected ones without parsing `data`.
     resultcode: u16,
     datacontenttype: &'static str,
     data: WithChance<&'a DetailedEvent>,

@@ -1,9 +1,12 @@
-//! What goes over HTTP: plain data in snake_case, digests and keys in lower-case hex.
+//! The JSON types of the main requests and responses, shared by the server and the Rust client.
 //!
-//! Source: `src/api/openapi.json`. In: what a host knows. Out: JSON, and back for clients.
-//! Holds: bytes of a user are text where they are printable UTF-8, else hex, and say which; a
-//! number that may exceed 2^53 is also given as text (`exact_numbers`).
-//! Elsewhere: statuses and errors (`problem`), the document that describes this (`openapi`).
+//! `src/api/openapi.json` describes the same types for other languages. They follow these
+//! conventions:
+//!
+//! - Field names are in snake_case, and digests and public keys are in lower-case hex.
+//! - User data is written as text if it is printable UTF-8, and as hex otherwise. An [`Encoding`]
+//!   field says which.
+//! - A number that may exceed 2^53 is also written as a string (see `exact_numbers`).
 
 use std::collections::BTreeMap;
 
@@ -18,45 +21,53 @@ use crate::blocks::{Bounds, Header, Step, ViewRules};
 use crate::committee::{Certificate, Height, MemberId, Regency, ViewId};
 use crate::crypto::{Digest, PublicKey, SignBytes, Signature, Tag};
 
-/// How far a submission must be before it is answered; each promises more than the one before.
+/// The stage that a submitted transaction must reach before the member responds.
+///
+/// Each stage guarantees more than the previous one.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Wait {
-    /// q ACCEPTs for it and everything below it: survives power loss of all members.
+    /// A quorum has signed ACCEPT for its block and all earlier blocks. Its position in the order
+    /// survives even if all members lose power.
     Ordered,
-    /// Executed by this member, whose signed reply counts towards f + 1 equal ones.
+    /// This member has executed it and signs a [`Reply`]. Matching replies from f + 1 members prove
+    /// the result.
     Executed,
-    /// Under a block certificate: one answer proves it to anybody.
+    /// A block certificate covers it, so a single member's response can prove the result to anyone.
     #[default]
     Durable,
 }
 
-/// What never changes while a member runs.
+/// Facts about a member that do not change while it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct About {
-    /// The chain.
+    /// The chain ID.
     pub chain: Digest,
-    /// Sizes of the genesis document; the limit of a request's body follows from them.
+    /// The size limits from the genesis file, which determine the maximum size of a request body.
     pub bounds: Bounds,
-    /// Whether the member signs JSON operations with a client key of its own: `dev` only.
+    /// Whether the member accepts operations as JSON and signs them with its own client key, as the
+    /// members of `consortium dev` do.
     pub signs_operations: bool,
 }
 
-/// How bytes stand in JSON.
+/// How bytes are represented in a JSON string.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Encoding {
-    /// As they are.
+    /// The string is the bytes themselves.
     #[default]
     Utf8,
-    /// As hex digits.
+    /// The string contains two hex digits for each byte.
     Hex,
 }
 
 impl Encoding {
-    /// Text for `bytes`: themselves where they are UTF-8 without control characters, else hex.
+    /// Converts `bytes` to a string, and returns it with the encoding that was used.
+    ///
+    /// Valid UTF-8 is kept as it is, unless it contains control characters other than line feeds
+    /// and tabs. Everything else is written as hex.
     pub fn write(bytes: &[u8]) -> (String, Encoding) {
         match std::str::from_utf8(bytes) {
             Ok(text)
@@ -70,7 +81,7 @@ impl Encoding {
         }
     }
 
-    /// The bytes of `text`; nothing where it is not hex though it should be.
+    /// Decodes `text`. Returns `None` if the encoding is hex and `text` is not valid hex.
     pub fn read(self, text: &str) -> Option<Vec<u8>> {
         match self {
             Encoding::Utf8 => Some(text.as_bytes().to_vec()),
@@ -79,19 +90,21 @@ impl Encoding {
     }
 }
 
-/// The result of a transaction; in JSON its code has a word beside it (`node`).
+/// The result of executing a transaction.
+///
+/// In JSON it also has a field `code_name` if the member knows a name for the code.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Outcome {
-    /// 0 is success; the application documents the others.
+    /// The result code. Zero means success, and the application documents the other codes.
     pub code: u16,
-    /// What the operation gave.
+    /// The data that the operation returned.
     pub value: String,
-    /// How `value` stands.
+    /// The encoding of `value`.
     pub encoding: Encoding,
 }
 
 impl Outcome {
-    /// The result with `code` and `bytes`.
+    /// Creates a result, and chooses a suitable encoding for `bytes`.
     pub fn new(code: u16, bytes: &[u8]) -> Self {
         let (value, encoding) = Encoding::write(bytes);
         Self {
@@ -102,54 +115,57 @@ impl Outcome {
     }
 }
 
-/// An operation to be signed by the member, as JSON.
+/// An operation in JSON, which the member signs on the caller's behalf.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Operation {
-    /// Makes the submission idempotent; at most 128 bytes.
+    /// An idempotency key of at most 128 bytes. A retry with the same id executes only once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
-    /// What to do, in the application's own form: `{"put": {"key": "…", "value": "…"}}`.
+    /// The operation in the application's JSON form, for example
+    /// `{"put": {"key": "…", "value": "…"}}`.
     pub operation: Json,
 }
 
-/// What became of one transaction that was submitted.
+/// The progress and result of a submitted transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Submitted {
-    /// Who signed it.
+    /// The key that signed the transaction.
     pub client: PublicKey,
-    /// The client's name for it.
+    /// The number that the client chose to identify the transaction.
     #[serde(flatten, with = "super::exact_numbers::sequence")]
     pub sequence: u64,
-    /// The block's height.
+    /// The height of the block that contains it.
     pub height: Height,
-    /// Place among the block's executed transactions; none before it executed.
+    /// Its position among the block's executed transactions, or `None` until it has executed.
     pub index: Option<u32>,
-    /// The digest of the block's header; none before it executed.
+    /// The digest of the block's header, or `None` until it has executed.
     pub block: Option<Digest>,
-    /// What it gave; none before it executed.
+    /// Its result, or `None` until it has executed.
     pub result: Option<Outcome>,
-    /// What is promised about it.
+    /// The stage that it has reached.
     pub persistence: Wait,
-    /// A block certificate of its height or one above; none before it is durable, and none in a
-    /// list, where [`Answers::certificate`] covers all.
+    /// A certificate for its block or a later one. This is `None` until the transaction is durable,
+    /// and also in the response to a group, where [`Answers::certificate`] covers all transactions.
     pub certificate: Option<Certificate>,
-    /// The member's signature over the result; none before it executed.
+    /// The member's signature over the result, or `None` until it has executed.
     pub reply: Option<Reply>,
 }
 
-/// A member's signed word about an executed transaction; f + 1 equal ones convince.
+/// A member's signed statement of a transaction's result.
+///
+/// Matching replies from f + 1 members prove the result, because at least one of them is correct.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply {
-    /// Whose word.
+    /// The member that signed.
     pub member: MemberId,
-    /// The digest of the whole result, which `result` may hold shortened.
+    /// The digest of the complete result. The `result` field next to the reply may be truncated.
     pub outcome: Digest,
-    /// Over [`reply_statement`], under the member's identity key.
+    /// The signature of the member's identity key over [`reply_statement`].
     pub signature: Signature,
 }
 
-/// What a [`Reply`] signs: chain, client, sequence, height, index, digest of the result.
+/// Returns the bytes that a [`Reply`] signs. `outcome` is the digest of the result.
 pub fn reply_statement(
     chain: &Digest,
     (client, sequence): (&PublicKey, u64),
@@ -164,437 +180,442 @@ pub fn reply_statement(
         .digest(outcome)
 }
 
-/// A transaction of a group that did not execute, and why.
+/// A transaction of a group that was rejected and did not execute.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refused {
-    /// Who signed it.
+    /// The key that signed the transaction.
     pub client: PublicKey,
-    /// The client's name for it.
+    /// The number that the client chose to identify the transaction.
     #[serde(flatten, with = "super::exact_numbers::sequence")]
     pub sequence: u64,
-    /// Why.
+    /// The reason for the rejection.
     pub error: Problem,
 }
 
-/// The answer about one transaction of a group.
+/// The response for one transaction of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Settled {
-    /// It is as far as was asked for.
+    /// The transaction reached the requested stage.
     Done(Box<Submitted>),
-    /// It never executes, or not now.
+    /// The transaction was rejected. The error says whether a retry can succeed.
     Refused(Refused),
 }
 
-/// The answer about a group.
+/// The response to a submitted group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answers {
-    /// A block certificate at or above every height below, once all are durable.
+    /// A block certificate that covers all executed transactions of the group, once they are
+    /// durable.
     pub certificate: Option<Certificate>,
-    /// One per transaction of the group, in order.
+    /// One entry for each transaction of the group, in order.
     pub transactions: Vec<Settled>,
 }
 
-/// A member at one moment.
+/// The current state of a running member, from `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// Who.
+    /// The member's identity.
     #[serde(flatten)]
     pub member: MemberName,
-    /// Where the chain stands.
+    /// The newest block of its chain.
     #[serde(flatten)]
     pub tip: Tip,
-    /// Who leads.
+    /// Its role in consensus, and the current leader.
     #[serde(flatten)]
     pub order: Order,
-    /// Where the present view and the next one stand.
+    /// The state of the current view and the progress towards the next one.
     pub views: ViewStatus,
-    /// Height of the last checkpoint block.
+    /// The height of the latest checkpoint block.
     pub last_checkpoint: Height,
-    /// How much of the ledger is here.
+    /// How much of the ledger it retains.
     #[serde(flatten)]
     pub retained: Retained,
-    /// Faults of others that it has seen since it started.
+    /// The number of faults of other members that it has seen since it started.
     pub faults_seen: u64,
-    /// Why it takes no part, where it does not.
+    /// The reason why it is not taking part in consensus, if it is not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
-    /// The program's version.
+    /// The version of the program that it runs.
     pub version: String,
 }
 
-/// Who a member is.
+/// Identifies a member and its ledger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberName {
-    /// Its id.
+    /// The member's ID.
     pub id: MemberId,
-    /// Its name, for people.
+    /// The member's display name.
     pub name: String,
-    /// The chain it serves.
+    /// The chain ID of the ledger that it serves.
     pub chain: Digest,
 }
 
-/// Where a member's chain stands.
+/// The newest block that a member has applied, and the state after it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tip {
-    /// The newest applied height.
+    /// The height of the newest applied block.
     pub height: Height,
-    /// The newest height that the group engine let through.
+    /// The newest height that the group engine has confirmed as final.
     pub group_height: Height,
-    /// The header's digest at `height`.
+    /// The digest of the header at `height`.
     pub digest: Digest,
     /// The digest of the application's state at `height`.
     pub state_digest: Digest,
-    /// Executed transactions since genesis: the sequence that the next one gets.
+    /// The number of transactions executed since genesis, which is also the sequence of the next
+    /// event.
     pub sequence: u64,
 }
 
-/// How a member orders.
+/// A member's role in consensus.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
-    /// Its part.
+    /// Whether the member leads, follows or observes.
     pub role: Role,
-    /// The state of its normal machine.
+    /// The state of its normal-operation state machine, for example `follower` or `synchronising`.
     pub state: String,
-    /// The view.
+    /// The current view (epoch).
     pub view: ViewId,
-    /// The installed regency.
+    /// The installed regency (the leader's term).
     pub regency: Regency,
-    /// Who leads it.
+    /// The leader of that regency.
     pub leader: Option<MemberId>,
-    /// Signatures that decide.
+    /// The number of signatures that a decision needs.
     pub quorum: u64,
-    /// Faulty members that the view bears.
+    /// The number of faulty members that the view tolerates (f).
     pub faults_tolerated: u64,
 }
 
-/// Where the present view stands, and the one that is being made.
+/// The state of the current view and the progress towards the next one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewStatus {
-    /// `forming`, `serving`, `assembling`, `ready`, `ending` or `over`.
+    /// The state of the view state machine: `forming`, `serving`, `assembling`, `ready`, `ending`
+    /// or `over`.
     pub state: String,
-    /// Blocks until the view gives way by count; none for never by count alone.
+    /// The number of blocks until the scheduled view change, or `None` if none is scheduled.
     pub rotation_in: Option<u64>,
-    /// Whether another view is due, by count or since the list of members changed.
+    /// Whether a view change is due, either on schedule or because the membership changed.
     pub due: bool,
-    /// Fresh keys for the next view that are here.
+    /// The number of new consensus keys that this member has received for the next view.
     pub keys: u32,
-    /// How many are asked for.
+    /// The number of keys that were requested for the next view.
     pub keys_named: u32,
-    /// Whether this member has a seat.
+    /// Whether this member is on the committee.
     pub seated: bool,
-    /// Whether it has the key of its seat.
+    /// Whether this member has the consensus key for its seat.
     pub has_key: bool,
-    /// Seats with a key that it can reach, its own counted.
+    /// The number of seats that have a key and are reachable, including this member's own.
     pub reachable: u32,
-    /// Who sits, by seat.
+    /// The members of the committee, in seat order.
     pub committee: Vec<SeatEntry>,
-    /// Whether the view can order, as far as this member knows.
+    /// Whether the view can order blocks, as far as this member knows.
     pub condition: Condition,
-    /// Why it is no better.
+    /// The reason why the view is stalled or dead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-/// A seat of the present view.
+/// A seat on the current committee.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeatEntry {
-    /// Whose.
+    /// The member that has the seat.
     pub id: MemberId,
-    /// Its name, for people.
+    /// That member's display name.
     pub name: String,
-    /// Whether it is known that nobody has its key any more.
+    /// Whether the seat's consensus key is known to be lost.
     pub lost: bool,
 }
 
-/// Whether a view can order.
+/// Whether a view can order blocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Condition {
-    /// Nothing is known against it.
+    /// No problem is known.
     #[default]
     Live,
-    /// Too few seats are reachable, for a while now; they may come back.
+    /// Too few seats have been reachable for some time. Ordering resumes if they return.
     Stalled,
-    /// No quorum of keys is left, or more seats than it bears are proved faulty.
+    /// Fewer than a quorum of consensus keys remain, or more than f seats are proved faulty.
     Dead,
 }
 
-/// A member's part in ordering.
+/// A member's role in ordering blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// Proposes.
+    /// Proposes blocks and votes on them.
     Leader,
-    /// Votes.
+    /// Votes on the leader's proposals.
     Follower,
-    /// Has no seat.
+    /// Follows the chain without a seat on the committee.
     Observer,
 }
 
-/// A stretch of a block's transactions.
+/// Selects one page of a list, such as the transactions of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Page {
-    /// Place of the first in the body, from 0.
+    /// The position of the first item, starting at 0.
     pub first: u32,
-    /// How many, at most [`PAGE_TRANSACTIONS_MAX`].
+    /// The maximum number of items. For a block, this is at most [`PAGE_TRANSACTIONS_MAX`].
     pub limit: u32,
 }
 
-/// Transactions in one page of a block, at most.
+/// The maximum number of transactions in one page of a block.
 pub const PAGE_TRANSACTIONS_MAX: u32 = 1_000;
 
-/// The kind of a block.
+/// The kind of body that a block has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BlockKind {
-    /// Height 0.
+    /// The first block, at height 0.
     Genesis,
-    /// Fixes the list for the next draw.
+    /// Fixes the list of members from which the next committee is drawn.
     Freeze,
-    /// Announces a committee.
+    /// Announces the next committee, whose members then send new consensus keys.
     Assemble,
-    /// Makes a view.
+    /// Ends the current view and starts the next one.
     Reconfiguration,
-    /// Names a snapshot.
+    /// Certifies a snapshot.
     Checkpoint,
-    /// Holds transactions.
+    /// Contains transactions.
     Transactions,
 }
 
-/// A block.
+/// A block with one page of its transactions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Block {
-    /// The header's fields by name.
+    /// The header. In JSON, its fields appear directly in the block.
     #[serde(flatten)]
     pub header: Header,
-    /// What the body is.
+    /// The kind of the block's body.
     pub kind: BlockKind,
-    /// The header's digest.
+    /// The digest of the header.
     pub digest: Digest,
-    /// Who signed the certificate that covers it; empty while there is none.
+    /// The members that signed the certificate that covers the block. Empty until it is certified.
     pub signers: Vec<MemberId>,
-    /// Transactions in the body.
+    /// The total number of transactions in the block.
     pub transactions_count: u32,
-    /// One page of them.
+    /// The requested page of transactions.
     pub transactions: Vec<BlockTransaction>,
 }
 
 /// A transaction in a block.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockTransaction {
-    /// Who signed it.
+    /// The key that signed the transaction.
     pub client: PublicKey,
-    /// The client's name for it.
+    /// The number that the client chose to identify the transaction.
     #[serde(flatten, with = "super::exact_numbers::sequence")]
     pub sequence: u64,
-    /// The operation's digest.
+    /// The digest of the operation.
     pub digest: Digest,
-    /// The operation in the application's own form.
+    /// The operation in the application's JSON form.
     pub operation: Json,
-    /// What it gave; none where it did not execute here.
+    /// The result, or `None` if the transaction did not execute in this block, for example because
+    /// it is a duplicate.
     pub result: Option<Outcome>,
 }
 
-/// What became of a transaction, on its own.
+/// The response to `GET /v1/transactions/{client}/{sequence}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// As when it was submitted.
+    /// The same fields as in the response to a submission.
     #[serde(flatten)]
     pub submitted: Submitted,
-    /// The offline proof, where it was asked for.
+    /// The offline proof, if it was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<Proof>,
 }
 
-/// What the state holds under a key.
+/// The value of a key in the application's state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Value {
-    /// The key.
+    /// The key that was read.
     pub key: String,
-    /// Its value; none where it is absent.
+    /// The value, or `None` if the key does not exist.
     pub value: Option<String>,
-    /// How `value` stands.
+    /// The encoding of `value`.
     pub encoding: Encoding,
-    /// The height after which this holds.
+    /// The height of the state that was read.
     pub height: Height,
-    /// The root of the authenticated map there, where the height is sealed.
+    /// The root of the Merkle map at that height, if the height is sealed.
     pub state_root: Option<Digest>,
-    /// Whether `proof` proves it.
+    /// Whether the response includes a proof of the value.
     pub certified: bool,
-    /// The offline proof of the value or its absence, where it was asked for.
+    /// The offline proof of the value or of its absence, if it was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<Proof>,
 }
 
-/// An executed transaction in the order of the ledger.
+/// An executed transaction, as it appears in the event stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// Its place among all executed transactions, from 0 without gap.
+    /// Its position among all executed transactions. Sequences start at 0 and have no gaps.
     #[serde(flatten, with = "super::exact_numbers::sequence")]
     pub sequence: u64,
-    /// The block's height.
+    /// The height of the block that contains it.
     pub height: Height,
-    /// Place among the block's executed transactions.
+    /// Its position among the block's executed transactions.
     pub index: u32,
-    /// Who signed it.
+    /// The key that signed the transaction.
     pub client: PublicKey,
-    /// The client's name for it.
+    /// The number that the client chose to identify the transaction.
     #[serde(flatten, with = "super::exact_numbers::client_sequence")]
     pub client_sequence: u64,
-    /// The operation in the application's own form.
+    /// The operation in the application's JSON form.
     pub operation: Json,
-    /// What it gave.
+    /// The result of the operation.
     pub result: Outcome,
 }
 
-/// Faults of others that a member keeps, a page of them.
+/// One page of the protocol violations that a member has recorded about other members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Faults {
-    /// How many are kept.
+    /// The number of faults whose evidence the member retains.
     pub faults_count: u32,
-    /// How many were seen by kind, kept or not.
+    /// The number of faults seen of each kind, including those that are not retained.
     pub seen: BTreeMap<FaultKind, u64>,
-    /// Those of the page, in the order in which they were noticed.
+    /// The requested page of faults, in the order in which they were detected.
     pub faults: Vec<FaultEntry>,
 }
 
-/// A fault with what proves it.
+/// A protocol violation with its evidence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultEntry {
-    /// The member.
+    /// The faulty member.
     pub who: MemberId,
-    /// What it did.
+    /// The kind of violation.
     pub kind: FaultKind,
-    /// The height that it is about.
+    /// The height at which it happened.
     pub height: Height,
-    /// The regency that it is about.
+    /// The regency in which it happened.
     pub regency: Regency,
-    /// The canonical bytes of the evidence, in hex; `consortium verify --evidence` checks them.
+    /// The canonical encoding of the evidence, in hex. `consortium verify --evidence` verifies it.
     pub evidence: String,
 }
 
-/// Steps of the view chain in one page, at most.
+/// The maximum number of views in one page of the view chain.
 pub const PAGE_VIEWS_MAX: u32 = 100;
 
-/// How views came about, a page of it.
+/// One page of the view chain, which leads from the genesis file to the current view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Views {
     /// The newest view that the member can prove.
     pub newest: ViewId,
-    /// Those of the page, in order.
+    /// The requested views, in ascending order.
     pub views: Vec<ViewEntry>,
 }
 
-/// A view with what proves it to whoever can prove the one before.
+/// A view, with a proof that can be verified against the previous view.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewEntry {
-    /// The view.
+    /// The number of the view.
     pub view: ViewId,
-    /// The height of the block that made it.
+    /// The height of the reconfiguration block that started the view.
     pub height: Height,
-    /// The header's digest there.
+    /// The digest of that block's header.
     pub digest: Digest,
-    /// Who sits in it, by seat.
+    /// The members of the committee, in seat order.
     pub committee: Vec<MemberId>,
-    /// The block and its certificate, as the hex of their canonical bytes.
+    /// The reconfiguration block and its certificate. In JSON, they are canonical encodings in hex.
     pub step: Step,
 }
 
-/// The membership list.
+/// The membership list, with the open ballots and the rules for views.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
-    /// The height after which it holds.
+    /// The height of the state that was read.
     pub height: Height,
-    /// The present view.
+    /// The current view.
     pub view: u64,
-    /// Members who have a vote.
+    /// The number of members that may vote on ballots.
     pub voters: u32,
-    /// Votes that carry a change.
+    /// The number of approvals that a ballot needs to pass.
     pub votes_needed: u32,
-    /// Whether another view is due.
+    /// Whether a view change is due.
     pub changed: bool,
-    /// The rules of views from the next one on.
+    /// The rules that apply from the next view on.
     pub parameters: ViewRules,
-    /// Listed clients; none where any client may submit.
+    /// The number of listed clients, or `None` if any client may submit.
     pub clients_count: Option<u32>,
-    /// The members, by ascending id.
+    /// The members, in ascending order of ID.
     pub members: Vec<MemberEntry>,
-    /// What waits for votes.
+    /// The open ballots.
     pub ballots: Vec<BallotEntry>,
-    /// The newest entries of the audit trail, oldest first; only where it is asked for.
+    /// The newest entries of the audit trail, oldest first. Empty unless they were requested.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<HistoryEntry>,
 }
 
-/// A member on the list.
+/// An entry of the membership list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberEntry {
-    /// Its id.
+    /// The member's ID.
     pub id: MemberId,
-    /// Its name, for people.
+    /// The member's display name.
     pub name: String,
-    /// Its standing: `invited`, `joining`, `caught_up`, `seated`, `leaving`, `excluded`.
+    /// One of `invited`, `joining`, `caught_up`, `seated`, `leaving` and `excluded`.
     pub status: String,
-    /// Its weight in the draw.
+    /// The member's weight when a committee is drawn at random.
     pub weight: u32,
-    /// Words about it.
+    /// Free-form labels that describe the member.
     pub tags: Vec<String>,
-    /// Where members reach it.
+    /// The addresses at which other members connect to it.
     pub addresses: Vec<String>,
-    /// Whether it has a seat in the present view.
+    /// Whether it is on the current committee.
     pub seated: bool,
     /// Its identity key.
     pub identity: PublicKey,
     /// Its certified consensus key.
     pub consensus: Option<PublicKey>,
-    /// When it was admitted, or invited.
+    /// The height at which it was admitted, or invited if it has not joined yet.
     pub admitted: Height,
 }
 
-/// A change that waits for votes.
+/// A proposed change that is waiting for the members' votes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BallotEntry {
-    /// What names it.
+    /// The ID by which votes refer to the ballot.
     pub id: Digest,
-    /// What would be done: `invite`, `exclude`, `replace`, `weight`, `client`, `parameters`.
+    /// The kind of change, for example `invite`, `exclude`, `replace`, `weight`, `client` or
+    /// `parameters`.
     pub kind: String,
-    /// The same with what it would be changed to.
+    /// A description of the change, including the proposed value.
     pub what: String,
-    /// The member that it is about; who is to be admitted where somebody is.
+    /// The member that the ballot concerns. If it admits a member, this is the new member.
     pub member: Option<MemberId>,
-    /// The name that a newcomer gave itself.
+    /// The name that the new member chose.
     pub name: Option<String>,
-    /// When it was opened.
+    /// The height at which the ballot was opened.
     pub opened: Height,
-    /// Who approved it.
+    /// The members that approved it.
     pub approvals: Vec<MemberId>,
-    /// Who rejected it.
+    /// The members that rejected it.
     pub rejections: Vec<MemberId>,
 }
 
-/// An entry of the audit trail.
+/// An entry of the audit trail of membership changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryEntry {
-    /// Its place in the whole trail, counted from 0.
+    /// The position of the entry in the whole trail, starting at 0.
     pub place: u64,
-    /// The block.
+    /// The height of the block that made the change.
     pub height: Height,
-    /// Who signed; none where the block itself did it.
+    /// The member that signed the change, or `None` if the ledger made it automatically.
     pub by: Option<MemberId>,
-    /// The member that it is about.
+    /// The member that the change concerns.
     pub member: Option<MemberId>,
-    /// What was done.
+    /// A description of the change.
     pub what: String,
 }
 
-/// One condition of being ready.
+/// One of the checks behind `GET /readyz`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadyCheck {
-    /// Its name.
+    /// The name of the check.
     pub name: String,
-    /// Whether it holds.
+    /// Whether the check passed.
     pub ok: bool,
-    /// What was found, for people.
+    /// A human-readable explanation of the result.
     pub detail: String,
 }

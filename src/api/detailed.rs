@@ -1,8 +1,7 @@
-//! Events and blocks with when they happened and who signed, and which events a reader chooses.
+//! Events and blocks with their time and their signers' names, and filters for event streams.
 //!
-//! Source: `src/api/openapi.json`. In: the plain shapes, times and names. Out: JSON, and back.
-//! Holds: each shape has every field of the plain one, and reads what a member of an earlier
-//! release writes. Elsewhere: the plain shapes (`data`), who a key is (`membership::register`).
+//! Each type extends its counterpart in `data` and keeps all of its fields. The added fields are
+//! optional when parsing, because members of earlier releases do not send them.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,21 +14,23 @@ use crate::blocks::{Header, time};
 use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey};
 
-/// Bytes of a member's name, a slash and a client's name, at most.
+/// The maximum length of `MEMBER/CLIENT`: two names of 64 bytes and a slash.
 const NAME_BYTES_MAX: usize = 129;
 
-/// An executed transaction with its time and its signer.
+/// An executed transaction with its time, signer and subject.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DetailedEvent {
-    /// What was done, and where.
+    /// The transaction, its position and its result.
     #[serde(flatten)]
     pub event: Event,
-    /// The time of its block, in UTC as ISO 8601; none from a member of an earlier release.
+    /// The time of its block in ISO 8601 format (UTC). Members of earlier releases omit it.
     pub time: Option<String>,
-    /// Who its key was then: `alice` or `alice/billing`; none where no member listed it.
+    /// The name that the signing key had at that height, such as `alice` or `alice/billing`, or
+    /// `None` if no member had listed the key.
     pub signer: Option<String>,
-    /// The key or prefix that it is about, where that is one alone, and a line of text.
+    /// The key or prefix that the operation concerns, if there is exactly one and it is a line of
+    /// printable text.
     pub subject: Option<String>,
 }
 
@@ -45,7 +46,8 @@ impl From<Event> for DetailedEvent {
 }
 
 impl DetailedEvent {
-    /// `event` of a block of that time, about `keys`.
+    /// Adds details to `event`. `timestamp_us` is the time of its block, and `keys` are the keys
+    /// that its operation concerns.
     pub fn new(event: Event, timestamp_us: u64, signer: Option<String>, keys: &[Bytes]) -> Self {
         let subject = match keys {
             [key] => str::from_utf8(key).ok().filter(|text| is_line(text)),
@@ -60,27 +62,27 @@ impl DetailedEvent {
     }
 }
 
-/// Whether `text` is something, and has no control character and no noncharacter of Unicode: what
-/// CloudEvents 1.0 takes as an attribute.
+/// Returns whether `text` is allowed as a CloudEvents 1.0 attribute, which must not be empty or
+/// contain control characters or Unicode noncharacters.
 pub(super) fn is_line(text: &str) -> bool {
     let is_noncharacter = |code: u32| (0xfdd0..=0xfdef).contains(&code) || code & 0xfffe == 0xfffe;
     let is_barred = |letter: char| letter.is_control() || is_noncharacter(letter.into());
     !text.is_empty() && !text.contains(is_barred)
 }
 
-/// Which events a reader wants; by default all.
+/// Selects the events of a stream. The default selects all events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EventFilter {
-    /// One of the keys that the application names for the operation begins with it; empty for any
-    /// operation.
+    /// Selects operations that concern a key with this prefix. The application determines which
+    /// keys an operation concerns. An empty prefix selects all operations.
     pub prefix: Bytes,
-    /// Who signed.
+    /// Selects the transactions of this signer.
     pub signer: Option<Whose>,
 }
 
 impl EventFilter {
-    /// The events about keys below `prefix` that `signer` signed.
+    /// Creates a filter for the events that match both `prefix` and `signer`.
     pub fn new(prefix: impl Into<Bytes>, signer: Option<Whose>) -> Self {
         Self {
             prefix: prefix.into(),
@@ -88,12 +90,13 @@ impl EventFilter {
         }
     }
 
-    /// Whether no event is passed over.
+    /// Returns whether the filter selects every event.
     pub fn takes_all(&self) -> bool {
         self.prefix.is_empty() && self.signer.is_none()
     }
 
-    /// Whether it takes an operation about `keys` that `client` signed, who is called `name`.
+    /// Returns whether the filter selects an operation on `keys` that was signed by `client`, whose
+    /// name is `name`.
     pub fn takes(&self, keys: &[Bytes], client: &PublicKey, name: Option<&str>) -> bool {
         let member = name.and_then(|name| name.split('/').next());
         let is_signer = match &self.signer {
@@ -106,14 +109,14 @@ impl EventFilter {
     }
 }
 
-/// The signer whose events are wanted.
+/// The signer that an [`EventFilter`] selects.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 #[non_exhaustive]
 pub enum Whose {
-    /// 64 hex digits: one key.
+    /// A single key, written as 64 hex digits.
     Key(PublicKey),
-    /// `alice`, a member with its clients, or `alice/billing`, one of them.
+    /// A member together with its clients (`alice`), or one of its clients (`alice/billing`).
     Name(String),
 }
 
@@ -144,20 +147,20 @@ impl fmt::Display for Whose {
     }
 }
 
-/// One step of a reader through the events.
+/// An item of a filtered event stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Chosen {
-    /// The next event, which the reader wants.
+    /// The next event, which matches the filter.
     Event(Box<DetailedEvent>),
-    /// It wants none from the next one up to this sequence.
+    /// A run of events that were skipped because they do not match the filter.
     Passed {
-        /// The last one that is passed over.
+        /// The sequence of the last skipped event.
         last: u64,
     },
 }
 
 impl Chosen {
-    /// The last sequence that is behind the reader after this step.
+    /// Returns the last sequence that this item covers.
     pub fn last(&self) -> u64 {
         match self {
             Self::Event(detailed) => detailed.event.sequence,
@@ -165,53 +168,54 @@ impl Chosen {
         }
     }
 
-    /// Why it cannot be the step of a reader whose next sequence is `due`; none where it can.
+    /// Returns an error message if this item cannot come next in a stream that expects the sequence
+    /// `due`.
     pub(crate) fn misplaced(&self, due: u64) -> Option<String> {
         let got = self.last();
         let is_due = match self {
             Self::Event(_) => got == due,
             Self::Passed { .. } => got >= due,
         };
-        // No sequence could follow the last number.
+        // `u64::MAX` is rejected because the next sequence would overflow.
         (!is_due || got == u64::MAX).then(|| format!("event {got} came where {due} was due"))
     }
 }
 
-/// A [`Block`] with its time, and the signer of each transaction.
+/// A [`Block`] with its time and the name of each transaction's signer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DetailedBlock {
-    /// The header's fields by name.
+    /// The header. In JSON, its fields appear directly in the block.
     #[serde(flatten)]
     pub header: Header,
-    /// The header's time, in UTC as ISO 8601.
+    /// The time of the block in ISO 8601 format (UTC).
     #[serde(default)]
     pub time: String,
-    /// What the body is.
+    /// The kind of the block's body.
     pub kind: BlockKind,
-    /// The header's digest.
+    /// The digest of the header.
     pub digest: Digest,
-    /// Who signed the certificate that covers it; empty while there is none.
+    /// The members that signed the certificate that covers the block. Empty until it is certified.
     pub signers: Vec<MemberId>,
-    /// Transactions in the body.
+    /// The total number of transactions in the block.
     pub transactions_count: u32,
-    /// One page of them.
+    /// The requested page of transactions.
     pub transactions: Vec<DetailedTransaction>,
 }
 
-/// A transaction in a block, with its signer.
+/// A transaction in a block, with the name of its signer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DetailedTransaction {
-    /// What was asked for, and what it gave.
+    /// The operation and its result.
     #[serde(flatten)]
     pub transaction: BlockTransaction,
-    /// As [`DetailedEvent::signer`].
+    /// The name of the signer, as in [`DetailedEvent::signer`].
     pub signer: Option<String>,
 }
 
 impl DetailedBlock {
-    /// `block`, whose signers have the names that `name` gives.
+    /// Adds details to `block`, calling `name` to look up the signer of each transaction.
     pub fn new(block: Block, name: impl Fn(&BlockTransaction) -> Option<String>) -> Self {
         let named = |transaction: BlockTransaction| DetailedTransaction {
             signer: name(&transaction),

@@ -1,12 +1,15 @@
-//! `GET /v1/events`: executed transactions as server-sent events, gap-free and resumable.
+//! `GET /v1/events`: streams executed transactions as server-sent events.
 //!
-//! Source: the EventSource section of the HTML standard; `X-Accel-Buffering` in nginx's proxy
-//! module. In: a sequence, a filter. Out: a stream of text. Holds: an event's id is one above the
-//! id before it; an id that stands alone is the last of events that the reader does not want, and
-//! moves an EventSource on unseen; the host is asked only once the reader has taken what came
-//! before, so nothing piles up; a stream that ends early says how to resume; an EventSource never
-//! comes back after a status other than 200, so it is told of a passing problem inside a stream.
-//! Elsewhere: where events are read from (`node`), readers that take no byte (`write_timeout`).
+//! The format is that of `EventSource` in the HTML standard. The ID of a message is the event's
+//! sequence, so a client can resume at any member with `Last-Event-ID`. A filtered stream reports
+//! skipped events with a message that has only an ID, which advances an `EventSource` without
+//! firing an event.
+//!
+//! Invariants:
+//! - The IDs cover all sequences in order, without gaps.
+//! - The next event is requested from the host only after the client has accepted the previous
+//!   chunk, so a slow client cannot make events pile up in memory.
+//! - When the server ends a stream, it first sends an `error` event that says why.
 
 use std::convert::Infallible;
 
@@ -33,23 +36,22 @@ use super::slots::{Caller, Slot};
 use crate::blocks::{Chance, WithChance};
 use crate::crypto::Digest;
 
-/// Bytes of events that leave as one piece where they are at hand.
+/// Events that are ready at once are combined into chunks of about this size.
 const PIECE_BYTES: usize = 16 << 10;
-/// What a browser waits before it reconnects, and the sign that the stream is open.
+/// The first chunk. It shows that the stream is open and sets a browser's reconnection delay.
 const OPENING: &str = "retry: 1000\n\n";
 
-/// What event streams are called, in a request and in an answer.
+/// The media type of an event stream, used in `Accept` and `Content-Type`.
 pub(super) const MEDIA: &str = "text/event-stream";
-/// Keeps caches out, and nginx from holding pieces back until a buffer is full.
+/// Disables caching, and stops nginx from holding events back until its buffer is full.
 const HEADERS: [(HeaderName, &str); 3] = [
     (CONTENT_TYPE, MEDIA),
     (CACHE_CONTROL, "no-store"),
     (HeaderName::from_static("x-accel-buffering"), "no"),
 ];
-/// What a browser waits where a refusal does not say how long, in milliseconds.
+/// The reconnection delay in milliseconds for an error that does not specify one.
 const AGAIN_MS: u64 = 1_000;
 
-/// Where to begin, which events, and in which form.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct EventsQuery {
@@ -63,7 +65,7 @@ pub(super) struct EventsQuery {
     format: Format,
 }
 
-/// What the data of a message is.
+/// The JSON format of each event.
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Format {
@@ -109,10 +111,10 @@ async fn open(
     Ok((HEADERS, Body::from_stream(pieces)).into_response())
 }
 
-/// The answer to who gets no events.
+/// Returns the error response for a stream that cannot be opened.
 ///
-/// An EventSource reconnects after a 200 that ends and gives up after any other status: what passes
-/// is told to it in a stream of its own.
+/// An `EventSource` reconnects when a 200 response ends, but gives up permanently after any other
+/// status. A temporary error is therefore sent to it as a short stream with status 200.
 pub(super) fn refuse(headers: &HeaderMap, problem: Problem) -> Response {
     match wants_stream(headers) && problem.passes() {
         true => (HEADERS, come_again(&problem)).into_response(),
@@ -120,29 +122,30 @@ pub(super) fn refuse(headers: &HeaderMap, problem: Problem) -> Response {
     }
 }
 
-/// Whether the caller asks for an event stream by name, as an EventSource does.
+/// Returns whether the `Accept` header names event streams explicitly, as an `EventSource` does.
 fn wants_stream(headers: &HeaderMap) -> bool {
     let named = headers.get_all(ACCEPT).iter();
     let mut named = named.filter_map(|value| value.to_str().ok());
     named.any(|value| value.to_ascii_lowercase().contains(MEDIA))
 }
 
-/// A whole stream that says why there are no events, and when to come again.
+/// Returns a complete stream that contains only a reconnection delay and the error.
 pub(super) fn come_again(problem: &Problem) -> String {
     let ms = problem.retry_after_ms.unwrap_or(AGAIN_MS);
     format!("retry: {ms}\n{}", ending(problem))
 }
 
-/// An event of its own type, without an id: who reconnects resumes where it was.
+/// Formats an `error` event. It has no ID, so a client that reconnects resumes where it was.
 fn ending(problem: &Problem) -> String {
     let json = serde_json::to_string(problem);
     let json = json.expect("a problem of strings and numbers has a JSON form");
     format!("event: error\ndata: {json}\n\n")
 }
 
-/// What follows the last event seen; a browser that reconnects repeats the old address beside it.
+/// Returns the sequence at which to start. `Last-Event-ID` takes precedence over `from`, because a
+/// browser reconnects with the original URL.
 fn first_sequence(query: &EventsQuery, headers: &HeaderMap) -> Result<u64, Problem> {
-    // Some send the header before they have seen an event, with nothing in it.
+    // Some clients send an empty header before they have seen an event.
     let last = headers.get("last-event-id");
     let Some(last) = last.filter(|last| !last.is_empty()) else {
         return Ok(query.from.unwrap_or(0));
@@ -152,7 +155,7 @@ fn first_sequence(query: &EventsQuery, headers: &HeaderMap) -> Result<u64, Probl
     next.ok_or_else(|| Problem::malformed("Last-Event-ID is not the sequence of an event"))
 }
 
-/// One open stream.
+/// The state of one open stream.
 struct Reader {
     door: Door,
     events: ChosenEvents,
@@ -160,17 +163,17 @@ struct Reader {
     chain: Digest,
     /// The sequence that must come next.
     next: u64,
-    /// When the last piece was handed over; none before the opening.
+    /// When the previous chunk was handed to the connection, or `None` before the first.
     taken: Option<Instant>,
     ended: bool,
     slot: Slot,
 }
 
 impl Reader {
-    /// The next piece of text; nothing behind the end.
+    /// Returns the next chunk, or `None` after the stream has ended.
     ///
-    /// It is asked for only when the one before has left for the socket, so the time since tells
-    /// how slow the reader is.
+    /// The connection asks for a chunk only after it has written the previous one, so the time
+    /// between two calls measures how slow the client is.
     async fn piece(mut self) -> Option<(Bytes, Self)> {
         if self.ended {
             return None;
@@ -238,7 +241,7 @@ impl Reader {
         json.expect("an event of strings and numbers has a JSON form")
     }
 
-    /// The last piece.
+    /// Marks the stream as ended and returns its last chunk.
     fn end(&mut self, problem: Problem) -> String {
         self.ended = true;
         ending(&problem)

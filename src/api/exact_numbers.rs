@@ -1,11 +1,10 @@
-//! Numbers of 64 bits in JSON, each with the same digits as text beside it.
+//! Writes a 64-bit number to JSON twice: as the number `NAME` and as the string `NAME_text`.
 //!
-//! Source: RFC 8259, section 6: programs that read JSON may round numbers beyond 2^53, as
-//! JavaScript does. In: a number. Out: the fields `NAME` and `NAME_text`, and back.
-//! Holds: the number stays what it was; a reader that keeps all digits may ignore the text.
-//! Elsewhere: which numbers are that large (`data`): sequences that clients choose.
+//! JSON parsers may round numbers above 2^53 (RFC 8259, section 6), and JavaScript does. Clients
+//! can choose sequences that large, so such parsers need the string. Our own parser is exact and
+//! reads only the number.
 
-/// Modules for `#[serde(flatten, with = …)]`, one for each name of such a field.
+/// Defines one module for `#[serde(flatten, with = …)]` for each field name.
 macro_rules! digits {
     ($($name:ident, $text:ident;)*) => {
         $(pub(crate) mod $name {

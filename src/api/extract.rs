@@ -1,9 +1,7 @@
-//! Reading of paths, queries and bodies, bounded, with our own errors.
+//! Parses the path, query and body of a request, and reports errors as a [`Problem`].
 //!
-//! Source: `src/api/openapi.json`. In: a request. Out: typed parameters and bytes, or a
-//! [`Problem`]. Holds: a body is never held beyond its limit, and refused before it is read where
-//! it says its length; an unknown parameter is an error.
-//! Elsewhere: what parameters mean (`submit`, `reads`).
+//! A body is never buffered beyond its limit. If `Content-Length` already exceeds the limit, the
+//! request is rejected without reading the body.
 
 use std::time::Duration;
 
@@ -22,16 +20,16 @@ use super::problem::Problem;
 use crate::blocks::SignedGroup;
 use crate::crypto::{Digest, PublicKey, Signature};
 
-/// Bytes of an encoded group beside the client's own: key, length, signature.
+/// The bytes that an encoded group adds to its transactions: the key, a length and the signature.
 pub(super) const GROUP_FRAME_BYTES: usize = 32 + 8 + 64;
 
-/// The query.
+/// Extracts the query parameters.
 pub(super) struct Ask<T>(pub(super) T);
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Ask<T> {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        // Else such bytes would be read as U+FFFD, and another key be answered.
+        // Invalid UTF-8 would otherwise be replaced with U+FFFD, and we would read the wrong key.
         let raw = parts.uri.query().unwrap_or_default();
         if percent_encoding::percent_decode_str(raw)
             .decode_utf8()
@@ -46,7 +44,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Ask<T> {
     }
 }
 
-/// The named parts of the path.
+/// Extracts the path parameters.
 pub(super) struct Named<T>(pub(super) T);
 
 impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Named<T> {
@@ -58,7 +56,7 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Named<T
     }
 }
 
-/// A switch in a query: `?name`, `?name=true` or `?name=false`.
+/// Parses a boolean query parameter: `?name`, `?name=true` or `?name=false`.
 pub(super) fn switch<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
     match String::deserialize(deserializer)?.as_str() {
         "" | "true" | "1" => Ok(true),
@@ -67,12 +65,12 @@ pub(super) fn switch<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool,
     }
 }
 
-/// What a body is said to be.
+/// The content type of a request body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Media {
-    /// An encoded group.
+    /// `application/octet-stream`, used for an encoded group.
     Octets,
-    /// An operation.
+    /// `application/json`, used for an operation that the member signs.
     Json,
 }
 
@@ -90,7 +88,8 @@ impl Media {
     }
 }
 
-/// The whole body, at most `most` bytes, within `limit`. One that comes in one piece is not copied.
+/// Reads a body of at most `most` bytes within the time `limit`. A body that arrives in one chunk
+/// is not copied.
 pub(super) async fn read_body(
     headers: &HeaderMap,
     body: Body,
@@ -138,10 +137,10 @@ pub(super) async fn read_body(
     })
 }
 
-/// The group that `body` is the encoding of, sharing its memory.
+/// Decodes a [`SignedGroup`] without copying its transactions.
 ///
-/// The same form as `blocks::codec` gives a [`SignedGroup`], read in place: every field has a fixed
-/// place, so no second form of one value can pass.
+/// The layout is the one in `blocks::codec`. Every field has a fixed position, so a group has only
+/// one valid encoding.
 pub(super) fn read_group(body: &Bytes) -> Result<SignedGroup, Problem> {
     let bad = |why: &str| Problem::malformed(format!("not an encoded group: {why}"));
     let Some(operations) = body.len().checked_sub(GROUP_FRAME_BYTES) else {

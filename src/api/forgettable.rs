@@ -1,8 +1,8 @@
-//! `PUT` and `GET /v1/forgettable`: the bytes of values whose stand-ins the ledger holds.
+//! `PUT` and `GET /v1/forgettable`: uploads and downloads the values of forgettable spaces.
 //!
-//! Source: `src/api/openapi.json`. In: a salt and a value, or a digest. Out: the other.
-//! Holds: a body is bounded as a value is; whether bytes are taken follows from the state alone.
-//! Elsewhere: who keeps and erases them (`node`), the stand-in (`application::records`).
+//! The ledger stores only a *stand-in* for such a value, which is a salted digest. The value itself
+//! is uploaded separately so that it can be erased later. An upload needs no signature, because a
+//! member accepts only bytes that match a stand-in in its state.
 
 use axum::Json;
 use axum::extract::{Request, State};
@@ -17,41 +17,42 @@ use super::reads::{level, within};
 use super::routes::Door;
 use crate::crypto::Digest;
 
-/// Bytes of a key and of a value, at most; `records` has the same bounds.
+/// The maximum sizes of a key and a value, which are the same as in `records`.
 const KEY_BYTES_MAX: usize = 1024;
 const VALUE_BYTES_MAX: usize = 128 << 10;
 
-/// A member that keeps forgettable values.
+/// The part of a member that stores forgettable values.
 pub trait ForgettableHost: Send + Sync {
-    /// Keeps `value` durably if the state has its stand-in under `key`; gives the digest in that.
+    /// Stores `value` durably if a version of `key` has the matching stand-in, and returns the
+    /// stand-in's digest.
     fn keep(&self, key: Bytes, salt: [u8; 32], value: Bytes) -> Answer<'_, Holding<Digest>>;
 
-    /// The salt and the value whose stand-in under `key` has `digest`.
+    /// Returns the salt and value for the stand-in with `digest` under `key`.
     fn give(&self, key: Bytes, digest: Digest) -> Answer<'_, Holding<ForgettableValue>>;
 }
 
-/// What a member has of a stand-in.
+/// The result of looking up a stand-in on a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Holding<T> {
-    /// Its bytes.
+    /// The member has the value.
     Held(T),
-    /// The stand-in, and not its bytes yet.
+    /// The stand-in exists, but the member has not received the value yet.
     Lacking,
-    /// The stand-in, whose bytes the owner had erased.
+    /// The stand-in exists, but the space's owner has had the value erased.
     Forgotten,
-    /// No kept version of the key with that stand-in.
+    /// No retained version of the key has this stand-in.
     Absent,
 }
 
-/// The bytes behind a stand-in.
+/// A forgettable value with its salt, from which a client can recompute the stand-in.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForgettableValue {
-    /// 32 bytes, as hex.
+    /// The salt, 32 bytes in hex.
     pub salt: String,
-    /// The value.
+    /// The value that was uploaded.
     pub value: String,
-    /// How `value` stands.
+    /// The encoding of `value`.
     pub encoding: Encoding,
 }
 
@@ -113,7 +114,7 @@ pub(super) async fn get(
     let (key, host) = (key(&query.key, query.encoding)?, host(&door)?);
     let digest = query.digest.parse();
     let digest = digest.map_err(|why| Problem::malformed(format!("digest: {why}")))?;
-    // One that lags may hold what was forgotten since.
+    // A member that lags may still have a value that has since been forgotten.
     level(&door).await?;
     held(within(door.limits.read, host.give(key, digest)).await?).map(Json)
 }

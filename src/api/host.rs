@@ -1,8 +1,7 @@
-//! What the HTTP server asks of the member behind it.
+//! The interface between the HTTP server and the member that it serves.
 //!
-//! Source: `src/api/openapi.json`. In: decoded requests. Out: plain data, or a [`Refusal`].
-//! Holds: the server decides nothing: it decodes, bounds, asks, and writes the answer down.
-//! Elsewhere: who answers (`node`), the shapes that are answered (`data`), statuses (`problem`).
+//! The server only decodes requests, enforces limits and encodes responses. All decisions about the
+//! ledger are made by a [`Host`], which `node` implements.
 
 use std::pin::Pin;
 
@@ -26,40 +25,51 @@ use crate::blocks::{Chance, Genesis, SignedGroup};
 use crate::committee::{Height, ViewId};
 use crate::crypto::PublicKey;
 
-/// A future of an answer. It may be dropped at any await: a submission that is under way goes on.
+/// The future that a [`Host`] method returns.
+///
+/// The server may drop it at any await point. Dropping it must not cancel a submission that is
+/// already in progress.
 pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, Refusal>> + Send + 'a>>;
 
-/// Executed transactions in the order of the ledger, without a gap.
+/// A stream of executed transactions in ledger order, without gaps.
 ///
-/// The door pulls: it asks for the next event only when the reader took the one before, so a host
-/// reads from its index and buffers at most a bounded stretch. A refusal is the last item; it tells
-/// the reader why, and the reader resumes behind the last sequence that it saw.
+/// The server polls for the next event only after the client has accepted the previous one, so a
+/// host can read from its index and needs only a bounded buffer. An error is the last item. The
+/// client then resumes after the last sequence that it received.
 pub type Events = Pin<Box<dyn Stream<Item = Result<Event, Refusal>> + Send>>;
 
-/// As [`Events`], with time and signer; in place of those that the reader does not want stands how
-/// far they go, at least once for each bounded stretch that was read.
+/// Like [`Events`], but filtered, and with the time and signer of each event.
+///
+/// Skipped events are reported as [`Chosen::Passed`], at least once for each bounded batch that the
+/// host reads, so that the client sees progress even if nothing matches.
 pub type ChosenEvents = Pin<Box<dyn Stream<Item = Result<Chosen, Refusal>> + Send>>;
 
-/// A member, as its HTTP door sees it.
+/// The operations that the HTTP server needs from a running member.
 ///
-/// The door itself bounds time: every future is dropped when its request runs out of it. Futures
-/// must not block their thread.
+/// The server enforces timeouts by dropping the returned futures, which must not block their
+/// thread. A method that must "respond from memory" must not wait for the disk or the network.
 pub trait Host: Send + Sync + 'static {
-    /// What never changes while the member runs.
+    /// Returns the facts that do not change while the member runs.
     fn about(&self) -> About;
 
-    /// The document of the chain, where the host gives it out.
+    /// Returns the genesis file, if the host publishes it.
     fn genesis(&self) -> Option<&Genesis> {
         None
     }
 
-    /// Admits a client's group and answers when each of its transactions is as far as `wait`.
+    /// Submits a client's group, and completes when each transaction has reached the stage `wait`
+    /// or has been rejected.
     ///
-    /// The door has read the frame only: the host checks the group's bytes, bounds and signature.
-    /// Errors: what concerns the whole group; what concerns one transaction stands in its answer.
+    /// The server has checked only the framing. The host must validate the group's contents, limits
+    /// and signature.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the whole group is rejected. The rejection of a single transaction is reported in
+    /// its entry of [`Answers`].
     fn submit(&self, group: SignedGroup, wait: Wait) -> Answer<'_, Answers>;
 
-    /// As [`Host::submit`], with what binds the results to the certificate where the host can.
+    /// Like [`Host::submit`], but adds a Merkle proof of the results if the host can provide one.
     fn submit_proved(&self, group: SignedGroup, wait: Wait) -> Answer<'_, ProvedAnswers> {
         let answer = self.submit(group, wait);
         Box::pin(async move { answer.await.map(ProvedAnswers::from) })
@@ -73,43 +83,50 @@ pub trait Host: Send + Sync + 'static {
 
     /// Signs `operation` with the member's own client key and submits it as a group of one.
     ///
-    /// Called only where [`About::signs_operations`] says so.
+    /// The server calls this only if [`About::signs_operations`] is true.
     fn submit_operation(&self, operation: Operation, wait: Wait) -> Answer<'_, Answers>;
 
-    /// The member now; must answer from memory.
+    /// Returns the member's current status. Must respond from memory.
     fn status(&self) -> Answer<'_, Status>;
 
-    /// How far the members' clocks are apart, where the host knows; must answer from memory.
+    /// Returns the skew between the members' clocks, if it is known. Must respond from memory.
     fn clocks(&self) -> Option<Clocks> {
         None
     }
 
-    /// The chance in the present view, where finality is probabilistic; must answer from memory.
+    /// Returns the error probability in the current view, if the ledger's finality is
+    /// probabilistic. Must respond from memory.
     fn chance(&self) -> Option<Chance> {
         None
     }
 
-    /// What an operator should mend at this member, in sentences with their remedy, whether it
-    /// takes part or not; must answer from memory.
+    /// Returns the problems that an operator should fix, each with a remedy. Must respond from
+    /// memory.
     fn warnings(&self) -> Vec<String> {
         Vec::new()
     }
 
-    /// The block at `height` with one page of its transactions.
+    /// Returns the block at `height` with one page of its transactions.
     ///
-    /// Errors: [`Refusal::Pruned`] where it was given up.
+    /// # Errors
+    ///
+    /// [`Refusal::Pruned`] if the block was pruned.
     fn block(&self, height: Height, page: Page) -> Answer<'_, Block>;
 
-    /// As [`Host::block`], with its time, and the signers' names where the host knows them.
+    /// Like [`Host::block`], but adds the time, and the signers' names if the host knows them.
     fn detailed_block(&self, height: Height, page: Page) -> Answer<'_, DetailedBlock> {
         let block = self.block(height, page);
         Box::pin(async move { Ok(DetailedBlock::new(block.await?, |_| None)) })
     }
 
-    /// What became of (client, sequence); with its offline proof where `with_proof`.
+    /// Looks up a transaction by its client and sequence, with an offline proof if `with_proof` is
+    /// set.
     ///
-    /// Errors: [`Refusal::NotFound`] where it is unknown or still waits, [`Refusal::Expired`] where
-    /// its memory ended, [`Refusal::Pruned`] where a proof needs a block that was given up.
+    /// # Errors
+    ///
+    /// - [`Refusal::NotFound`] if the transaction is unknown or still pending.
+    /// - [`Refusal::Expired`] if it is too old for the ledger to remember.
+    /// - [`Refusal::Pruned`] if the proof needs a block that was pruned.
     fn transaction(
         &self,
         client: PublicKey,
@@ -117,12 +134,14 @@ pub trait Host: Send + Sync + 'static {
         with_proof: bool,
     ) -> Answer<'_, Transaction>;
 
-    /// The value of `key`; where `is_certified` at a certified height and with a proof, also of
-    /// absence. An absent key is an answer, not a refusal.
+    /// Returns the value of `key`. A key that does not exist is not an error.
+    ///
+    /// If `is_certified` is set, the host reads a certified state and adds a proof of the value or
+    /// of its absence.
     fn value(&self, key: Bytes, is_certified: bool) -> Answer<'_, Value>;
 
-    /// Proofs of `keys`, of which there is at least one, in one certified state: of as many as
-    /// fit one answer, from the first on.
+    /// Proves the values of `keys`, which is not empty, in one certified state. If not all proofs
+    /// fit into one response, only the first keys are proved.
     fn proofs(&self, keys: Vec<Bytes>) -> Answer<'_, StateProofs> {
         Box::pin(async move {
             let first = keys.into_iter().next().unwrap_or_default();
@@ -135,53 +154,64 @@ pub trait Host: Send + Sync + 'static {
         })
     }
 
-    /// The keys that have a name before the application.
+    /// Returns the keys that applications know by name.
     fn signers(&self) -> Answer<'_, super::Signers> {
         let what = "a list of signers".into();
         Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
     }
 
-    /// What the overlay knows; must answer from memory.
+    /// Returns the member's view of the gossip overlay. Must respond from memory.
     fn overlay(&self) -> Answer<'_, super::OverlayStatus> {
         let what = "an overlay".into();
         Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
     }
 
-    /// The user events that are kept from number `from` on; must answer from memory.
+    /// Returns the retained user events, starting at the given number. Must respond from memory.
     fn user_events(&self, _from: u64) -> super::UserEvents {
         super::UserEvents::default()
     }
 
-    /// Has the overlay spread a user event; must not wait.
+    /// Broadcasts a user event through the overlay. Must not block.
     ///
-    /// Errors: [`Refusal::BadSignature`], [`Refusal::Invalid`], [`Refusal::Busy`].
+    /// # Errors
+    ///
+    /// - [`Refusal::BadSignature`] if the member's own identity key did not sign the request.
+    /// - [`Refusal::Invalid`] if the event breaks a limit, or this member cannot send events.
+    /// - [`Refusal::Busy`] if the member cannot accept the event now.
     fn send_user_event(&self, _order: &super::UserEventOrder) -> Result<(), Refusal> {
         let reason = "this member sends no user events".into();
         Err(Refusal::Invalid { reason })
     }
 
-    /// One page of the application `records`.
+    /// Runs a query of the `records` application and returns one page of its result.
     ///
-    /// Errors: [`Refusal::Invalid`] where the ledger runs another one, [`Refusal::Pruned`] where
-    /// the state that is asked for is held no longer.
+    /// # Errors
+    ///
+    /// - [`Refusal::Invalid`] if the ledger runs a different application.
+    /// - [`Refusal::Pruned`] if the requested state is no longer retained.
     fn records(&self, query: RecordsQuery) -> Answer<'_, Records> {
         let reason = format!("this ledger has no {}", query.name);
         Box::pin(std::future::ready(Err(Refusal::Invalid { reason })))
     }
 
-    /// Who keeps the bytes of forgettable values, where the host does.
+    /// Returns the store of forgettable values, if the host has one.
     fn forgettable(&self) -> Option<&dyn super::ForgettableHost> {
         None
     }
 
-    /// Every executed transaction from ledger sequence `from` on, past and to come.
+    /// Streams all past and future executed transactions, starting at the sequence `from`.
     ///
-    /// Errors: [`Refusal::Pruned`] where `from` is older than what the member keeps.
+    /// # Errors
+    ///
+    /// [`Refusal::Pruned`] if `from` is older than the oldest retained event.
     fn events(&self, from: u64) -> Answer<'_, Events>;
 
-    /// The events from ledger sequence `from` on that `filter` takes.
+    /// Streams the events that match `filter`, starting at the sequence `from`.
     ///
-    /// Errors: as [`Host::events`]; [`Refusal::Invalid`] where the host does not choose.
+    /// # Errors
+    ///
+    /// Fails like [`Host::events`], and with [`Refusal::Invalid`] if the host does not support
+    /// filters.
     fn chosen_events(&self, from: u64, filter: EventFilter) -> Answer<'_, ChosenEvents> {
         Box::pin(async move {
             if !filter.takes_all() {
@@ -194,9 +224,11 @@ pub trait Host: Send + Sync + 'static {
         })
     }
 
-    /// Why the present state here is not the one that the others have; none where it is. Then
-    /// [`Host::value`] is not asked for what has no certificate, and what [`Host::transaction`]
-    /// does not know is not called absent. Must answer from memory.
+    /// Returns the reason why this member's state may be out of date, or `None` if it is current.
+    /// Must respond from memory.
+    ///
+    /// While there is a reason, the server does not serve uncertified reads, and does not report an
+    /// unknown transaction as missing.
     fn behind(&self) -> Option<String> {
         None
     }
@@ -212,30 +244,29 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
     }
 
-    /// The membership list of the chain, with the audit trail if that is asked for.
+    /// Returns the membership list, with the audit trail if `history` is set.
     fn membership(&self, history: bool) -> Answer<'_, Membership>;
 
-    /// The steps of the view chain from view `from` on, at most `limit`. A page may be shorter than
-    /// asked for, and holds at least one while there are more.
+    /// Returns up to `limit` steps of the view chain, starting at the view `from`. The page may be
+    /// shorter, but it must not be empty if steps remain.
     fn views(&self, from: ViewId, limit: u32) -> Answer<'_, Views>;
 
-    /// The snapshots that are here, and how much else is.
+    /// Returns the member's snapshots and how much of the ledger it retains.
     fn checkpoints(&self) -> Answer<'_, Checkpoints>;
 
-    /// The snapshot of `height` with one page of its segments.
+    /// Returns the snapshot at `height` with one page of its segments.
     fn checkpoint(&self, height: Height, page: Page) -> Answer<'_, Snapshot>;
 
-    /// One page of the faults of others that are kept; must answer from memory. A page may be
-    /// shorter than asked for, and holds at least one while there are more.
+    /// Returns one page of the recorded faults of other members. The page may be shorter than
+    /// requested, but it must not be empty if faults remain. Must respond from memory.
     fn faults(&self, page: Page) -> Answer<'_, Faults>;
 
-    /// A request was answered with this status, whatever it asked for. Called for every request;
-    /// must be quick.
+    /// Records the HTTP status of a response. This is called for every request, so it must be fast.
     fn answered(&self, status: u16);
 
-    /// Every metric in the OpenMetrics text format.
+    /// Returns all metrics in the OpenMetrics text format.
     fn metrics(&self) -> String;
 
-    /// The checks that make the member ready, by name, in a fixed order; must answer from memory.
+    /// Returns the readiness checks in a fixed order. Must respond from memory.
     fn ready(&self) -> Answer<'_, Vec<ReadyCheck>>;
 }

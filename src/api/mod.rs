@@ -1,8 +1,12 @@
-//! The HTTP server of a member: bounded requests in, JSON, bytes and event streams out.
+//! A member's HTTP server, and the JSON types of its requests and responses.
 //!
-//! Source: `src/api/openapi.json`. In: a listener and a [`Host`]. Out: answers over HTTP/1.1, no
-//! TLS. Holds: nothing that a client sends grows without bound; every error is one JSON shape.
-//! Elsewhere: what an answer means (`node`), who listens where (`node`), the caller (`client`).
+//! Clients use this API to submit transactions, read the state with proofs, and follow events. Rust
+//! programs normally call it through [`client`](crate::client). For other languages, a member
+//! serves an OpenAPI description at `/v1/openapi.json`.
+//!
+//! [`serve`] runs the server on a listener and passes each request to a [`Host`], which a running
+//! member implements. The server speaks HTTP/1.1 without TLS. [`Limits`] bounds the connections and
+//! time that clients can use, and errors are returned as a [`Problem`] in JSON.
 
 mod allowed_hosts;
 mod checkpoints;

@@ -1,8 +1,8 @@
-//! `GET /v1/overlay` and `/v1/overlay/events`: what a member's overlay knows, and user events.
+//! `/v1/overlay` and `/v1/overlay/events`: the state of the gossip overlay, and user events.
 //!
-//! Source: `src/api/openapi.json`. In: a request, an order. Out: [`OverlayStatus`], [`UserEvents`].
-//! Holds: all of it is one member's word and proves nothing, but for the accusations; no secret
-//! passes here. Elsewhere: who may order an event (`node`), the overlays (`membership`).
+//! A *user event* is a short message that an operator broadcasts to all members, outside the
+//! ledger. These responses are one member's own observations. Only the accusations are signed, and
+//! no response contains a secret key.
 
 use std::collections::BTreeMap;
 
@@ -17,113 +17,116 @@ use super::routes::Door;
 use crate::committee::MemberId;
 use crate::crypto::Signature;
 
-/// Bytes of an order, at most: the largest event with every character escaped.
+/// The maximum size of a request to send a user event. It fits the largest event even if every
+/// character is escaped.
 const ORDER_BYTES_MAX: usize = 4096;
 
-/// What one member's overlay knows.
+/// One member's view of the gossip overlay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct OverlayStatus {
-    /// Who says so.
+    /// The member that reports this status.
     pub member: MemberId,
-    /// The overlay's name.
+    /// The name of the overlay, for example `swim`.
     pub name: String,
-    /// Of `failure_detection`, `peer_sampling`, `broadcast`, `observers` and `datagrams`.
+    /// The overlay's capabilities, out of `failure_detection`, `peer_sampling`, `broadcast`,
+    /// `observers` and `datagrams`.
     pub offers: Vec<String>,
-    /// The keyring that is in use; the first key encrypts.
+    /// The keyring for datagrams. The first key is used for encryption.
     pub keys: Vec<KeyEntry>,
-    /// The member itself and everybody whom it speaks with, by ascending id.
+    /// This member and all of its peers, in ascending order of ID.
     pub members: Vec<OverlayMember>,
 }
 
-/// A key of the keyring.
+/// Usage statistics for one key of the keyring.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct KeyEntry {
-    /// 16 hex digits that name it.
+    /// The key's ID, as 16 hex digits.
     pub id: String,
-    /// Datagrams that it encrypted since it was installed, or since the start.
+    /// The number of datagrams encrypted since the key was installed or the member started.
     pub encrypted: u64,
-    /// Those that it decrypted.
+    /// The number of datagrams decrypted in the same period.
     pub decrypted: u64,
 }
 
-/// A member or an observer, as an overlay sees it.
+/// A member or an observer, as the overlay sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct OverlayMember {
-    /// Its id.
+    /// The peer's ID.
     pub id: MemberId,
-    /// Its name, for people.
+    /// The peer's display name.
     pub name: String,
-    /// `unknown`, `alive`, `suspect`, `dead` or `left`.
+    /// The peer's liveness: `unknown`, `alive`, `suspect`, `dead` or `left`.
     pub state: String,
-    /// The way of small messages to it: `datagrams`, `link`, `down`, `other_overlay` or `self`.
+    /// How small messages reach the peer: `datagrams`, `link`, `down`, `other_overlay` or `self`.
     pub route: String,
-    /// Whether the overlay talks to it by choice.
+    /// Whether the overlay has chosen the peer as a neighbour.
     pub neighbour: bool,
-    /// The newest incarnation that it signed.
+    /// The newest incarnation number that the peer has signed.
     pub incarnation: Option<u64>,
-    /// The last round trip to it, in microseconds.
+    /// The latest round-trip time to the peer, in microseconds.
     pub round_trip_us: Option<u64>,
-    /// What it says of itself.
+    /// The tags that the peer publishes about itself.
     pub tags: BTreeMap<String, String>,
-    /// The ids of its keyring, where it takes datagrams and has told them.
+    /// The key IDs in the peer's keyring, if it accepts datagrams and has reported them.
     pub keys: Option<Vec<String>>,
-    /// Who has signed that it does not answer.
+    /// Signed statements by other members that the peer does not respond.
     pub accusations: Vec<AccusationEntry>,
 }
 
-/// A member's signed word that another did not answer.
+/// A member's signed statement that another member did not respond.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccusationEntry {
-    /// Who says so.
+    /// The member that made the accusation.
     pub accuser: MemberId,
-    /// The incarnation of the accused.
+    /// The incarnation number of the accused member.
     pub incarnation: u64,
-    /// Of the accuser's identity key.
+    /// The signature of the accuser's identity key.
     pub signature: Signature,
 }
 
-/// The newest user events that a member has heard.
+/// The most recent user events that a member has received.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct UserEvents {
-    /// In the order in which they came there.
+    /// The events in order of arrival.
     pub events: Vec<UserEventEntry>,
-    /// The number that the next will have.
+    /// The number that the next event will get.
     pub next: u64,
 }
 
-/// A user event that came.
+/// A user event that a member has received.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct UserEventEntry {
-    /// Counts from 0 at each start of the member that is asked.
+    /// The event's number on the responding member. Numbering restarts at 0 when that member
+    /// restarts.
     pub number: u64,
-    /// Who sent it.
+    /// The member that sent the event.
     pub member: MemberId,
-    /// Its name, for people.
+    /// The sender's display name.
     pub member_name: String,
-    /// When, by its word, in microseconds since the Unix epoch.
+    /// The time that the sender claims, in microseconds since the Unix epoch.
     pub time_us: u64,
-    /// What it is called.
+    /// The name of the event.
     pub name: String,
-    /// What goes with it.
+    /// The payload of the event.
     pub text: String,
 }
 
-/// An operator's order to a member to send a user event.
+/// An operator's signed request that a member broadcast a user event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct UserEventOrder {
-    /// Now, in microseconds since the Unix epoch.
+    /// The current time, in microseconds since the Unix epoch.
     pub time_us: u64,
-    /// What the event is called.
+    /// The name of the event.
     pub name: String,
-    /// What goes with it.
+    /// The payload of the event.
     pub text: String,
-    /// Of that member's identity key.
+    /// The signature of the identity key of the member that receives the request.
     pub signature: Signature,
 }
 

@@ -1,9 +1,8 @@
-//! The page that shows the ledger in a browser, and the genesis document that it checks against.
+//! Serves the web page that shows the ledger, and the genesis file that it verifies proofs against.
 //!
-//! Source: Content Security Policy Level 3; Trusted Types. In: a request.
-//! Out: files that are part of the program. Holds: a browser runs these files and nothing else,
-//! turns no text into markup, and asks no other host.
-//! Elsewhere: the views (`page/`), the checking of proofs (`clients/javascript`).
+//! All files are compiled into the program. The page displays data that any client can write, so a
+//! Content Security Policy with Trusted Types allows only these scripts, forbids turning text into
+//! markup, and blocks requests to other hosts.
 
 use std::sync::LazyLock;
 
@@ -23,14 +22,15 @@ use crate::crypto::sha256;
 
 const INDEX: &str = include_str!("page/index.html");
 
-/// Files with their names, folder by folder.
+/// Embeds files, grouped by directory, as pairs of name and content.
 macro_rules! files {
     ($($folder:literal: $($name:literal)*;)*) => {
         &[$($(($name, include_str!(concat!($folder, $name))),)*)*]
     };
 }
 
-/// What is served below `/page/`: the page's own, and those of the client that it imports.
+/// The files under `/page/`: the page's own, and the modules of the JavaScript client that it
+/// imports.
 const FILES: &[(&str, &str)] = files! {
     "page/":
         "page.css" "app.js" "blocks.js" "dom.js" "entries.js" "member.js" "overview.js"
@@ -41,12 +41,13 @@ const FILES: &[(&str, &str)] = files! {
         "trees.js" "views.js";
 };
 
-/// The one script inside [`INDEX`], which finds the others, is allowed by its digest.
+/// The Content Security Policy. It allows the one inline script of [`INDEX`], which loads the
+/// others, by its digest.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
     let script = INDEX.split_once("<script type=\"module\">");
     let script = script.and_then(|(_, rest)| rest.split_once("</script>"));
     let (script, _) = script.expect("the page has a script");
-    // A browser reads the ends of lines as line feeds, however the file was checked out.
+    // A browser normalises line endings before hashing, and a checkout may have CRLF.
     let digest = sha256(&[script.replace("\r\n", "\n").as_bytes()]);
     format!(
         "default-src 'none'; script-src 'self' 'sha256-{}'; style-src 'self'; img-src data:; \

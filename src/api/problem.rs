@@ -1,8 +1,7 @@
-//! Errors: why there is no answer, with the status, and what to do next.
+//! The errors of the HTTP API.
 //!
-//! Source: `src/api/openapi.json`. In: a [`Refusal`], or what the server finds wrong.
-//! Out: [`Problem`]. Holds: every error is the same JSON; every refusal has one status and one
-//! code. Elsewhere: who refuses (`host`), the limits (`server`).
+//! A host reports a [`Refusal`]. The server converts it, and any error of its own, into a
+//! [`Problem`], which has an HTTP status, a stable code, a message and advice.
 
 use std::borrow::Cow;
 
@@ -12,96 +11,99 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 
-/// What to do after a submission of which the end is not known.
+/// The advice for a submission whose outcome is unknown.
 const ASK_OR_SEND_AGAIN: &str = "Ask GET /v1/transactions/{client}/{sequence}, or send the same \
                                  bytes (on dev the same id) again to any member: it executes once.";
 
-/// Why a host gives no answer.
+/// The reason why a host rejected a request or could not complete it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The caller's bytes are not in the format; nothing was taken in.
+    /// The request cannot be decoded. Nothing was submitted.
     #[error("{reason}")]
     Malformed {
-        /// What is wrong with them.
+        /// What is wrong with the request.
         reason: String,
     },
-    /// The client's signature does not hold; the caller is at fault, nothing was taken in.
+    /// The client's signature is invalid. Nothing was submitted.
     #[error("the client's signature does not hold")]
     BadSignature,
-    /// This ledger lists its clients and this one is not among them; nothing was taken in.
+    /// The ledger accepts only listed clients, and this client is not listed. Nothing was
+    /// submitted.
     #[error("this client is not listed")]
     NotListed,
-    /// The caller names what is not here; nobody's fault.
+    /// The member does not have the requested item.
     #[error("{what} is not here")]
     NotFound {
-        /// What is not here.
+        /// A description of the item.
         what: String,
     },
-    /// The client used this sequence or id for another operation before; that one stands.
+    /// The client has already used this sequence or id for a different operation, which is not
+    /// affected.
     #[error("another operation has this sequence or id")]
     Conflict,
-    /// The transaction's expiry has passed or lies too far ahead; it never executes.
+    /// The transaction's expiry height has passed or is too far ahead, so it is not accepted.
     #[error("expired: {reason}")]
     Expired {
-        /// The expiry and the heights it was compared with.
+        /// The expiry and the heights that it was compared with.
         reason: String,
     },
-    /// It was here and is kept no longer; nobody's fault.
+    /// The requested item has been pruned.
     #[error("{what} was pruned: {lowest} is the lowest that is kept")]
     Pruned {
-        /// What is kept no longer.
+        /// A description of the item.
         what: String,
-        /// The lowest of its kind that is here.
+        /// The oldest item of the same kind that is still retained.
         lowest: String,
     },
-    /// In the format, but against a rule or a bound; the caller is at fault, nothing was taken in.
+    /// The request is well formed, but breaks a rule or a limit. Nothing was submitted.
     #[error("{reason}")]
     Invalid {
-        /// The rule.
+        /// The rule or limit that it breaks.
         reason: String,
     },
-    /// The member takes no more now; nothing was taken in.
+    /// The member is overloaded. Nothing was submitted.
     #[error("busy")]
     Busy {
-        /// When to try again.
+        /// How long to wait before retrying, in milliseconds.
         retry_after_ms: u64,
     },
-    /// The member cannot answer in its present state; nothing was taken in.
+    /// The member cannot serve the request in its current state. Nothing was submitted.
     #[error("this member is {state}")]
     NotReady {
-        /// The state.
+        /// That state, worded to follow "this member is".
         state: String,
     },
-    /// A reader fell behind what the member keeps for it; it resumes behind the last event it saw.
+    /// The client read an event stream too slowly. It can resume after the last event that it
+    /// received.
     #[error("this reader fell too far behind")]
     Lagging,
-    /// The member failed; whether something was taken in is not known.
+    /// An internal error occurred. A submitted transaction may or may not execute.
     #[error("the member failed: {reason}")]
     Failed {
-        /// What failed; no secret, no path.
+        /// What failed. Clients see this text, so it must not contain secrets or file paths.
         reason: String,
     },
 }
 
-/// An error as it goes over HTTP.
+/// The JSON body of an error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Problem {
     /// The HTTP status.
     pub status: u16,
-    /// What went wrong, for programs; one word of a fixed set.
+    /// A stable identifier of the error, such as `not_found`. Programs should branch on this.
     pub code: Cow<'static, str>,
-    /// What went wrong, for people.
+    /// A human-readable description of the error, whose wording may change.
     pub message: String,
-    /// What to do next.
+    /// Advice on what to do next.
     pub help: Cow<'static, str>,
-    /// When to try again, where that helps.
+    /// How many milliseconds to wait before retrying, if a retry can help.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
 }
 
 impl Problem {
-    /// A problem whose text is made for this case.
+    /// Creates a problem without a retry delay.
     pub fn new(
         status: u16,
         code: &'static str,
@@ -209,7 +211,7 @@ impl Problem {
         Self::new(503, "closing", "this member is shutting down", help).retry_after(1_000)
     }
 
-    /// Whether the same request may be answered later, here.
+    /// Returns whether the error is temporary, so that a retry on the same member may succeed.
     pub(crate) fn passes(&self) -> bool {
         self.status >= 500 || matches!(self.status, 408 | 429)
     }
@@ -281,12 +283,13 @@ impl IntoResponse for Problem {
     }
 }
 
-/// `body`, which says what `problem` says and perhaps more, under the problem's status.
+/// Builds a response with the status and retry delay of `problem`. `body` contains the problem's
+/// fields and may add others.
 pub(super) fn respond<T: Serialize>(problem: &Problem, body: &T) -> Response {
     let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut response = (status, Json(body)).into_response();
     if let Some(ms) = problem.retry_after_ms {
-        // The header counts whole seconds; zero would invite a storm.
+        // The header is in whole seconds, and zero would make clients retry in a tight loop.
         let seconds = HeaderValue::from(ms.div_ceil(1_000).max(1));
         response.headers_mut().insert(RETRY_AFTER, seconds);
     }

@@ -1,8 +1,7 @@
-//! `GET /v1/proofs`: what the state holds under many keys, under one certificate.
+//! `GET /v1/proofs`: proves the values of many keys with one certificate.
 //!
-//! Source: `src/api/openapi.json`. In: keys in hex. Out: [`StateProofs`].
-//! Holds: paths come in the order of the keys; there may be fewer, and there is at least one.
-//! Elsewhere: what a path shows (`application`), one key with its value (`reads`).
+//! The Merkle paths are in the order of the requested keys. A response may cover only the first
+//! keys, but it covers at least one.
 
 use axum::Json;
 use axum::extract::State;
@@ -17,29 +16,30 @@ use crate::blocks::proof::StateProof;
 use crate::blocks::{Header, Step, WithChance};
 use crate::committee::Certificate;
 
-/// Keys of one request, at most.
+/// The maximum number of keys in one request.
 pub const PROOFS_KEYS_MAX: usize = 256;
 
-/// Proofs of several keys in one state, with what they share said once.
+/// Proofs of several keys in the same state, which share a header, a certificate and a view chain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StateProofs {
-    /// As in [`StateProof`].
+    /// The header that commits to the state.
     pub header: Header,
-    /// As in [`StateProof`].
+    /// The certificate of that header.
     pub certificate: Certificate,
-    /// As in [`StateProof`].
+    /// The steps of the view chain that lead to the certifying view, as in [`StateProof`].
     pub views: Vec<Step>,
-    /// [`StateProof::map`] of the first keys.
+    /// The Merkle path ([`StateProof::map`]) of each key that the response covers.
     maps: Vec<Hex>,
 }
 
-/// Bytes that JSON shows as hex digits.
+/// Bytes that are written as hex in JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hex(#[serde(with = "crate::blocks::text")] pub(crate) Bytes);
 
 impl StateProofs {
-    /// The proof of the first key, and the paths of later ones in the same state.
+    /// Combines the full proof of the first key with the Merkle paths of further keys in the same
+    /// state.
     pub fn new(first: StateProof, later: impl IntoIterator<Item = Bytes>) -> Self {
         Self {
             header: first.header,
@@ -49,7 +49,8 @@ impl StateProofs {
         }
     }
 
-    /// The proof of each of `keys` that has one here.
+    /// Returns a standalone proof for each key that the response covers. `keys` must be the
+    /// requested keys, in the same order.
     pub fn each<'a>(&'a self, keys: &'a [Bytes]) -> impl Iterator<Item = StateProof> + 'a {
         let proof = |(key, Hex(map)): (&Bytes, &Hex)| StateProof {
             header: self.header.clone(),

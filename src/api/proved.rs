@@ -1,9 +1,4 @@
-//! The answer about a group that carries its own proof.
-//!
-//! Source: `src/api/openapi.json`, `Answers`. In: answers, what binds them.
-//! Out: JSON, and back for clients. Holds: the same fields as [`Answers`] and one more, so a
-//! reader that does not know it still reads the rest.
-//! Elsewhere: what the proof binds (`blocks::receipts`), who makes it (`node`).
+//! The response to a submitted group, extended with a Merkle proof of the results.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,14 +6,17 @@ use super::data::{Answers, Settled};
 use crate::blocks::receipts::GroupProof;
 use crate::committee::Certificate;
 
-/// The answer about a group, with what binds its results to the certificate.
+/// [`Answers`] with a proof that links the results to the certificate.
+///
+/// In JSON the proof is the only additional field, so a client can also parse this as [`Answers`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProvedAnswers {
-    /// As in [`Answers`].
+    /// A block certificate that covers all executed transactions of the group, once they are
+    /// durable.
     pub certificate: Option<Certificate>,
-    /// As in [`Answers`].
+    /// One entry for each transaction of the group, in order.
     pub transactions: Vec<Settled>,
-    /// Binds results to the certificate, where there is one and the member can.
+    /// The proof of the results, if there is a certificate and the member can provide one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<GroupProof>,
 }

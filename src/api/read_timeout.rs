@@ -1,10 +1,9 @@
-//! How long a connection waits for a request, and for the rest of one that has begun.
+//! Separate timeouts for an idle connection and for an incomplete request header.
 //!
-//! Source: hyper, `header_read_timeout`, which knows one time for both.
-//! In: whether bytes came, how many places are left. Out: the timer of one connection.
-//! Holds: a header that has begun is not waited for longer because idle connections may stay;
-//! these are closed sooner where places are scarce.
-//! Elsewhere: the sockets (`server`), who notes that bytes came (`write_timeout`).
+//! hyper's `header_read_timeout` covers both cases with one duration. We want to keep idle
+//! connections open for long, without giving a client that long to finish a header. This module
+//! therefore gives hyper a custom timer, which switches to the short timeout when the first byte of
+//! a request arrives, or when the server is running out of connections.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,27 +15,29 @@ use hyper::rt::{Sleep, Timer};
 
 use super::slots::Slots;
 
-/// How long a connection may be idle, unless the settings say otherwise.
+/// The default time for which an idle connection stays open.
 ///
-/// Whoever closes first may cut off a request that is on its way, which a proxy answers with 502.
-/// nginx, HAProxy and AWS keep idle connections for 60 s, so a member waits a little longer.
+/// If the member closes a connection while a proxy is sending a request on it, the proxy responds
+/// with 502. Proxies commonly keep idle connections for 60 seconds, so a member waits a little
+/// longer and lets the proxy close first.
 pub const IDLE: Duration = Duration::from_secs(75);
 
-/// Places are scarce when less than one of so many is free.
+/// The server counts as crowded when fewer than one in this many connection slots are free.
 const SCARCE: usize = 4;
 
-/// How long one connection is waited for.
+/// The read timeouts of one connection.
 #[derive(Clone, Debug)]
 pub(super) struct ReadTimeout {
-    /// Without the first byte of a request.
+    /// The time to wait for the first byte of a request.
     pub(super) idle: Duration,
-    /// From there to the end of its header; also without one where places are scarce.
+    /// The time from the first byte to the end of the header. It also replaces `idle` while the
+    /// server is crowded.
     pub(super) header: Duration,
-    /// Turns true when bytes come.
+    /// Set by the socket when bytes arrive.
     pub(super) heard: Arc<AtomicBool>,
-    /// What is left for other connections.
+    /// The server's connection slots.
     pub(super) places: Arc<Slots>,
-    /// How many there are.
+    /// The total number of slots.
     pub(super) places_max: usize,
 }
 
@@ -48,7 +49,7 @@ impl ReadTimeout {
 
 impl Timer for ReadTimeout {
     fn sleep(&self, _: Duration) -> Pin<Box<dyn Sleep>> {
-        // Whatever came before belongs to the request before.
+        // Bytes that arrived earlier belong to the previous request.
         self.heard.store(false, Ordering::Relaxed);
         let now = Instant::now();
         Box::pin(Wait {
@@ -64,10 +65,10 @@ impl Timer for ReadTimeout {
     }
 }
 
-/// Ready when a connection was waited for long enough. It is asked whenever bytes came.
+/// Completes when the connection has timed out. hyper also polls it whenever bytes arrive.
 struct Wait {
     read_timeout: ReadTimeout,
-    /// The end of the answer before, or the first byte of this request.
+    /// When the previous response ended or, once `has_begun` is set, when this request began.
     since: Instant,
     has_begun: bool,
     timer: Pin<Box<tokio::time::Sleep>>,
@@ -95,7 +96,7 @@ impl Future for Wait {
             if left.is_zero() {
                 return Poll::Ready(());
             }
-            // Between two looks at how crowded it is.
+            // Wake up periodically to check whether the server has become crowded.
             let pause = left.min(wait.read_timeout.header);
             let next = tokio::time::Instant::now() + pause;
             wait.timer.as_mut().reset(next);

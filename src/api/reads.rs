@@ -1,8 +1,6 @@
-//! Every read: status, blocks, transactions, values, membership, health, metrics, the document.
+//! Handlers for the basic read routes, such as status, blocks, values, health checks and metrics.
 //!
-//! Source: `src/api/openapi.json`. In: a request. Out: JSON, or text for probes and scrapers.
-//! Holds: each answers within the request's time or says that it did not.
-//! Elsewhere: where the answers come from (`node`), events (`events`).
+//! Each handler passes its request to the host, and responds with 504 if the host takes too long.
 
 use std::time::Duration;
 
@@ -28,15 +26,16 @@ use crate::blocks::WithChance;
 use crate::committee::{Height, ViewId};
 use crate::crypto::PublicKey;
 
-/// The document that describes every path; a test compares it with the routes.
+/// The OpenAPI description of the API. A test compares it with the routes.
 const OPENAPI: &str = include_str!("openapi.json");
-/// What a scraper needs to know of the metrics' text.
+/// The content type of the OpenMetrics text format.
 const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const TEXT_TYPE: &str = "text/plain; charset=utf-8";
 
-/// How long a read waits for a member that is about to be level, as one that has just started.
+/// How long a read waits for the member to catch up. This avoids errors from a member that is only
+/// slightly behind, for example just after it has started.
 const LEVEL_WAIT: Duration = Duration::from_millis(500);
-/// Between two looks.
+/// The polling interval during that wait.
 const LEVEL_PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Deserialize)]
@@ -68,7 +67,7 @@ pub(super) struct ProofQuery {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ValueQuery {
-    /// Here where the path cannot carry it.
+    /// The key, for keys that cannot be written in a URL path.
     key: Option<String>,
     #[serde(default, deserialize_with = "switch")]
     certified: bool,
@@ -90,7 +89,8 @@ pub(super) struct MembershipQuery {
     history: bool,
 }
 
-/// An absent key: an error for who only looks at the status, an answer with its proof for others.
+/// The response for a key that does not exist. It is a 404 error, but it also has the fields of a
+/// value so that it can carry a proof of absence.
 #[derive(Serialize)]
 struct Absent<'a> {
     #[serde(flatten)]
@@ -99,7 +99,7 @@ struct Absent<'a> {
     value: &'a Value,
 }
 
-/// Whether the member is ready, check by check.
+/// The response to `/readyz?verbose`.
 #[derive(Serialize)]
 struct Readiness<'a> {
     ready: bool,
@@ -108,7 +108,7 @@ struct Readiness<'a> {
     problem: Option<&'a Problem>,
 }
 
-/// The answer, unless it takes longer than `limit`.
+/// Awaits `answer`, and fails with a timeout error if it takes longer than `limit`.
 pub(super) async fn within<T>(limit: Duration, answer: Answer<'_, T>) -> Result<T, Problem> {
     match timeout(limit, answer).await {
         Ok(answer) => Ok(answer?),
@@ -161,7 +161,8 @@ pub(super) async fn transaction(
     let was_behind = door.host.behind().is_some();
     let mut found = ask().await;
     if was_behind && matches!(&found, Err(problem) if problem.status == 404) {
-        // It may have executed, and whoever is told that it did not may order it anew.
+        // The transaction may be in a block that this member lacks. A client that received a 404
+        // might sign it again, and it would execute twice.
         level(&door).await?;
         found = ask().await;
     }
@@ -213,8 +214,8 @@ async fn value(door: &Door, key: &str, query: &ValueQuery) -> Result<Response, P
     Ok(respond(&problem, &door.with_chance(absent)))
 }
 
-/// Waits a moment until what is here is what the others have; else a client that asked for the
-/// present state goes elsewhere.
+/// Waits briefly for the member to catch up with the others. If it does not, fails with 503 so that
+/// the client asks another member instead of reading stale state.
 pub(super) async fn level(door: &Door) -> Result<(), Problem> {
     let since = Instant::now();
     while let Some(why) = door.host.behind() {
@@ -280,7 +281,7 @@ pub(super) async fn ready(
     Ok(readiness(&checks, &query))
 }
 
-/// The answer to `/readyz` that follows from `checks`.
+/// Builds the response to `/readyz` from `checks`.
 pub(super) fn readiness(checks: &[ReadyCheck], query: &ReadyQuery) -> Response {
     let failed: Vec<_> = checks.iter().filter(|check| !check.ok).collect();
     let ready = failed.is_empty();
@@ -307,7 +308,7 @@ pub(super) async fn metrics(State(door): State<Door>) -> Response {
     metrics_text(door.host.metrics())
 }
 
-/// Metrics as a scraper reads them.
+/// Builds the response to `/metrics`.
 pub(super) fn metrics_text(text: String) -> Response {
     ([(CONTENT_TYPE, METRICS_TYPE)], text).into_response()
 }

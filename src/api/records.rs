@@ -1,8 +1,8 @@
-//! `GET /v1/record`, `/v1/list`, `/v1/history`, `/v1/diff`, `/v1/spaces`: reads of `records`.
+//! The read routes of the `records` application: `/v1/record`, `/v1/list`, `/v1/history`,
+//! `/v1/diff` and `/v1/spaces`.
 //!
-//! Source: `src/api/openapi.json`. In: a request. Out: [`Records`], one page of a certified state.
-//! Holds: the server reads `certified` and `state`; every other parameter is the application's.
-//! Elsewhere: queries and their pages (`application::records`), which states are held (`node`).
+//! The server interprets only the parameters `certified` and `state`, and passes all others to the
+//! application. Each response is one page of a query on a certified state.
 
 use std::collections::BTreeMap;
 
@@ -19,33 +19,35 @@ use crate::blocks::WithChance;
 use crate::blocks::proof::Proof;
 use crate::committee::Height;
 
-/// A read of `records`, as its request has it.
+/// A query of the `records` application, as it appears in a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RecordsQuery {
-    /// The last part of the path.
+    /// The kind of query, which is the last segment of the path, for example `list`.
     pub name: &'static str,
-    /// What says which keys and moments.
+    /// The application's parameters, such as `prefix` and `at`.
     pub parameters: BTreeMap<String, String>,
-    /// The height of the state that an earlier page was of; none for the newest certified one.
+    /// The height of the state to read, so that all pages of a query see the same state. `None`
+    /// selects the newest certified state.
     pub state: Option<Height>,
-    /// Whether the answer has its proof.
+    /// Whether to include a proof in the response.
     pub is_certified: bool,
 }
 
-/// One page, and the certified state that it is of.
+/// One page of a query's result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Records {
-    /// The height of that state.
+    /// The height of the certified state that was read.
     pub height: Height,
-    /// The time of its block.
+    /// The time of the block at that height.
     pub time: String,
-    /// The sequence of the first event after it.
+    /// The sequence of the first event after that state. Follow events from here to see later
+    /// changes.
     pub sequence: u64,
-    /// The items, and where the next page begins.
+    /// The items, and the start of the next page.
     #[serde(flatten)]
     pub page: Map<String, Value>,
-    /// Proves the page offline, where that was asked for.
+    /// The offline proof of the page, if it was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<Proof>,
 }
@@ -77,7 +79,7 @@ pub(super) async fn read(
     Ok(Json(door.with_chance(page)))
 }
 
-/// The usual advice of a refusal is about transactions.
+/// Replaces the generic advice for an invalid request with advice for queries.
 fn advised(mut problem: Problem) -> Problem {
     if problem.status == 422 {
         problem.help = "GET /v1/genesis names the application, GET /v1/status the height.".into();

@@ -1,8 +1,7 @@
-//! The routes, as one table that the router and the document's test both read.
+//! The table of routes, the server's limits, and the state that all handlers share.
 //!
-//! Source: `src/api/openapi.json`. In: a host and limits. Out: a router. Holds: every path of the
-//! table is served, and nothing else is; what is not served is answered in the same JSON.
-//! Elsewhere: the handlers (`submit`, `reads`, `events`), sockets (`server`).
+//! The router is built from the same table that a test compares with `openapi.json`, so the served
+//! and the documented routes cannot drift apart.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +21,7 @@ use super::slots::Slots;
 use super::{checkpoints, events, forgettable, overlay, page, proofs, reads, records, submit};
 use crate::blocks::WithChance;
 
-/// What the door takes at most, of everything that a client can grow.
+/// Limits on the connections and the time that clients can use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The most connections at once. When all are in use, a new one replaces a connection of the
@@ -31,24 +30,25 @@ pub struct Limits {
     /// The most event streams at once. They are shared between addresses like connections, and a
     /// stream beyond the caller's share gets a 429.
     pub readers_max: usize,
-    /// From the first byte of a request to the last of its header; also between requests, where
-    /// less than a quarter of the connections is free.
+    /// The time allowed from the first byte of a request to the end of its header. It also limits
+    /// idle time while fewer than a quarter of the connections are free.
     pub header_read: Duration,
-    /// From the end of the header to the last byte of the body.
+    /// The time allowed from the end of the header to the end of the body.
     pub body_read: Duration,
-    /// Without one byte taken by a client that is owed some; then the connection falls.
+    /// How long a client may accept no bytes of a pending response before its connection is closed.
     pub write_stall: Duration,
-    /// For the host's answer to a read.
+    /// How long the host may take to respond to a read.
     pub read: Duration,
-    /// For a submission, unless the caller says.
+    /// How long a submission waits if the request has no `timeout_ms`.
     pub wait: Duration,
-    /// For a submission, at most.
+    /// The largest `timeout_ms` that a submission may request.
     pub wait_max: Duration,
-    /// For a reader of events to take one piece; then it is told to resume.
+    /// How long a client may take to accept one chunk of an event stream. After that, the stream
+    /// ends and the client must resume it.
     pub reader_slow: Duration,
-    /// Between two signs of life on an idle event stream.
+    /// The interval between keep-alive comments on an idle event stream.
     pub keep_alive: Duration,
-    /// For open requests to finish at shutdown.
+    /// How long open requests may take to finish during shutdown.
     pub drain: Duration,
 }
 
@@ -70,16 +70,16 @@ impl Default for Limits {
     }
 }
 
-/// What every handler holds.
+/// The server state that every handler receives.
 #[derive(Clone)]
 pub(super) struct Door {
     pub(super) host: Arc<dyn Host>,
     pub(super) limits: Arc<Limits>,
-    /// Bytes of a request's body, at most.
+    /// The maximum size of a submission's body.
     pub(super) body_bytes_max: usize,
     /// One slot for each event stream.
     pub(super) readers: Arc<Slots>,
-    /// Turns true, or loses its sender, when the door closes.
+    /// Becomes true, or loses its sender, when the server shuts down.
     pub(super) closing: watch::Receiver<bool>,
 }
 
@@ -95,13 +95,13 @@ impl Door {
         }
     }
 
-    /// `answer`, with the chance that it is not final where there is one.
+    /// Adds the error probability to a response, if the ledger's finality is probabilistic.
     pub(super) fn with_chance<T>(&self, answer: T) -> WithChance<T> {
         WithChance::new(answer, self.host.chance())
     }
 }
 
-/// Ready once the door closes, or whoever closes it is gone.
+/// Completes when the server begins to shut down or the sender is dropped.
 pub(super) async fn closed(closing: &mut watch::Receiver<bool>) {
     while !*closing.borrow_and_update() {
         if closing.changed().await.is_err() {
@@ -110,13 +110,13 @@ pub(super) async fn closed(closing: &mut watch::Receiver<bool>) {
     }
 }
 
-/// One path with its method.
+/// A path and its handlers.
 pub(super) struct Route {
     pub(super) path: &'static str,
     handler: fn() -> MethodRouter<Door>,
 }
 
-/// Every route.
+/// All routes of a running member.
 pub(super) const ROUTES: &[Route] = &[
     route("/v1/transactions", || post(submit::submit)),
     route("/v1/status", || get(reads::status)),
@@ -170,14 +170,14 @@ const fn route(path: &'static str, handler: fn() -> MethodRouter<Door>) -> Route
     Route { path, handler }
 }
 
-/// Tells the host how a request was answered.
+/// Middleware that reports the status of each response to the host, for its metrics.
 async fn count(State(door): State<Door>, request: Request, next: Next) -> Response {
     let response = next.run(request).await;
     door.host.answered(response.status().as_u16());
     response
 }
 
-/// An answer is about this moment: no cache between here and the caller may give it again.
+/// Forbids caching, because a response describes the member's state at one moment.
 pub(super) async fn uncached(mut response: Response) -> Response {
     let headers = response.headers_mut();
     let control = headers.entry(CACHE_CONTROL);
@@ -185,18 +185,18 @@ pub(super) async fn uncached(mut response: Response) -> Response {
     response
 }
 
-/// The router over `door`.
+/// Builds the router of a running member.
 pub(super) fn router(door: Door) -> Router {
     ROUTES
         .iter()
         .fold(Router::new(), |router, route| {
-            // A key is the whole rest of the path, slashes included.
+            // A key may contain slashes, so it matches the whole rest of the path.
             let path = route.path.replace("{key}", "{*key}");
             router.route(&path, (route.handler)())
         })
         .fallback(reads::unknown_path)
         .method_not_allowed_fallback(reads::unknown_method)
-        // The handler that reads a body bounds it by the genesis document.
+        // Each handler that reads a body enforces its own limit.
         .layer(DefaultBodyLimit::disable())
         .layer(map_response(uncached))
         .layer(from_fn_with_state(door.clone(), count))

@@ -1,9 +1,9 @@
-//! The sockets of the HTTP server: accepts, counts, serves, and closes in order.
+//! Accepts HTTP connections, limits their number, and shuts them down gracefully.
 //!
-//! Source: `src/api/openapi.json`. In: a bound listener. Out: HTTP/1.1 connections over a router.
-//! Holds: connections are at most `connections_max`; after shutdown nothing is accepted, open
-//! requests finish within `drain`, and what is left is cut.
-//! Elsewhere: binding (`node`).
+//! Invariants:
+//! - At most [`Limits::connections_max`] connections are served at once.
+//! - After shutdown begins, no connection is accepted. Open requests get [`Limits::drain`] to
+//!   finish, and the remaining connections are then closed.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -35,21 +35,22 @@ use super::slots::{Caller, Slot, Slots};
 use super::startup::{Entrance, passage};
 use super::write_timeout::WriteTimeout;
 
-/// Bytes of a request's header, at most; more is answered 431.
+/// The maximum size of a request header. A larger header gets a 431 response.
 const HEADER_BYTES_MAX: usize = 32 << 10;
-/// Fields of a request's header, at most; more is answered 431.
+/// The maximum number of header fields. A request with more gets a 431 response.
 const HEADER_FIELDS_MAX: usize = 64;
-/// Bytes that a connection buffers in each direction, at most.
+/// The maximum number of bytes that a connection buffers in each direction.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
-/// Connections that are told at once that there are too many; further ones are just closed.
+/// The maximum number of excess connections that are being sent an error at once. Further
+/// connections are closed without a response.
 const TURNED_AWAY_MAX: usize = 32;
-/// How long one of them may take to hear it.
+/// The time allowed for sending that error.
 const TURN_AWAY: Duration = Duration::from_secs(1);
-/// Pause after the system refused a connection: it is out of descriptors, and asking again at once
-/// would only spin.
+/// The pause after `accept` fails. The usual cause is a lack of file descriptors, so retrying at
+/// once would spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Serves `host` on `listener` until `shutdown` is ready, with the default [`Limits`].
+/// Serves `host` on `listener` with the default [`Limits`], until `shutdown` completes.
 ///
 /// Returns when every connection is closed, at most [`Limits::drain`] after `shutdown`.
 ///
@@ -63,7 +64,7 @@ pub async fn serve(
     serve_with(listener, host, Limits::default(), shutdown).await;
 }
 
-/// [`serve`] under `limits`.
+/// Like [`serve`], but with custom limits.
 pub async fn serve_with(
     listener: TcpListener,
     host: Arc<dyn Host>,
@@ -74,7 +75,8 @@ pub async fn serve_with(
     accept(listener, over, Arc::default(), limits, IDLE, shutdown).await;
 }
 
-/// [`serve`] of a member that may not run yet: what `entrance` has answers.
+/// Like [`serve`], but for a member that may still be starting. Until [`Entrance::open`] is called,
+/// the server only reports the progress of the startup.
 pub async fn serve_from_start(
     listener: TcpListener,
     entrance: Arc<Entrance>,
@@ -83,8 +85,10 @@ pub async fn serve_from_start(
     serve_from_start_with(listener, entrance, IDLE, shutdown).await;
 }
 
-/// [`serve_from_start`], and connections may be idle for as long as `idle`: longer than a proxy
-/// before the member keeps them, which else meets one that closes, and answers 502.
+/// Like [`serve_from_start`], but closes idle connections after `idle`.
+///
+/// Choose a longer time than the idle timeout of any reverse proxy. Otherwise the proxy may reuse a
+/// connection that is being closed, and respond with 502.
 pub async fn serve_from_start_with(
     listener: TcpListener,
     entrance: Arc<Entrance>,
@@ -97,7 +101,7 @@ pub async fn serve_from_start_with(
     accept(listener, over, hosts, limits, idle, shutdown).await;
 }
 
-/// Serves the router that `over` makes.
+/// Runs the accept loop with the router that `over` builds.
 async fn accept(
     listener: TcpListener,
     over: impl FnOnce(watch::Receiver<bool>) -> Router,
@@ -227,12 +231,13 @@ async fn connection(
     }
 }
 
-/// Says that there are too many connections, and closes this one.
+/// Tells the client that there are too many connections, and closes the connection.
 async fn turn_away(mut stream: TcpStream, _place: OwnedSemaphorePermit, most: usize) {
     let problem = Problem::too_many_connections(most);
     let told = async {
-        // What the caller sends is read and dropped: an answer that comes before the request is
-        // none, and closing on top of unread bytes would reset the connection before it is read.
+        // Read and discard the request. A client ignores a response that arrives before it has sent
+        // its request, and closing a socket with unread data would reset the connection before the
+        // client has read the response.
         let mut dropped = [0; 4096];
         let count = stream.read(&mut dropped).await?;
         if count == 0 {
@@ -249,11 +254,12 @@ async fn turn_away(mut stream: TcpStream, _place: OwnedSemaphorePermit, most: us
     }
 }
 
-/// The whole answer to a request that begins like this and has no place.
+/// Returns the raw HTTP response for an excess connection. `request` is the first bytes that it
+/// sent.
 fn farewell(problem: &Problem, request: &[u8]) -> String {
     let wants_stream = String::from_utf8_lossy(request).contains(events::MEDIA);
     let (status, media, body) = match wants_stream {
-        // An EventSource comes back after this, and after no other status.
+        // An `EventSource` reconnects only after status 200.
         true => ("200 OK", events::MEDIA, events::come_again(problem)),
         false => {
             let body = serde_json::to_string(problem);

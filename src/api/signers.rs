@@ -1,7 +1,4 @@
-//! `GET /v1/signers`: the keys that have a name before the application.
-//!
-//! Source: `src/api/openapi.json`. In: a request. Out: [`Signers`], as one member has them.
-//! Holds: the list is bounded as the register is. Elsewhere: who lists keys (`membership`).
+//! `GET /v1/signers`: the keys that applications know by name, such as `alice/billing`.
 
 use axum::Json;
 use axum::extract::State;
@@ -14,27 +11,27 @@ use super::routes::Door;
 use crate::committee::Height;
 use crate::crypto::PublicKey;
 
-/// The members who have a vote, and the clients that they list.
+/// The voting members and the clients that they have listed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signers {
-    /// The height after which it holds.
+    /// The height of the state that was read.
     pub height: Height,
-    /// By member, each before its clients.
+    /// The keys, grouped by member. Each member's identity key comes before its clients.
     pub signers: Vec<SignerEntry>,
 }
 
-/// A key that has a name.
+/// A named key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignerEntry {
-    /// `alice` or `alice/billing`.
+    /// The full name, for example `alice` or `alice/billing`.
     pub name: String,
-    /// The member that answers for it.
+    /// The name of the member that is responsible for the key.
     pub member: String,
-    /// What the member calls it; none for its identity key.
+    /// The name that the member gave the client, or `None` for the member's identity key.
     pub client: Option<String>,
-    /// The key.
+    /// The public key.
     pub key: PublicKey,
-    /// The first block in which it could sign so.
+    /// The first height at which the key could sign under this name.
     pub since: Height,
 }
 

@@ -1,10 +1,9 @@
-//! The HTTP server of a member that starts: it says how far the start is, and answers everything
-//! once the member runs.
+//! The HTTP API of a member that is still starting.
 //!
-//! Source: `src/api/openapi.json`. In: a [`StartupHost`], and later a [`Host`].
-//! Out: a router over both. Holds: before the host is there nothing is answered but status, health,
-//! metrics, the document and the page; all else is one refusal, whatever was sent.
-//! Elsewhere: what a start does (`node`), the routes of a running member (`routes`).
+//! Replaying the log or downloading a snapshot can take long, so the server starts first and
+//! reports the progress. Until the member runs, it serves only the status, health checks, metrics,
+//! the OpenAPI description and the web page. All other requests get a 503 with the code
+//! `bootstrapping`. [`Entrance::open`] then switches to the full API on the same listener.
 
 use std::sync::{Arc, OnceLock};
 
@@ -31,82 +30,82 @@ use super::reads::{self, NoQuery, ReadyQuery};
 use super::routes::{Door, Limits, router, uncached};
 use crate::committee::{Height, ViewId};
 
-/// What [`Starting::state`] says.
+/// The value of [`Starting::state`], and the error code for requests during startup.
 pub const BOOTSTRAPPING: &str = "bootstrapping";
-/// When to ask again what a start cannot answer, in milliseconds.
+/// The retry delay in milliseconds for requests during startup.
 const AGAIN_MS: u64 = 2_000;
 
-/// A member that starts, as its HTTP door sees it; every answer is from memory.
+/// The operations that the HTTP server needs from a starting member. They must not block.
 pub trait StartupHost: Send + Sync + 'static {
-    /// Who starts, and how far it is.
+    /// Returns the member's identity and the progress of its startup.
     fn starting(&self) -> Starting;
 
-    /// Every metric of a start in the OpenMetrics text format.
+    /// Returns the startup metrics in the OpenMetrics text format.
     fn metrics(&self) -> String;
 }
 
-/// A member that does not serve yet.
+/// The status of a member that is still starting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Starting {
-    /// Who.
+    /// The member's identity.
     #[serde(flatten)]
     pub member: MemberName,
-    /// [`BOOTSTRAPPING`].
+    /// Always [`BOOTSTRAPPING`].
     pub state: String,
-    /// How far it is.
+    /// The progress of the startup.
     pub bootstrap: Bootstrap,
-    /// The program's version.
+    /// The version of the program that it runs.
     pub version: String,
 }
 
-/// How far a start is.
+/// The progress of a member's startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bootstrap {
-    /// What it does now.
+    /// The current stage.
     pub stage: BootstrapStage,
-    /// The newest view that it can prove; none before it looked.
+    /// The newest view that the member has verified, or `None` if it has not checked yet.
     pub view: Option<ViewId>,
-    /// The height of its own ledger as far as it is here; none before that is known.
+    /// The height that the member has reached, or `None` if that is not known yet.
     pub height: Option<Height>,
-    /// The height that the stage leads to; none where that is not known.
+    /// The height at which the current stage ends, if it is known.
     pub target_height: Option<Height>,
-    /// Segments of the snapshot that are here.
+    /// The number of snapshot segments that the member has.
     pub segments_held: u32,
-    /// Segments of the snapshot; 0 before its manifest is known.
+    /// The total number of segments, or 0 until the snapshot's manifest is known.
     pub segments: u32,
-    /// Bytes of the snapshot that are here, or restored where the stage is `restore`.
+    /// The bytes of the snapshot that have been downloaded or, in the `restore` stage, restored.
     pub bytes_held: u64,
-    /// Bytes of the snapshot; 0 before one is settled on.
+    /// The total size of the snapshot, or 0 until a snapshot has been chosen.
     pub bytes: u64,
-    /// How fast bytes come; none where none are awaited.
+    /// The recent transfer rate, or `None` if nothing is being transferred.
     pub bytes_per_second: Option<u64>,
-    /// Until the stage is over, at the present rate; none where that cannot be told.
+    /// The estimated time until the stage ends, if it can be estimated.
     pub seconds_left: Option<u64>,
 }
 
-/// What a start does.
+/// A stage of a member's startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BootstrapStage {
-    /// Files are opened and checked, the log is read.
+    /// Opening and checking the files, and reading the log.
     #[default]
     Open,
-    /// The view chain is walked.
+    /// Fetching and verifying the view chain.
     Walk,
-    /// Seats of the newest view are asked for a fresh block.
+    /// Asking the newest committee to sign a recent block.
     Anchor,
-    /// The checkpoint block is asked for.
+    /// Fetching the checkpoint block.
     Checkpoint,
-    /// Segments are gathered.
+    /// Downloading the snapshot's segments.
     Gather,
-    /// Tables are made out of a snapshot.
+    /// Building the local database from a snapshot.
     Restore,
-    /// Blocks of the log are executed again.
+    /// Executing the blocks in the log again.
     Replay,
 }
 
 impl BootstrapStage {
-    /// Every stage, in their order.
+    /// All stages, in order.
     pub const ALL: [Self; 7] = [
         Self::Open,
         Self::Walk,
@@ -117,7 +116,7 @@ impl BootstrapStage {
         Self::Replay,
     ];
 
-    /// Its word.
+    /// Returns the name that the stage has in JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Open => "open",
@@ -132,7 +131,8 @@ impl BootstrapStage {
 }
 
 impl Bootstrap {
-    /// How much of the stage is done, and of what; none where that is not known.
+    /// Returns the completed and the total work of the current stage, in bytes or blocks, if they
+    /// are known.
     pub fn measure(&self) -> Option<(u64, u64)> {
         match self.stage {
             BootstrapStage::Gather | BootstrapStage::Restore => {
@@ -144,7 +144,7 @@ impl Bootstrap {
         }
     }
 
-    /// The stage, and how much of it is done in percent, for people.
+    /// Returns the stage and its progress for display, for example `gather 40%`.
     pub fn brief(&self) -> String {
         let stage = self.stage.name();
         match self.measure() {
@@ -157,17 +157,17 @@ impl Bootstrap {
     }
 }
 
-/// What `GET /v1/status` answers.
+/// The response to `GET /v1/status`, which depends on whether the member has finished starting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It serves.
+    /// The member is running.
     Serving(Box<Status>),
-    /// It does not serve yet.
+    /// The member is still starting.
     Starting(Box<Starting>),
 }
 
 impl Problem {
-    /// What a member says that does not serve yet.
+    /// Creates the error with which a starting member rejects requests.
     pub fn bootstrapping(bootstrap: &Bootstrap) -> Self {
         let message = format!("this member is bootstrapping: {}", bootstrap.brief());
         let help = "Ask another member, or wait: GET /v1/status says how far it is.";
@@ -175,7 +175,7 @@ impl Problem {
     }
 }
 
-/// Where callers arrive: until the member runs its start answers, and then the host.
+/// Routes requests to a [`StartupHost`] while the member starts, and to its [`Host`] afterwards.
 pub struct Entrance {
     startup: Arc<dyn StartupHost>,
     host: OnceLock<Arc<dyn Host>>,
@@ -183,7 +183,7 @@ pub struct Entrance {
 }
 
 impl Entrance {
-    /// A closed one.
+    /// Creates an entrance that uses `startup` until [`Entrance::open`] is called.
     pub fn new(startup: Arc<dyn StartupHost>) -> Self {
         Self::for_hosts(startup, AllowedHosts::default())
     }
@@ -197,13 +197,13 @@ impl Entrance {
         }
     }
 
-    /// From now on `host` answers; a second one is not let in.
+    /// Routes all further requests to `host`. Only the first call has an effect.
     pub fn open(&self, host: Arc<dyn Host>) {
         let _first = self.host.set(host);
     }
 }
 
-/// What every request passes.
+/// The routers for the startup (`front`) and for the running member (`behind`).
 #[derive(Clone)]
 struct Passage {
     entrance: Arc<Entrance>,
@@ -213,7 +213,8 @@ struct Passage {
     behind: Arc<OnceLock<Router>>,
 }
 
-/// The router over `entrance`: of the start, and of the host once it is there.
+/// Builds a router that serves the startup routes until `entrance` has a host, and all routes
+/// afterwards.
 pub(super) fn passage(
     entrance: Arc<Entrance>,
     limits: Limits,

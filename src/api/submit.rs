@@ -1,8 +1,7 @@
-//! `POST /v1/transactions`: a signed group as bytes, or on `dev` an operation as JSON.
+//! `POST /v1/transactions`: submits transactions and waits for their results.
 //!
-//! Source: `src/api/openapi.json`. In: a request. Out: one answer per transaction. Holds: a group's
-//! bytes are not copied on their way to the host; the member signs nothing for a page in a browser.
-//! Elsewhere: admission and waiting (`node`).
+//! The body is normally a signed group in binary, which reaches the host without being copied. A
+//! development member also accepts one operation as JSON and signs it with its own client key.
 
 use std::time::Duration;
 
@@ -22,10 +21,10 @@ use super::proved::ProvedAnswers;
 use super::routes::{Door, closed};
 use crate::blocks::json;
 
-/// Bytes of the id of a submission, at most.
+/// The maximum length of an operation's idempotency key.
 const ID_BYTES_MAX: usize = 128;
 
-/// How long and for what to wait.
+/// The stage to wait for, and the timeout.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SubmitQuery {
@@ -34,7 +33,8 @@ pub(super) struct SubmitQuery {
     timeout_ms: Option<u64>,
 }
 
-/// A group of which nothing executes: the first reason, and all of them.
+/// The response if every transaction was rejected: the first error, and the entry of each
+/// transaction.
 #[derive(Serialize)]
 struct AllRefused<'a> {
     #[serde(flatten)]
@@ -86,13 +86,14 @@ fn wait_limit(door: &Door, timeout_ms: Option<u64>) -> Result<Duration, Problem>
     Ok(limit)
 }
 
-/// Whether the member signs this caller's operation.
+/// Checks that the member may sign an operation for this request.
 fn may_sign(door: &Door, headers: &HeaderMap) -> Result<(), Problem> {
     if !door.host.about().signs_operations {
         let message = "this member signs nothing for its callers";
         return Err(Problem::not_allowed(message));
     }
-    // A page that a browser shows could otherwise spend the member's key on loopback.
+    // Otherwise any web page could use a visitor's browser to sign with the key of a member on the
+    // loopback address.
     if headers.contains_key(ORIGIN) {
         let message = "this member signs nothing for a page in a browser";
         return Err(Problem::not_allowed(message));
@@ -109,12 +110,13 @@ fn check_id(operation: &Operation) -> Result<(), Problem> {
     Ok(())
 }
 
-/// The host's answer, unless time runs out or the door closes: the caller hears of both.
+/// Awaits the host's response, and fails if the time runs out or the server shuts down.
 async fn wait<T>(door: &Door, limit: Duration, answer: Answer<'_, T>) -> Result<T, Problem> {
     let mut closing = door.closing.clone();
     let leaving = async {
         closed(&mut closing).await;
-        // Half of the drain for what is nearly done, the other half to say that it is not.
+        // Give the submission half of the drain period to finish, and keep the other half for
+        // sending the error.
         sleep(door.limits.drain / 2).await;
     };
     tokio::select! {
@@ -126,7 +128,8 @@ async fn wait<T>(door: &Door, limit: Duration, answer: Answer<'_, T>) -> Result<
     }
 }
 
-/// The answer to a group: 200 where anything is done, else the status of the first refusal.
+/// Builds the response to a group. The status is 200 unless every transaction was rejected, in
+/// which case it is the status of the first rejection.
 fn list(door: &Door, answers: &ProvedAnswers) -> Response {
     let is_done = |settled: &Settled| matches!(settled, Settled::Done(_));
     let transactions = answers.transactions.as_slice();
@@ -143,7 +146,7 @@ fn list(door: &Door, answers: &ProvedAnswers) -> Response {
     }
 }
 
-/// The answer to one operation: the transaction with the certificate that covers it.
+/// Converts the response to a group of one into a single transaction with its certificate.
 fn one(mut answers: Answers) -> Result<Submitted, Problem> {
     match answers.transactions.pop() {
         Some(Settled::Done(mut submitted)) => {

@@ -1,9 +1,7 @@
-//! A socket that fails when the other side takes nothing for too long.
+//! A socket wrapper that fails a write if the peer accepts no bytes for too long.
 //!
-//! Source: `src/api/openapi.json`. In: a stream of bytes and a span. Out: the same stream, guarded.
-//! Holds: a write that waits longer than the span, without one byte taken, is an error.
-//! Elsewhere: readers that take bytes but slowly (`events`), senders that are slow (`extract`,
-//! `read_timeout`).
+//! Without it, a client could occupy a connection forever by not reading its response. The wrapper
+//! also records when bytes arrive, which `read_timeout` needs.
 
 use std::io;
 use std::pin::Pin;
@@ -15,11 +13,11 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
-/// A guarded stream.
+/// A stream whose writes fail after `limit` without progress.
 pub(super) struct WriteTimeout<S> {
     stream: S,
     limit: Duration,
-    /// Runs while a write waits.
+    /// Runs while a write is pending.
     timer: Pin<Box<Sleep>>,
     is_waiting: bool,
     heard: Arc<AtomicBool>,
@@ -36,12 +34,12 @@ impl<S> WriteTimeout<S> {
         }
     }
 
-    /// Turns true when bytes come from the other side.
+    /// Returns a flag that is set whenever bytes are read from the peer.
     pub(super) fn heard(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.heard)
     }
 
-    /// Passes on `written`; while it is pending, the timer runs.
+    /// Returns `written`, or a timeout error if writes have been pending for too long.
     fn guard<T>(
         &mut self,
         cx: &mut Context<'_>,
