@@ -1,33 +1,36 @@
-//! How long a silent member is waited for before another is asked, and how often that may be
-//! in vain.
+//! Decides how long to wait for a member before sending a copy of a submission to another one.
 //!
-//! Source: RFC 6298. In: times that answers took. Out: a timeout in milliseconds.
-//! Holds: between [`TIMEOUT_MS_MIN`] and [`TIMEOUT_MS_MAX`]; doubles with each silence until
-//! an answer comes. Where all members are slow, at most one group in ten goes to a second
-//! one; where the second one answers first, more may.
-//! Elsewhere: who is asked (`member_order`), which members hang (`client::liveness`).
+//! The timeout is estimated from response times like TCP's retransmission timeout (RFC 6298), and
+//! doubles after each expiry until a response arrives. It stays between [`TIMEOUT_MS_MIN`] and
+//! [`TIMEOUT_MS_MAX`].
+//!
+//! If the whole ledger is slow, copies only add load, so they are rationed by a token bucket. Each
+//! new group earns a tenth of a copy. A copy that gets a response before the original earns two
+//! more, because it shows that only one member was slow.
 
 use std::time::Duration;
 
-/// No timeout is shorter, in milliseconds.
+/// The shortest time, in milliseconds, that a client waits for a member before it also submits to
+/// another one.
 pub const TIMEOUT_MS_MIN: u64 = 250;
-/// No timeout is longer, in milliseconds.
+/// The longest timeout, in milliseconds, after which a client considers submitting to another
+/// member.
 pub const TIMEOUT_MS_MAX: u64 = 10_000;
-/// The timeout before anything was measured, in milliseconds.
+/// The timeout before the first measurement, as in RFC 6298.
 const TIMEOUT_MS_FIRST: u64 = 1_000;
-/// When a member that has not answered is looked after, at least and at most, in milliseconds.
+/// The bounds on the delay before a silent member's liveness is probed, in milliseconds.
 const LOOK_MS: (u64, u64) = (100, 2_000);
-/// Tenths of a second copy that may be saved up.
+/// The capacity of the token bucket, in tenths of a copy. It allows a burst of 32 copies.
 const TENTHS_MAX: u32 = 320;
 
-/// The smoothed time of answers and its spread.
+/// The response time estimate and the budget for copies.
 #[derive(Clone, Debug)]
 pub(crate) struct Backoff {
-    /// Mean and spread in milliseconds, once something was measured.
+    /// The smoothed response time and its mean deviation, in milliseconds.
     measured: Option<(f64, f64)>,
-    /// Silences since the last answer.
+    /// The number of timeouts since the last response.
     doublings: u32,
-    /// Tenths of second copies that may go out.
+    /// The tokens in the bucket. A copy costs ten.
     tenths: u32,
 }
 
@@ -42,7 +45,7 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// An answer took `took`.
+    /// Records a response time, with the smoothing factors of RFC 6298.
     pub(crate) fn answered(&mut self, took: Duration) {
         let ms = took.as_secs_f64() * 1_000.0;
         self.doublings = 0;
@@ -55,42 +58,43 @@ impl Backoff {
         });
     }
 
-    /// Nothing came for as long as `waited`. Groups that waited side by side double it once.
+    /// Doubles the timeout after `waited` has passed without a response. Groups that waited
+    /// concurrently double it only once, because their wait is shorter than the new timeout.
     pub(crate) fn silent(&mut self, waited: Duration) {
         if waited >= self.timeout() {
             self.doublings = (self.doublings + 1).min(8);
         }
     }
 
-    /// A group goes out for the first time.
+    /// Records that a new group is sent, which earns a tenth of a copy.
     pub(crate) fn sent(&mut self) {
         self.tenths = (self.tenths + 1).min(TENTHS_MAX);
     }
 
-    /// Whether a second copy may go out now; it is counted.
+    /// Takes the tokens for one copy, and returns whether there were enough.
     pub(crate) fn may_repeat(&mut self) -> bool {
         let rest = self.tenths.checked_sub(10);
         self.tenths = rest.unwrap_or(self.tenths);
         rest.is_some()
     }
 
-    /// A second copy was answered before the first: it was worth it, and so are two more.
+    /// Records that a copy got a response before the original, which earns two more copies.
     pub(crate) fn gained(&mut self) {
         self.tenths = (self.tenths + 20).min(TENTHS_MAX);
     }
 
-    /// How long to wait now.
+    /// Returns the current timeout.
     pub(crate) fn timeout(&self) -> Duration {
         let base = match self.measured {
             None => TIMEOUT_MS_FIRST,
-            // Saturating: a float beyond the range becomes its end.
+            // The cast saturates, so it cannot overflow.
             Some((mean, spread)) => (mean + 4.0 * spread) as u64,
         };
         let base = base.clamp(TIMEOUT_MS_MIN, TIMEOUT_MS_MAX);
         Duration::from_millis((base << self.doublings).min(TIMEOUT_MS_MAX))
     }
 
-    /// How long an answer usually takes; then it is time to see whether the member hangs.
+    /// Returns the usual response time, after which a silent member should be probed.
     pub(crate) fn usual(&self) -> Duration {
         let (least, most) = LOOK_MS;
         let usual = self

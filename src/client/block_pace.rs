@@ -1,9 +1,8 @@
-//! How fast the chain grows, as a client sees it, and when its transactions expire.
+//! Chooses a transaction's expiry from the observed block rate.
 //!
-//! In: heights, and when they were seen. Out: blocks until expiry.
-//! Holds: a ledger remembers a transaction until it expires, so a busy one is asked to remember
-//! for a minute or so and not for as many blocks as a quiet one makes in an hour.
-//! Elsewhere: who tells the height (`Shared`), the ledger's own bound (`blocks::Parameters`).
+//! Expiry is counted in blocks, and members must remember every transaction until it expires. On a
+//! busy ledger that costs a lot of memory, so the client asks for only about a minute's worth of
+//! blocks.
 
 use std::time::Duration;
 
@@ -11,24 +10,24 @@ use tokio::time::Instant;
 
 use crate::committee::Height;
 
-/// How long a pace is measured.
+/// The period over which the block rate is measured.
 const WINDOW: Duration = Duration::from_secs(10);
-/// How long a transaction may take until it expires.
+/// The intended lifetime of a transaction.
 const EXPIRY: Duration = Duration::from_secs(60);
-/// Blocks until expiry at least: a quiet ledger may become busy at any moment.
+/// The minimum lifetime in blocks, because a quiet ledger may become busy at any moment.
 const EXPIRY_BLOCKS_LEAST: u64 = 3_000;
 
-/// The pace, once it is known.
+/// An estimate of the block rate.
 #[derive(Debug, Default)]
 pub(super) struct BlockPace {
-    /// Where the present window began.
+    /// The height and time at which the current measurement began.
     since: Option<(Height, Instant)>,
-    /// Blocks in the time of [`EXPIRY`].
+    /// The number of blocks expected within [`EXPIRY`], once a measurement is complete.
     blocks: Option<u64>,
 }
 
 impl BlockPace {
-    /// The chain stands at `height` now.
+    /// Records that the chain has reached `height`.
     pub(super) fn saw(&mut self, height: Height, now: Instant) {
         let (from, since) = *self.since.get_or_insert((height, now));
         let took = now - since;
@@ -40,7 +39,8 @@ impl BlockPace {
         }
     }
 
-    /// Blocks until a transaction of now expires, `most` at most and where nothing is known.
+    /// Returns the lifetime of a new transaction in blocks. It is at most `most`, which is also the
+    /// default until the rate is known.
     pub(super) fn expiry_blocks(&self, most: u64) -> u64 {
         let blocks = self.blocks.map(|blocks| blocks.max(EXPIRY_BLOCKS_LEAST));
         blocks.unwrap_or(most).min(most)

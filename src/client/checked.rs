@@ -1,22 +1,23 @@
-//! What a client found to hold of late: the answers of one block bring the same certificate.
+//! A small cache of successful verifications.
 //!
-//! In: a name, and the check of what it names. Out: its verdict.
-//! Holds: only what held is remembered, the newest [`NAMES_MAX`]. Elsewhere: the checks (`rules`).
+//! All responses about one block carry the same certificate, so its signatures need to be verified
+//! only once. Failures are never cached.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::crypto::Digest;
 
-/// Enough for the newest certificates of several members.
+/// The size of the cache, which is enough for the newest certificates of several members.
 const NAMES_MAX: usize = 32;
 
-/// Names of what held; clones share them.
+/// The digests of recently verified data. Clones share the cache.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Checked(Arc<Mutex<VecDeque<Digest>>>);
 
 impl Checked {
-    /// Runs `check`, unless it passed under this `name`, which covers all that it looks at.
+    /// Runs `check` unless it has already passed for `name`, which must be a digest of everything
+    /// that `check` depends on.
     pub(super) fn once<E>(
         &self,
         name: Digest,

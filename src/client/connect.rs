@@ -1,11 +1,8 @@
-//! One address over HTTP/1.1: a request out, the head of its answer and a body back.
+//! Sends HTTP/1.1 requests to one address, and handles TLS, proxies and redirects.
 //!
-//! Source: hyper-util, hyper-rustls; curl's manual for `HTTPS_PROXY` and `NO_PROXY`.
-//! In: an address with a path before the member's own, roots.
-//! Out: answers, or why there are none. Holds: an address without TLS is reached directly, whatever
-//! the environment says, so that members on loopback stay reachable; a password in an address is
-//! sent and never shown, and to nobody but that address.
-//! Elsewhere: what is asked (`transport`), who vouches for an address (`roots`).
+//! `HTTPS_PROXY` and `NO_PROXY` work as in curl, but only for `https` addresses. An `http` address
+//! is always reached directly, so that members on the loopback address stay reachable. A password
+//! in the URL is sent only to that URL's origin, and never appears in a message.
 
 use std::error::Error;
 use std::io;
@@ -35,27 +32,26 @@ use url::Url;
 use super::roots::Roots;
 use super::transport::AskError;
 
-/// Until a connection stands; members are near or not there.
+/// The timeout for connecting. It is short because another member can be tried instead.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Below the time after which members of any release close an idle connection.
+/// How long an idle connection is reused. Members of every release keep one open for longer.
 const IDLE: Duration = Duration::from_secs(4);
 
-/// Redirections that one request follows, at most.
+/// The maximum number of redirects that one request follows.
 const REDIRECTIONS_MAX: usize = 10;
 
-/// One address.
+/// A connection pool for one address.
 #[derive(Clone, Debug)]
 pub(super) struct Line {
-    /// The address without what is secret, and without a slash at its end.
+    /// The address without credentials and without a trailing slash.
     base: String,
     authorization: Option<HeaderValue>,
     client: Client<HttpsConnector<Dial>, Full<Bytes>>,
 }
 
 impl Line {
-    /// The line to `address`; `roots` are asked for where it is reached over TLS.
-    ///
-    /// Errors: why it is no address.
+    /// Creates a pool for `address`, or returns the reason why the address is invalid. `roots` is
+    /// called only for an `https` address.
     pub(super) fn new(address: &str, roots: impl FnOnce() -> Roots) -> Result<Self, String> {
         let mut url = Url::parse(address).map_err(|error| error.to_string())?;
         let is_tls = url.scheme() == "https";
@@ -66,7 +62,7 @@ impl Line {
             return Err("an address ends before ? and #".into());
         }
         let authorization = authorization(&url);
-        // Both fail only for addresses without a host.
+        // Both calls fail only for a URL without a host.
         let bare = url.set_username("").and_then(|()| url.set_password(None));
         bare.map_err(|()| "it takes no user and password".to_owned())?;
         let roots = match is_tls {
@@ -90,12 +86,12 @@ impl Line {
         &self.base
     }
 
-    /// `GET` of `path` below the address.
+    /// Sends a `GET` request for `path`, relative to the address.
     pub(super) async fn get(&self, path: &str) -> Result<Response<Incoming>, AskError> {
         self.send(&Method::GET, path, Bytes::new()).await
     }
 
-    /// `POST` of bytes to `path` below the address.
+    /// Sends a `POST` request with a binary body.
     pub(super) async fn post(
         &self,
         path: &str,
@@ -104,7 +100,7 @@ impl Line {
         self.send(&Method::POST, path, body).await
     }
 
-    /// `PUT` of bytes to `path` below the address.
+    /// Sends a `PUT` request with a binary body.
     pub(super) async fn put(
         &self,
         path: &str,
@@ -113,7 +109,7 @@ impl Line {
         self.send(&Method::PUT, path, body).await
     }
 
-    /// Sends a request, and again where the address has it on the same host.
+    /// Sends a request, and follows redirects that stay on the same host.
     async fn send(
         &self,
         method: &Method,
@@ -166,21 +162,23 @@ impl Line {
     }
 }
 
-/// Whether scheme, host and port are the same.
+/// Returns whether two URLs have the same scheme, host and port.
 fn is_one_site(one: &str, other: &str) -> bool {
     let origin = |address: &str| Url::parse(address).ok().map(|url| url.origin());
     origin(one) == origin(other)
 }
 
-/// Where a request to `place` goes next that an answer leads to `led`; none where that is for who
-/// gave the address to decide. Another host is another organisation's, perhaps. To `https` each
-/// request would go in the clear first, and from there to `http` the answer would come so.
+/// Returns the URL to request after `place` has redirected to `led`, or `None` if the user should
+/// decide.
+///
+/// Another host may belong to another organisation. A change of scheme is not followed either,
+/// because the request would be sent unencrypted before or after the redirect.
 fn redirected(place: &str, led: &str, method: &Method, status: StatusCode) -> Option<String> {
     let place = Url::parse(place).ok()?;
     let next = place.join(led).ok().filter(|_| !led.is_empty())?;
     let is_near = next.scheme() == place.scheme() && next.host() == place.host();
-    // A signed group may be sent as often as one likes: it executes once. What is to be seen
-    // elsewhere is no answer to it.
+    // Repeating a POST is safe, because a signed group executes only once. However, 303 asks for a
+    // GET instead, which would not submit the group.
     let is_same_request = match status {
         StatusCode::MOVED_PERMANENTLY
         | StatusCode::FOUND
@@ -192,7 +190,8 @@ fn redirected(place: &str, led: &str, method: &Method, status: StatusCode) -> Op
     (is_near && is_same_request).then(|| next.into())
 }
 
-/// User and password of an address, as a proxy before a member may ask for them.
+/// Returns a basic authentication header for the credentials in `url`, which a reverse proxy may
+/// require.
 fn authorization(url: &Url) -> Option<HeaderValue> {
     let plain = |text: &str| percent_encoding::percent_decode_str(text).collect::<Vec<u8>>();
     let password = url.password().map(plain);
@@ -210,14 +209,14 @@ pub(super) fn broken(error: &(dyn Error + 'static)) -> AskError {
     AskError::Broken(innermost(error))
 }
 
-/// What the innermost cause says; the outer ones repeat the address.
+/// Returns the message of the root cause. The outer errors only repeat the address.
 fn innermost(error: &(dyn Error + 'static)) -> String {
     let mut cause = error;
     loop {
         if let Some(reason) = cause.downcast_ref().and_then(untrusted) {
             return reason.into();
         }
-        // An error of the system hides the one that it was made of.
+        // `io::Error::source` skips the error that it wraps, so unwrap that explicitly.
         let hidden = cause
             .downcast_ref::<io::Error>()
             .and_then(io::Error::get_ref);
@@ -229,7 +228,7 @@ fn innermost(error: &(dyn Error + 'static)) -> String {
     }
 }
 
-/// What to do about an address that TLS does not open, where that can be told.
+/// Returns an explanation with advice for the TLS errors that have a known remedy.
 fn untrusted(error: &rustls::Error) -> Option<&'static str> {
     let unknown = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
     let old = rustls::Error::AlertReceived(AlertDescription::ProtocolVersion);
@@ -239,7 +238,7 @@ fn untrusted(error: &rustls::Error) -> Option<&'static str> {
     (*error == old).then_some("it does not speak TLS 1.3: in nginx, ssl_protocols TLSv1.2 TLSv1.3")
 }
 
-/// Opens sockets, for addresses with TLS through the proxy that the environment names.
+/// Opens TCP connections. For an `https` address, it tunnels through the proxy in the environment.
 #[derive(Clone, Debug)]
 struct Dial {
     sockets: HttpConnector,
@@ -264,7 +263,6 @@ impl Dial {
     }
 }
 
-/// What connecting gives.
 type Dialled = Result<TokioIo<TcpStream>, Box<dyn Error + Send + Sync>>;
 
 impl Service<Uri> for Dial {

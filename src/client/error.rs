@@ -1,85 +1,85 @@
-//! Why a submission or a read gave no answer.
-//!
-//! Source: `docs/reference/command-line.md`. In: what members said. Out: [`ClientError`].
-//! Holds: `TimedOut` alone leaves open whether the transaction executes; sending it again is safe.
-//! Elsewhere: what a member says (`api::problem`).
+//! The errors of a [`Client`](super::Client).
 
 use std::path::PathBuf;
 
 use crate::api::Problem;
 
-/// Why there is no answer.
+/// The reason why a submission or a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
-    /// Nobody's fault for certain; it may still execute, and the same bytes may be sent again.
+    /// No sufficient response arrived in time. A submitted transaction may still execute.
+    ///
+    /// It is safe to retry [`Client::submit_named`](super::Client::submit_named) with the same id.
+    /// Calling [`Client::submit`](super::Client::submit) again signs a new transaction.
     #[error("no answer within {after_ms} ms; last heard: {last}")]
     TimedOut {
-        /// How long was waited.
+        /// How long the client waited, in milliseconds.
         after_ms: u64,
-        /// What the members said last.
+        /// The last thing that a member reported.
         last: String,
     },
-    /// No member was reached; nothing was taken in.
+    /// No member could be reached.
     #[error("no member answers: {reason}")]
     Unreachable {
-        /// What the attempts met.
+        /// The last connection error.
         reason: String,
     },
-    /// Enough members refuse it that one of them is right; the caller is at fault.
+    /// The request was rejected, either by enough members that one of them must be correct, or by
+    /// the client's own validation.
     #[error("refused: {}", problem.message)]
     Refused {
-        /// What they say.
+        /// The reason for the rejection.
         #[source]
         problem: Problem,
     },
-    /// The id or sequence stands for another operation, which stays as it is.
+    /// The id or sequence was already used for a different operation, which is not affected.
     #[error("another operation has this id")]
     Conflict,
-    /// A member's answer does not hold under the genesis document: the member is faulty, or the
-    /// document is of another ledger.
+    /// A response failed verification. Either the member is faulty, or the genesis file belongs to
+    /// a different ledger.
     #[error("the answer is not proved: {reason}")]
     Unproved {
-        /// What does not hold.
+        /// The check that failed.
         reason: String,
     },
-    /// The member serves another ledger than the one asked for.
+    /// The member serves a different ledger than the client expects.
     #[error("{place} serves another ledger: {got}, expected {want}")]
     OtherChain {
-        /// The member's address.
+        /// The member's name or address.
         place: String,
-        /// Its chain.
+        /// The chain ID that the member reported.
         got: String,
-        /// The chain expected.
+        /// The chain ID that the client expects.
         want: String,
     },
-    /// The operation is over the ledger's bound, or the id over ours; nothing was sent.
+    /// The operation or the id is empty or too long. Nothing was sent.
     #[error("{what} of {bytes} bytes, at most {most} are allowed")]
     TooLong {
-        /// Of what.
+        /// Which of the two has the wrong length.
         what: &'static str,
-        /// Its bytes.
+        /// Its length in bytes.
         bytes: usize,
-        /// The bound.
+        /// The maximum length in bytes.
         most: usize,
     },
-    /// The answer is not in the format: the member is faulty or of another version.
+    /// An address is invalid, or its response cannot be parsed because the member is faulty or runs
+    /// an incompatible version.
     #[error("{place} gave an answer that cannot be read: {reason}")]
     Malformed {
-        /// The member's address.
+        /// The address.
         place: String,
-        /// What is wrong.
+        /// What is wrong with the address or the response.
         reason: String,
     },
-    /// A key or id cannot be kept in the client's home, or a file of certificates cannot be used;
-    /// nothing was sent.
+    /// A key, a saved id or a certificate file cannot be read or written. Nothing was sent.
     #[error("{path}: {reason}", path = path.display())]
     Home {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
-        /// What is wrong.
+        /// What went wrong.
         reason: String,
     },
-    /// The client was dropped while the submission waited.
+    /// The client shut down while the submission was waiting.
     #[error("the client was shut down")]
     Closed,
 }

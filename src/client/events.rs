@@ -1,8 +1,7 @@
-//! Executed transactions in the order of the ledger, as a member streams them.
+//! Parses one member's stream of server-sent events.
 //!
-//! Source: the EventSource section of the HTML standard. In: text. Out: [`Event`]s.
-//! Holds: from the first asked for each sequence comes, or is passed over for a filter, or the
-//! stream ends with the reason. Elsewhere: resuming at another member (`tail`).
+//! The parser checks that no sequence is missing or repeated, but it does not verify the events.
+//! `tail` adds verification and failover to other members.
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -12,17 +11,20 @@ use tokio::time::Instant;
 use super::AskError;
 use crate::api::{Chosen, Event, Problem};
 
-/// Bytes of one event, at most: the largest operation as hex and the rest.
+/// The maximum size of one message, which fits the largest operation in hex and the other fields.
 const EVENT_BYTES_MAX: usize = 8 << 20;
 
-/// One open stream of events.
+/// An open event stream from one member. Its events are not verified.
+///
+/// To verify events and survive the failure of a member, use
+/// [`Members::events`](super::Members::events) with [`Tail::verified`](super::Tail::verified).
 pub struct EventStream {
     pieces: BoxStream<'static, Result<Bytes, AskError>>,
     text: Vec<u8>,
     next: u64,
     heard: Instant,
     received_bytes: u64,
-    /// Whether a filter was asked for, so that events may be passed over.
+    /// Whether a filter was requested. Only then may the member skip events.
     is_filtered: bool,
 }
 
@@ -38,7 +40,7 @@ impl EventStream {
         }
     }
 
-    /// The same stream, in which the member may pass over events.
+    /// Allows the member to skip events in this stream.
     pub(super) fn filtered(self) -> Self {
         Self {
             is_filtered: true,
@@ -46,7 +48,7 @@ impl EventStream {
         }
     }
 
-    /// When the last bytes came, signs of life among them.
+    /// Returns when bytes last arrived, including keep-alives.
     pub(super) fn heard(&self) -> Instant {
         self.heard
     }
@@ -56,12 +58,12 @@ impl EventStream {
         self.received_bytes
     }
 
-    /// The sequence of the event that comes next.
+    /// Returns the sequence of the next event.
     pub fn position(&self) -> u64 {
         self.next
     }
 
-    /// The next event; waits for it. Afterwards an error the stream is of no more use.
+    /// Waits for the next event. After an error, the stream must not be used again.
     pub async fn next(&mut self) -> Result<Event, AskError> {
         loop {
             if let Chosen::Event(detailed) = self.step().await? {
@@ -70,7 +72,8 @@ impl EventStream {
         }
     }
 
-    /// As [`EventStream::next`], with time and signer, or how far events were passed over.
+    /// Like [`EventStream::next`], but includes the time and the signer, and also reports events
+    /// that the filter skipped.
     pub async fn step(&mut self) -> Result<Chosen, AskError> {
         loop {
             if let Some(message) = self.cut_message() {
@@ -102,7 +105,7 @@ impl EventStream {
         }
     }
 
-    /// Takes one message off the front: what ends with an empty line.
+    /// Removes the first complete message, which ends with an empty line, from the buffer.
     fn cut_message(&mut self) -> Option<Vec<u8>> {
         let end = self.text.windows(2).position(|pair| pair == b"\n\n")?;
         let rest = self.text.split_off(end + 2);
@@ -110,7 +113,7 @@ impl EventStream {
     }
 }
 
-/// The step of a message; nothing for comments and settings.
+/// Parses a message. Returns `None` if it has only comments or a `retry` field.
 pub(super) fn read_message(message: &[u8]) -> Result<Option<Chosen>, AskError> {
     let malformed = |error: serde_json::Error| AskError::Malformed(error.to_string());
     let text = String::from_utf8_lossy(message);

@@ -1,8 +1,13 @@
-//! Forgettable values, for programs: put, read, and have them erased.
+//! Writes, reads and erases forgettable values (see `docs/use/forgetting.md`).
 //!
-//! Source: `docs/use/forgetting.md`. In: keys and values. Out: results; values that were checked.
-//! Holds: a put succeeds only once f + 1 members, or all that were named, hold the bytes; nothing
-//! is read that is not what the ledger's stand-in names. Elsewhere: what is signed (`salting`).
+//! The ledger stores only a *stand-in* for such a value, which is a salted digest. A write first
+//! commits the stand-in, and then uploads the value to the members. A read downloads the value and
+//! checks it against the stand-in.
+//!
+//! Invariants:
+//! - A write succeeds only after f + 1 members, or all listed members if there are fewer, have
+//!   stored the value, unless the ledger no longer needs it.
+//! - A read never returns bytes that do not match the stand-in.
 
 use std::time::Duration;
 
@@ -23,31 +28,34 @@ use crate::application::records::{
 use crate::blocks::Genesis;
 use crate::committee::Height;
 
-/// Values of one client that are on their way to members; further ones wait.
+/// The maximum number of values that one client uploads at once. Further uploads wait.
 pub(super) const DELIVERIES_MAX: usize = 8;
-/// Before a member that did not take a value is asked again; it doubles up to the second.
+/// The first and the longest pause before retrying an upload. The pause doubles in between.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
-/// How long the others may take once enough members hold a value; later they fetch it.
+/// How long the remaining uploads may continue once enough members have the value. Members that
+/// miss it fetch it from the others later.
 const GRACE: Duration = Duration::from_millis(200);
 
-/// What a key of a forgettable space holds.
+/// The result of reading a key in a forgettable space.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Forgettable {
-    /// This value, whose stand-in the ledger proves.
+    /// The value, which matches the stand-in on the ledger.
     Value(Bytes),
-    /// A stand-in whose bytes the owner had erased.
+    /// The key has a stand-in, but the space's owner has had the value erased.
     Forgotten,
-    /// Nothing.
+    /// The key does not exist.
     Absent,
 }
 
 impl Members {
-    /// The value for which `held` stands in under `key`, as a page or an event shows it; none where
-    /// members say that it was forgotten.
+    /// Downloads the value for the stand-in `held`, which a page or an event shows under `key`.
+    /// Returns `None` if the members report that the value was forgotten.
     ///
-    /// Errors: as [`Members::ask`]; [`AskError::Malformed`] where `held` is no stand-in, or members
-    /// give other bytes.
+    /// # Errors
+    ///
+    /// Fails like [`Members::ask`], and with [`AskError::Malformed`] if `held` is not a stand-in or
+    /// the members return bytes that do not match it.
     pub async fn forgettable(&self, key: &[u8], held: &[u8]) -> Result<Option<Bytes>, AskError> {
         let bad = |reason: &str| AskError::Malformed(reason.to_owned());
         let digest = digest_in(held).ok_or_else(|| bad("the value is no stand-in"))?;
@@ -67,8 +75,8 @@ impl Members {
         }
     }
 
-    /// The forgettable spaces that have keys of `prefix`, at `known` or later; none on a ledger of
-    /// another application.
+    /// Returns the forgettable spaces that overlap `prefix`, at the height `known` or later. A
+    /// ledger of another application has none.
     pub(crate) async fn forgettable_spaces(
         &self,
         (prefix, known): (Bytes, Height),
@@ -86,7 +94,7 @@ impl Members {
         });
         let has_none = |said: &Problem| ["invalid", "unknown_path"].contains(&&*said.code);
         let mut next = match self.query_since(known, query, rules).await {
-            // Without the document, members are believed in this as in everything.
+            // Without a genesis file nothing can be verified, so we trust the members here too.
             Err(AskError::Problem(said)) if rules.genesis().is_none() && has_none(&said) => None,
             first => Some(first?),
         };
@@ -98,7 +106,8 @@ impl Members {
         Ok(spaces)
     }
 
-    /// Whether nothing was ever written. To prove that, a member would have a block made.
+    /// Returns whether the ledger is still empty. Asking for a proof of that would make a member
+    /// create a block.
     async fn is_bare(&self, rules: &Rules) -> bool {
         let told = self.ask_all(|api, limit| async move { api.status(limit).await });
         let heights: Vec<_> = told.await.into_iter().flatten().collect();
@@ -119,15 +128,22 @@ impl Members {
 }
 
 impl Client {
-    /// Puts the stand-in of `value` under `key` of a forgettable space, and brings the bytes to
-    /// members. Where the code of the result is 0, f + 1 of them hold the bytes durably, or all
-    /// that were named.
+    /// Writes `value` under `key` in a forgettable space, by committing its stand-in and then
+    /// uploading the value.
     ///
-    /// A process that ends in between leaves a stand-in without bytes: put the value again. In a
-    /// space whose entries never change that is refused, and brings the bytes all the same.
+    /// If the result code is 0, f + 1 members have stored the value durably, or all listed members
+    /// if there are fewer.
     ///
-    /// Errors: as [`Client::submit`]; [`ClientError::Refused`], with nothing signed, where the key
-    /// is in no forgettable space; [`ClientError::TimedOut`] also where too few took the bytes.
+    /// If the process stops between the two steps, the ledger has a stand-in without a value. Call
+    /// this method again to repair that. In a write-once space the second write is rejected, but
+    /// the value is still uploaded.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::submit`], and also with:
+    /// - [`ClientError::Refused`], before anything is signed, if the key is not in a forgettable
+    ///   space.
+    /// - [`ClientError::TimedOut`] if too few members stored the value.
     pub async fn put_forgettable(
         &self,
         key: &[u8],
@@ -136,10 +152,13 @@ impl Client {
         self.put_salted(None, key, value).await
     }
 
-    /// As [`Client::put_forgettable`], under `id` as in [`Client::submit_named`]: asked again it
-    /// executes nothing, and brings the same bytes again.
+    /// Like [`Client::put_forgettable`], but with an idempotency key as in
+    /// [`Client::submit_named`]. A repeated call executes nothing new, and uploads the same value
+    /// again.
     ///
-    /// Errors: those of both.
+    /// # Errors
+    ///
+    /// Fails like either of those methods.
     pub async fn put_forgettable_named(
         &self,
         keystore: &Keystore,
@@ -150,10 +169,13 @@ impl Client {
         self.put_salted(Some((keystore, id)), key, value).await
     }
 
-    /// What `key` of a forgettable space holds; the stand-in is proved as by [`Client::get`], and
-    /// the bytes are checked against it.
+    /// Reads `key` in a forgettable space. The stand-in is verified as in [`Client::get`], and the
+    /// value is checked against the stand-in.
     ///
-    /// Errors: as [`Client::get`]; [`ClientError::Refused`] where no member gives the bytes.
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`], and with [`ClientError::Refused`] if no member has the value or
+    /// the key is not in a forgettable space.
     pub async fn get_forgettable(&self, key: &[u8]) -> Result<Forgettable, ClientError> {
         let page = self.query(Query::Get(Bytes::copy_from_slice(key), None));
         let entry = page.await?.answer.entries.pop();
@@ -169,17 +191,19 @@ impl Client {
         Ok(value.map_or(Forgettable::Forgotten, Forgettable::Value))
     }
 
-    /// Has every value erased that `key` has held so far, and waits until that order is durable;
-    /// the code of the result is 0 where this client owns the space.
+    /// Tells the members to erase all past and current values of `key`, and waits until that
+    /// transaction is durable. The result code is 0 only if this client owns the space.
     ///
-    /// Errors: as [`Client::submit`].
+    /// # Errors
+    ///
+    /// Fails like [`Client::submit`].
     pub async fn forget(&self, key: &[u8]) -> Result<Submitted, ClientError> {
         let operation = Operation::Forget(Bytes::copy_from_slice(key)).to_bytes();
         let operation = operation.map_err(invalid)?;
         self.submit(operation.into(), Wait::Durable).await
     }
 
-    /// The forgettable spaces that have keys of `prefix`.
+    /// Returns the forgettable spaces that overlap `prefix`.
     pub(crate) async fn forgettable_spaces(
         &self,
         prefix: Bytes,
@@ -229,7 +253,7 @@ impl Client {
         self.submit_with(named, operation.into(), &[salted]).await
     }
 
-    /// Submits `operation` until it is durable, and then brings members its `values`.
+    /// Submits `operation`, waits until it is durable, and then uploads its `values`.
     pub(super) async fn submit_with(
         &self,
         named: Option<(&Keystore, &str)>,
@@ -239,7 +263,7 @@ impl Client {
         let submitted = self.submit_as(named, operation, Wait::Durable).await?;
         let is_done = submitted.result.as_ref().is_none_or(|it| it.code == 0);
         for salted in values {
-            // Where it is refused as a second write, the first one may have been left half done.
+            // A rejected write to a write-once key may be the retry of an interrupted upload.
             if is_done || salted.is_once && self.is_wanted(salted, submitted.height).await? {
                 self.deliver(salted, submitted.height).await?;
             }
@@ -247,7 +271,8 @@ impl Client {
         Ok(submitted)
     }
 
-    /// Returns once enough members hold `salted`, which was put at `height`, or none needs to.
+    /// Uploads `salted`, which was written at `height`, until enough members have it or the ledger
+    /// no longer needs it.
     async fn deliver(&self, salted: &Salted, height: Height) -> Result<(), ClientError> {
         let (shared, limit) = (&self.shared, self.shared.options.limit);
         let _place = shared.deliveries.acquire().await;
@@ -268,7 +293,8 @@ impl Client {
                 }
             }
         };
-        // A later write may have pushed it out of history, or the owner had it forgotten.
+        // Meanwhile, a later write may remove the version from the history, or the owner may have
+        // it forgotten. Members would then reject the upload forever.
         let unwanted = async {
             let mut pause = GRACE;
             loop {
@@ -297,8 +323,8 @@ impl Client {
         })
     }
 
-    /// Whether a kept version that is not forgotten has the stand-in of `salted`, as far as a state
-    /// of `height` or later shows.
+    /// Returns whether the ledger may still need the value, because a retained version that is not
+    /// forgotten has its stand-in. If the history is incomplete, assumes that it does.
     async fn is_wanted(&self, salted: &Salted, height: Height) -> Result<bool, ClientError> {
         let (versions, is_whole) = self.versions(&salted.key, height).await?;
         let mut versions = versions.iter();
@@ -306,7 +332,8 @@ impl Client {
         Ok(found.map_or(!is_whole, |version| !version.is_forgotten))
     }
 
-    /// The newest versions of `key`, and whether those are all in a state of `known` or later.
+    /// Returns the newest versions of `key`, and whether they are its whole history in a state at
+    /// the height `known` or later.
     pub(super) async fn versions(
         &self,
         key: &Bytes,
@@ -347,7 +374,8 @@ impl Client {
 
 const NO_SPACE: &str = "the key is in no forgettable space";
 
-/// Offers `salted` to one member until it takes it, `limit` is over or others have been enough.
+/// Retries the upload to one member until it succeeds, `limit` has passed, or enough other members
+/// have the value.
 async fn offer(
     api: &Api,
     salted: &Salted,

@@ -1,10 +1,11 @@
-//! One question to several members: a silent one costs a moment, and a wrong no costs nothing.
+//! Hedged reads, so that one slow or lagging member does not delay or fail a request.
 //!
-//! Source: Dean and Barroso, 'The tail at scale' (2013), hedged requests.
-//! In: a question, by member. Out: the first answer, or what all of them say. Holds: the member
-//! that answered last is asked first; another is asked beside it once it is silent for longer than
-//! answers take, or says no; a no counts only when the others had time to say otherwise.
-//! Elsewhere: whom and what is asked (`members`), submissions (`route`).
+//! The approach is from Dean and Barroso, "The Tail at Scale" (2013). A request first goes to the
+//! member that responded last. If that member fails or takes unusually long, the request also goes
+//! to the next one, and the first success wins.
+//!
+//! A rejection such as 404 is not final at once, because the member may only be lagging. All other
+//! members are then asked, and the rejection is returned only if none of them succeeds soon.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,27 +17,28 @@ use tokio::time::{Instant, sleep_until};
 
 use super::transport::AskError;
 
-/// Until a second member is asked, before anything was measured; then it doubles.
+/// The delay before a second member is asked, until a response time has been measured. The delay
+/// doubles for each further member.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
-/// No measured wait is shorter.
+/// The lower bound on that delay, so that jitter on a fast network does not cause extra requests.
 const WAIT_LEAST: Duration = Duration::from_millis(50);
-/// No measured wait is longer.
+/// The upper bound on that delay.
 const WAIT_MOST: Duration = Duration::from_secs(1);
-/// What a question may take at least before silent members are passed over.
+/// The minimum time from the start of a request until we stop waiting for silent members.
 const OTHERS_LEAST: Duration = Duration::from_millis(350);
-/// So many times what an answer took is left to the others, and to the next one.
+/// A member counts as slow once it takes this many times as long as other responses.
 const TIMES: u32 = 4;
 
-/// What was learned of the members by asking them.
+/// What earlier requests have shown about the members.
 #[derive(Debug, Default)]
 struct Learned {
-    /// Who is asked first.
+    /// The member that is asked first.
     preferred: usize,
-    /// What answers took, smoothed.
+    /// The moving average of response times.
     mean: Option<Duration>,
 }
 
-/// Asks members `0..count`.
+/// Sends hedged requests to the members `0..count`.
 #[derive(Debug)]
 pub(super) struct Hedge {
     count: usize,
@@ -44,7 +46,7 @@ pub(super) struct Hedge {
 }
 
 impl Hedge {
-    /// Nothing learned yet: the first is asked first.
+    /// Creates a hedge that starts with member 0.
     pub(super) fn new(count: usize) -> Self {
         Self {
             count,
@@ -52,14 +54,15 @@ impl Hedge {
         }
     }
 
-    /// How many members there are.
+    /// Returns the number of members.
     pub(super) fn count(&self) -> usize {
         self.count
     }
 
-    /// The first answer to `question`, and who gave it; each is told how much time is left.
+    /// Returns the first successful response and the member that gave it. `question` is called with
+    /// a member and the remaining time.
     ///
-    /// Errors: the weightiest that was heard, when all have spoken or `limit` is over.
+    /// If no member succeeds within `limit`, returns the most informative error (see [`weight`]).
     pub(super) async fn first<T, F>(
         &self,
         limit: Duration,
@@ -95,8 +98,8 @@ impl Hedge {
         }
     }
 
-    /// What every member answers, asked side by side, in their order. Once one has answered the
-    /// silent ones are given a while, and then passed over.
+    /// Asks all members concurrently, and returns their responses in member order. After the first
+    /// success, the others have only a short time left (see [`others_until`]).
     pub(super) async fn every<T, F>(
         &self,
         limit: Duration,
@@ -108,7 +111,7 @@ impl Hedge {
         self.until(self.count, limit, question).await
     }
 
-    /// As [`Hedge::every`], and nobody is waited for once `enough` have answered.
+    /// Like [`Hedge::every`], but returns as soon as `enough` members have succeeded.
     pub(super) async fn until<T, F>(
         &self,
         enough: usize,
@@ -145,7 +148,7 @@ impl Hedge {
         }
     }
 
-    /// `member` is of no use now: another is asked first.
+    /// Prefers the next member if `member` is currently the preferred one.
     pub(super) fn pass_over(&self, member: usize) {
         let mut learned = self.learned();
         if learned.preferred == member {
@@ -179,7 +182,7 @@ impl Hedge {
         order.collect()
     }
 
-    /// How long silence lasts before another is asked.
+    /// Returns how long to wait for a member before asking another one too.
     pub(super) fn wait(&self) -> Duration {
         match self.learned().mean {
             None => FIRST_WAIT,
@@ -192,24 +195,24 @@ impl Hedge {
     }
 }
 
-/// Until when others may still answer a question that was put at `start`, where one just did that
-/// `took` so long.
+/// Returns the deadline for the remaining members of a request that began at `start`, after one
+/// member has just responded in the time `took`.
 pub(super) fn others_until(start: Instant, took: Duration) -> Instant {
     (start + OTHERS_LEAST).max(Instant::now() + took * TIMES)
 }
 
-/// One question on its way.
+/// The state of one hedged request.
 struct Round {
-    /// Who is not asked yet.
+    /// The members that have not been asked yet.
     waiting: VecDeque<usize>,
-    /// How long the next silence lasts.
+    /// The delay that will follow the next request.
     wait: Duration,
-    /// When the next of them is asked.
+    /// When the next member is asked.
     next_at: Instant,
     deadline: Instant,
-    /// When nobody is waited for any more.
+    /// When to give up. A rejection moves this before `deadline`.
     ends_at: Instant,
-    /// The weightiest error.
+    /// The most informative error so far.
     heard: Option<AskError>,
 }
 
@@ -225,7 +228,7 @@ impl Round {
         }
     }
 
-    /// Who is asked now, if somebody is.
+    /// Returns the next member to ask, if one is due.
     fn next(&mut self, now: Instant) -> Option<usize> {
         let is_denied = self.heard.as_ref().is_some_and(is_no);
         if now < self.next_at && !is_denied {
@@ -237,8 +240,8 @@ impl Round {
         Some(member)
     }
 
-    /// A member that `took` so long gave no answer to what was asked at `start`: the next one is
-    /// asked at once, and after a no all of them.
+    /// Records an error that arrived after `took`, in a request that began at `start`. The next
+    /// member is then asked at once. After a rejection, all remaining members are.
     fn hear(&mut self, error: AskError, start: Instant, took: Duration) {
         self.next_at = Instant::now();
         if is_no(&error) && self.ends_at == self.deadline {
@@ -254,7 +257,8 @@ impl Round {
     }
 }
 
-/// Whether a member says that there is no such thing, which one that lags says too early.
+/// Returns whether the error is a rejection, as opposed to a temporary failure. A lagging member
+/// may wrongly reject a request for something that it does not have yet.
 pub(super) fn is_no(error: &AskError) -> bool {
     match error {
         AskError::Problem(problem) => {
@@ -264,10 +268,11 @@ pub(super) fn is_no(error: &AskError) -> bool {
     }
 }
 
-/// What a no says counts for more than that a member cannot answer, and that for more than silence.
+/// Ranks errors by how much they tell the caller. A rejection says more than a failure, which says
+/// more than silence.
 fn weight(error: &AskError) -> u8 {
     match error {
-        // What was there once says more than that nothing is.
+        // "Pruned" or "forgotten" says more than "not found".
         AskError::Problem(problem) if problem.status == 410 => 5,
         AskError::Problem(_) if is_no(error) => 4,
         AskError::Problem(_) => 3,

@@ -1,9 +1,11 @@
-//! The client's home: key files, and the signed bytes of submissions that have an id.
+//! The client's home directory, which stores its keys and the transactions that have an id.
 //!
-//! Source: `docs/use/write-a-client.md`. In: names, ids. Out: secrets, signed groups.
-//! Holds: secrets are 0600 in a 0700 folder, and wider rights are refused; for one (chain, client,
-//! id) one group is ever signed here, and any process of this home sends those bytes.
-//! Elsewhere: members' keys (`node::keys`), what a sequence means to the ledger.
+//! A transaction with an id must be resent byte for byte, even by another process, so its signed
+//! group is saved before it is first sent. See `docs/use/write-a-client.md`.
+//!
+//! Invariants:
+//! - Key files have mode 0600 in a directory with mode 0700. Wider permissions are an error.
+//! - All processes that share the directory send the same group for one chain, client and id.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -20,41 +22,44 @@ use crate::blocks::{SignedGroup, Transaction};
 use crate::committee::Height;
 use crate::crypto::{Digest, Domain, Hasher, PublicKey, SecretKey};
 
-/// Bytes of the id of a submission, at most.
+/// The maximum length of a submission's id, in bytes.
 pub const ID_BYTES_MAX: usize = 128;
-/// Kept ids of one chain, at most; when full, those that expired go, then new ones are refused.
+/// The maximum number of ids that are saved for one chain. At the limit, expired ids are deleted.
+/// If none has expired, new ids are rejected.
 pub const IDS_MAX: usize = 65_536;
 
 const KEY_HEAD: &str = "consortium client key 1";
-/// No key file is longer, in bytes.
+/// The maximum number of bytes that are read from a key file.
 const KEY_BYTES_MAX: u64 = 256;
 
-/// A folder of client keys and ids.
+/// A directory that stores client keys and the signed transactions that have an id.
 #[derive(Clone, Debug)]
 pub struct Keystore {
     folder: PathBuf,
 }
 
-/// A signed group that is kept under an id.
+/// A signed transaction that is saved under an id, so that a retry sends the same bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Kept {
-    /// The id as the user gave it.
+    /// The id that the user chose.
     pub id: String,
-    /// The client's name for the transaction.
+    /// The transaction's sequence, which is derived from the id by [`sequence_of`].
     pub sequence: u64,
-    /// The last height at which it may execute.
+    /// The last height at which the transaction may execute.
     pub expiry: Height,
-    /// The digest of the operation: another one under this id is a conflict.
+    /// The digest of the operation, used to detect that the id is reused for a different one.
     pub operation: Digest,
-    /// What is sent, again and again the same.
+    /// The signed group that every attempt sends.
     pub group: SignedGroup,
 }
 
 impl Keystore {
-    /// `$CONSORTIUM_HOME`, or `.consortium` in the user's home.
+    /// Returns the keystore in `$CONSORTIUM_HOME`, or by default in `$HOME/.consortium`.
     ///
-    /// Errors: [`ClientError::Home`] where neither is set.
+    /// # Errors
+    ///
+    /// [`ClientError::Home`] if neither variable is set.
     pub fn from_environment() -> Result<Self, ClientError> {
         let given = std::env::var_os("CONSORTIUM_HOME").map(PathBuf::from);
         let usual = || std::env::var_os("HOME").map(|home| Path::new(&home).join(".consortium"));
@@ -67,15 +72,19 @@ impl Keystore {
         }
     }
 
-    /// The home in `folder`.
+    /// Returns the keystore in the directory `folder`, which is created on first use.
     pub fn at(folder: impl Into<PathBuf>) -> Self {
         let folder = folder.into();
         Self { folder }
     }
 
-    /// The key called `name`; made on first use, by whichever process is first.
+    /// Returns the key called `name`, and creates it if it does not exist. Concurrent processes get
+    /// the same key.
     ///
-    /// Errors: [`ClientError::Home`].
+    /// # Errors
+    ///
+    /// [`ClientError::Home`] if the name is invalid, or the file is inaccessible, damaged or
+    /// readable by other users.
     pub fn key(&self, name: &str) -> Result<SecretKey, ClientError> {
         let fits = |c: char| c.is_ascii_alphanumeric() || "-_.@".contains(c);
         if name.is_empty() || name.len() > 64 || name.starts_with('.') || !name.chars().all(fits) {
@@ -107,9 +116,11 @@ impl Keystore {
         names
     }
 
-    /// The group kept for `id`, if there is one.
+    /// Returns the transaction that is saved under `id`, if there is one.
     ///
-    /// Errors: [`ClientError::Home`].
+    /// # Errors
+    ///
+    /// [`ClientError::Home`] if the file cannot be read or is damaged.
     pub fn kept(
         &self,
         chain: &Digest,
@@ -129,10 +140,16 @@ impl Keystore {
         serde_json::from_str(&text).map(Some).map_err(damaged)
     }
 
-    /// Keeps `fresh` unless another process was first; gives what is kept from now on.
+    /// Saves `fresh` unless its id is already in use, and returns the transaction that is now saved
+    /// under that id.
     ///
-    /// `present` is the chain's height: what expired below it may go where the folder is full.
-    /// Errors: [`ClientError::Home`].
+    /// `present` is the chain's current height, which shows which ids have expired if the directory
+    /// is full.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Home`] if the file cannot be written, or [`IDS_MAX`] ids have not expired
+    /// yet.
     pub fn keep(
         &self,
         chain: &Digest,
@@ -171,7 +188,7 @@ impl Keystore {
             let kept: Option<Kept> = fs::read_to_string(&path)
                 .ok()
                 .and_then(|text| serde_json::from_str(&text).ok());
-            // The ledger forgets at expiry; a file without its group is of no use to anybody.
+            // The ledger forgets a transaction when it expires, and an unreadable file is useless.
             if kept.is_none_or(|kept| kept.expiry < present) {
                 fs::remove_file(&path).map_err(failed(&path))?;
                 freed = true;
@@ -187,7 +204,8 @@ impl Keystore {
     }
 }
 
-/// The sequence that stands for `id`.
+/// Returns the transaction sequence for `id`, which is derived from a hash of the client and the
+/// id.
 pub fn sequence_of(client: &PublicKey, id: &str) -> u64 {
     let digest = id_digest(client, id);
     let (first, _) = digest.as_bytes().split_at(8);
@@ -200,7 +218,7 @@ fn id_digest(client: &PublicKey, id: &str) -> Digest {
     hasher.update(id.as_bytes()).finish()
 }
 
-/// A sequence that no other process draws.
+/// Returns a random sequence, so that processes that share a key need no coordination.
 pub(crate) fn random_sequence() -> io::Result<u64> {
     let mut bytes = [0; 8];
     let drawn = SysRng.try_fill_bytes(&mut bytes);
@@ -209,7 +227,7 @@ pub(crate) fn random_sequence() -> io::Result<u64> {
 }
 
 impl Kept {
-    /// What `transaction`, signed as `group`, is kept as under `id`.
+    /// Creates the entry for `transaction`, which is signed in `group`.
     pub fn new(id: &str, transaction: &Transaction, group: SignedGroup) -> Self {
         Self {
             id: id.into(),
@@ -249,7 +267,7 @@ fn read_key(path: &Path) -> Result<SecretKey, ClientError> {
     }
 }
 
-/// Writes a whole new file under `path`, unless there is one already.
+/// Atomically creates a file at `path`. An existing file is left unchanged.
 fn place(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let number = random_sequence()?;
     let draft = path.with_extension(format!("{number:016x}.draft"));
@@ -262,7 +280,8 @@ fn place(path: &Path, bytes: &[u8]) -> io::Result<()> {
         let mut file = opened?;
         file.write_all(bytes)?;
         file.sync_all()?;
-        // A link never replaces: of two processes one is first, and both then read its file.
+        // Unlike a rename, a link never replaces a file. If two processes race, one wins and both
+        // then read its file.
         match fs::hard_link(&draft, path) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
             Ok(()) | Err(_) => Ok(()),
@@ -278,7 +297,7 @@ fn place(path: &Path, bytes: &[u8]) -> io::Result<()> {
     }
 }
 
-/// Makes `folder` for its owner alone; an existing one must be so already.
+/// Creates `folder` with access for its owner only. Fails if it exists with wider permissions.
 fn make_private(folder: &Path) -> Result<(), ClientError> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(folder);
     made.map_err(failed(folder))?;

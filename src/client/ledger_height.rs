@@ -1,10 +1,9 @@
-//! How high the ledger is, and which member is awake to take a group: one question to all members.
+//! Asks the members for the current height, which a transaction's expiry is based on.
 //!
-//! In: answers to `GET /v1/status`. Out: a height, the member to ask first.
-//! Holds: no faulty member can push the height beyond what a correct one says; a member that hangs
-//! is waited for a little longer than the others took, and is not preferred then.
-//! Elsewhere: what the height is for (`Shared::transaction`), which members hang later
-//! (`client::liveness`).
+//! The client asks all members for their status, and takes the lowest height among f + 1 or more
+//! responses, so that a faulty member cannot inflate it. If too few respond in time, it uses the
+//! responses that it has. The same responses show which members are alive, so that the first
+//! submission does not go to one that hangs.
 
 use std::time::Duration;
 
@@ -18,22 +17,22 @@ use super::{ClientError, Shared, views};
 use crate::api::Status;
 use crate::committee::Height;
 
-/// How long one answer waits for those that should confirm it, where too few can.
+/// How long to wait for further responses while fewer than f + 1 members have responded.
 const PATIENCE_ALONE: Duration = Duration::from_millis(400);
 
-/// What the members said.
+/// The responses so far.
 struct Survey {
-    /// Until when others are waited for.
+    /// When to stop waiting for the other members.
     until: Instant,
     heights: Vec<Height>,
-    /// Who can have something ordered.
+    /// The members that responded and can reach a quorum.
     awake: Vec<usize>,
     last: Option<ClientError>,
 }
 
 impl Shared {
-    /// Asks members for the height, side by side, until so many answered that one is correct, and
-    /// the one that would be asked first did.
+    /// Asks all members concurrently, until f + 1 of them have responded and the preferred member
+    /// is known to be alive, or the time runs out.
     pub(super) async fn ask_height(&self) -> Result<(), ClientError> {
         let (transport, start) = (&self.transport, Instant::now());
         let count = transport.members_count();
@@ -42,7 +41,7 @@ impl Shared {
             self.known.liveness().note(member, start, &status);
             let status = status?;
             if self.rules.is_behind(status.order.view) {
-                // Who says so and cannot show it is not believed in this.
+                // If the member cannot prove its view, we keep the views that we have.
                 let _unproved = views::follow(&self.rules, &**transport, member).await;
             }
             Ok::<_, AskError>((member, status))
@@ -70,7 +69,7 @@ impl Shared {
             }
         }
         self.known.member_order().prefer_among(&survey.awake);
-        // The lowest of f + 1: no faulty member can push it beyond what a correct one says.
+        // The lowest of f + 1 heights is no higher than that of a correct member.
         match survey.heights.into_iter().min() {
             Some(height) => {
                 self.saw(height);

@@ -1,11 +1,12 @@
-//! Which members are awake: a cheap question tells one that hangs from a ledger that is slow.
+//! Detects whether a slow submission is due to a member that hangs or to a ledger that is slow.
 //!
-//! In: answers to `GET /v1/status`, whom an overlay suspects. Out: which members are asleep, and
-//! which to prefer then.
-//! Holds: a member counts as asleep only where another one answered the same question meanwhile, so
-//! nobody is left for another when all are slow; one question serves every group under way, and the
-//! pauses between questions double while the member is awake.
-//! Elsewhere: who is asked instead (`route`), who is preferred (`member_order`).
+//! While a submission waits, the client probes its member with a cheap status request, and probes
+//! another member for comparison. A member counts as *asleep* only if its probe is overdue or
+//! failed while another member has responded. The client therefore does not switch members when all
+//! of them are slow.
+//!
+//! All groups in flight share the probes, and the interval between probes doubles while a member
+//! keeps responding.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -16,18 +17,19 @@ use super::transport::{AskError, Transport};
 use crate::api::Status;
 use crate::committee::MemberId;
 
-/// Between two questions to one member, at least and at most.
+/// The shortest and the longest interval between two probes of one member.
 const PAUSE_LEAST: Duration = Duration::from_millis(200);
 const PAUSE_MOST: Duration = Duration::from_millis(800);
-/// So many times as long as others may a member take to answer.
+/// A probe is overdue after this many times the usual response time.
 const TIMES: u32 = 4;
-/// Nobody counts as asleep sooner, or later where another one answered.
+/// The bounds on the time after which a probe is overdue.
 const PATIENCE_LEAST: Duration = Duration::from_millis(50);
 const PATIENCE_MOST: Duration = Duration::from_millis(500);
-/// How long what an overlay said counts, and how seldom one is asked.
+/// How long an overlay's suspicion is used, and the minimum interval between requests for
+/// suspicions.
 const HEARSAY: Duration = Duration::from_secs(2);
 
-/// What is seen of the members; clones see the same.
+/// The probe results for all members. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Liveness {
     transport: Arc<dyn Transport>,
@@ -37,31 +39,32 @@ pub(crate) struct Liveness {
 #[derive(Debug)]
 struct Sights {
     members: Vec<Sight>,
-    /// How long an answer takes, smoothed.
+    /// The moving average of the probes' response times.
     usual: Duration,
-    /// When an overlay was asked last.
+    /// When a member was last asked whom its overlay suspects.
     consulted: Option<Instant>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Sight {
-    /// When it was asked last, and whether that question is open.
+    /// When the member was last probed. `is_open` is set while that probe has no response.
     asked: Option<Instant>,
     is_open: bool,
-    /// Until it is asked again.
+    /// The interval until the next probe.
     pause: Duration,
-    /// When it answered last.
+    /// When the member last responded with a healthy status.
     heard: Option<Instant>,
-    /// It refused, or has too few others to order anything.
+    /// Whether the last probe failed, or showed that the member cannot reach a quorum.
     is_away: bool,
-    /// Who it said that it is.
+    /// The ID that the member reported.
     id: Option<MemberId>,
-    /// When the overlay of another member took it for gone.
+    /// When another member's overlay last suspected it.
     suspected: Option<Instant>,
 }
 
 impl Sights {
-    /// Whether `member` has not answered, and neither has anybody since it was asked.
+    /// Returns whether the probe of `member` is pending and no member has responded since it was
+    /// sent.
     fn is_unmatched(&self, member: usize) -> bool {
         let sight = &self.members[member];
         sight.is_open && self.members.iter().all(|other| other.heard < sight.asked)
@@ -69,14 +72,14 @@ impl Sights {
 }
 
 impl Sight {
-    /// Whether it should be asked now.
+    /// Returns whether the member is due for a probe.
     fn is_due(&self, now: Instant) -> bool {
         !self.is_open && self.asked.is_none_or(|asked| now >= asked + self.pause)
     }
 
-    /// It is asked now.
+    /// Records that a probe is being sent.
     fn ask(&mut self, now: Instant) {
-        // After a while without a question the first pause is short again.
+        // After a period without probes, start again with the shortest interval.
         let is_going_on = self.asked.is_some_and(|asked| now < asked + 2 * PAUSE_MOST);
         self.pause = match is_going_on && !self.is_away {
             true => (self.pause * 2).clamp(PAUSE_LEAST, PAUSE_MOST),
@@ -99,13 +102,13 @@ impl Liveness {
         }
     }
 
-    /// Asks `members` how they are, unless that was done just now, and `other` to compare.
+    /// Probes those `members` that are due, and `other` for comparison.
     pub(crate) fn look(&self, members: &[usize], other: Option<usize>) {
         let now = Instant::now();
         let mut sights = self.sights();
         let is_due = |member: &usize| sights.members[*member].is_due(now);
         let due: Vec<usize> = members.iter().copied().filter(is_due).collect();
-        // Who was asked to compare may hang as well.
+        // The member that we probed for comparison may hang too, and then we need another.
         let is_unmatched = members.iter().any(|member| sights.is_unmatched(*member));
         let other = other.filter(|other| match due.is_empty() {
             true => is_unmatched && is_due(other),
@@ -124,7 +127,8 @@ impl Liveness {
         }
     }
 
-    /// Where somebody is about to be left, asks the overlay of `member` who else is gone.
+    /// Asks which members the overlay of `member` suspects, if a probe is still pending. This helps
+    /// to choose a replacement that is alive.
     async fn consult(&self, member: usize) {
         if self.silent().is_empty() {
             sleep(self.patience() / 2).await;
@@ -145,14 +149,14 @@ impl Liveness {
         }
     }
 
-    /// The members whose answer is overdue.
+    /// Returns the members whose probe is overdue.
     pub(crate) fn silent(&self) -> Vec<usize> {
         let patience = self.patience();
         self.those(|sight| sight.is_open && sight.asked.is_some_and(|at| at.elapsed() >= patience))
     }
 
-    /// The members that no overlay took for gone of late. It is one member's word, so it says whom
-    /// to ask first and never whom not to ask.
+    /// Returns the members that were not suspected recently. A suspicion is only one member's
+    /// claim, so it affects the order in which members are tried but never excludes one.
     pub(crate) fn unsuspected(&self) -> Vec<usize> {
         self.those(|sight| sight.suspected.is_none_or(|at| at.elapsed() >= HEARSAY))
     }
@@ -163,7 +167,7 @@ impl Liveness {
         members.filter(|n| is(&sights.members[*n])).collect()
     }
 
-    /// Notes what `member` answered to a question of `asked`.
+    /// Records the result of a probe that was sent to `member` at the time `asked`.
     pub(crate) fn note(&self, member: usize, asked: Instant, status: &Result<Status, AskError>) {
         let now = Instant::now();
         let mut sights = self.sights();
@@ -180,13 +184,13 @@ impl Liveness {
         }
     }
 
-    /// How much longer than the others a member may take.
+    /// Returns the time after which a probe is overdue.
     pub(crate) fn patience(&self) -> Duration {
         let usual = self.sights().usual;
         (usual * TIMES).clamp(PATIENCE_LEAST, PATIENCE_MOST)
     }
 
-    /// Whether `member` hangs while another one is awake.
+    /// Returns whether `member` is unresponsive or unhealthy while another member is healthy.
     pub(crate) fn is_asleep(&self, member: usize) -> bool {
         let patience = self.patience();
         let sights = self.sights();
@@ -212,9 +216,9 @@ impl std::fmt::Debug for Liveness {
     }
 }
 
-/// Whether a member that says this can have something ordered.
+/// Returns whether a member with this status can get a transaction ordered.
 pub(crate) fn is_fit(status: &Status) -> bool {
-    // Who does not say how many it reaches may reach them all.
+    // Zero means that the member does not report the number, so assume the best.
     let reachable = u64::from(status.views.reachable);
     reachable == 0 || reachable >= status.order.quorum
 }

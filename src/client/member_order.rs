@@ -1,25 +1,24 @@
-//! Which member is asked next.
+//! Chooses the member to which a submission goes next.
 //!
-//! In: answers, refusals, silences. Out: a member. Holds: the one that answered last is asked
-//! first; one that refused rests until it said, or for a time that doubles, and up to half as long
-//! again by chance, so that clients that were refused together do not come back together.
-//! Elsewhere: how many at once (`route`), how long to wait (`client::backoff`).
+//! The member that responded last is preferred. A member that failed *rests* for the delay that it
+//! requested, or else with exponential backoff. Up to 50% of random jitter is added, so that
+//! clients that were rejected together do not retry together.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The first rest of a member that failed, in milliseconds.
+/// The backoff after a member's first failure, in milliseconds.
 const REST_MS_FIRST: u64 = 50;
-/// The longest rest before chance adds to it, in milliseconds, whatever a member asks for.
+/// The longest backoff before jitter, in milliseconds, even if a member requests a longer one.
 const REST_MS_MAX: u64 = 5_000;
 
-/// What is known of the members.
+/// The preferred member, and the backoff of each member.
 #[derive(Clone, Debug)]
 pub(crate) struct MemberOrder {
     preferred: usize,
     members: Vec<Standing>,
-    /// Where chance comes from.
+    /// The state of the random number generator for jitter.
     rng: u64,
 }
 
@@ -30,7 +29,8 @@ struct Standing {
 }
 
 impl MemberOrder {
-    /// `count` members; `seed` spreads clients over them, and over time.
+    /// Creates an order of `count` members. `seed` selects the first member and the jitter, which
+    /// spreads clients over members and over time.
     pub(crate) fn new(count: usize, seed: u64) -> Self {
         let preferred = seed.checked_rem(count as u64).unwrap_or(0);
         Self {
@@ -40,7 +40,7 @@ impl MemberOrder {
         }
     }
 
-    /// A number below `end`, or 0: splitmix64.
+    /// Returns a pseudo-random number below `end` using SplitMix64, or 0 if `end` is 0.
     fn chance(&mut self, end: u64) -> u64 {
         self.rng = self.rng.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.rng ^ (self.rng >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -48,12 +48,12 @@ impl MemberOrder {
         (mixed ^ (mixed >> 31)).checked_rem(end).unwrap_or(0)
     }
 
-    /// How many members there are.
+    /// Returns the number of members.
     pub(crate) fn len(&self) -> usize {
         self.members.len()
     }
 
-    /// The member to ask now, none of `busy`.
+    /// Returns the first member that is neither resting nor in `busy`.
     pub(crate) fn pick(&self, now: Instant, busy: &[usize]) -> Option<usize> {
         let count = self.members.len();
         let order = (0..count).map(|step| (self.preferred + step) % count);
@@ -62,19 +62,19 @@ impl MemberOrder {
             .find(|member| self.members[*member].rests_until.is_none_or(|t| t <= now))
     }
 
-    /// When the first of those that rest may be asked, none of `busy`.
+    /// Returns the earliest time at which a member that is not in `busy` ends its rest.
     pub(crate) fn next_rested(&self, busy: &[usize]) -> Option<Instant> {
         let members = self.members.iter().enumerate();
         let rests = members.filter(|(member, _)| !busy.contains(member));
         rests.filter_map(|(_, standing)| standing.rests_until).min()
     }
 
-    /// Who is asked first.
+    /// Returns the member that is asked first.
     pub(crate) fn preferred(&self) -> usize {
         self.preferred
     }
 
-    /// Prefers the next one of those `awake`, if the one that is preferred is not among them.
+    /// Moves the preference to the next member in `awake`, unless the preferred member is in it.
     pub(crate) fn prefer_among(&mut self, awake: &[usize]) {
         let count = self.members.len();
         let mut order = (0..count).map(|step| (self.preferred + step) % count);
@@ -83,13 +83,14 @@ impl MemberOrder {
         }
     }
 
-    /// `member` gave an answer that holds.
+    /// Records a valid response, which makes `member` the preferred one and resets its backoff.
     pub(crate) fn answered(&mut self, member: usize) {
         self.preferred = member;
         self.members[member] = Standing::default();
     }
 
-    /// `member` refused, failed or lied; it rests for `asked_ms` where it said so.
+    /// Records a rejection, a failure or an invalid response. `asked_ms` is the retry delay that
+    /// the member requested.
     pub(crate) fn failed(&mut self, member: usize, now: Instant, asked_ms: Option<u64>) {
         let own_ms = REST_MS_FIRST << self.members[member].failures.min(7);
         let rest_ms = asked_ms.unwrap_or(own_ms).min(REST_MS_MAX);
@@ -100,7 +101,7 @@ impl MemberOrder {
         self.pass_over(member);
     }
 
-    /// `member` is silent: another is preferred, though it may still answer.
+    /// Prefers another member, without making `member` rest.
     pub(crate) fn pass_over(&mut self, member: usize) {
         if self.preferred == member {
             self.preferred = (member + 1) % self.members.len();

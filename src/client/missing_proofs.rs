@@ -1,9 +1,8 @@
-//! Proofs that are asked for one by one, where a member's answer does not bind its results itself.
+//! Fetches the proofs of single transactions that a submission's response did not prove.
 //!
-//! Source: `src/api/openapi.json`, `GET /v1/transactions`. In: an answer, a member.
-//! Out: the answer with a proof of each transaction that it leaves unbound. Holds: asking for a
-//! proof sends nothing to the chain, so it may be done again and again. Elsewhere: what is believed
-//! (`result_quorum`, `rules`), the answer's own proof (`blocks::receipts`).
+//! A response normally has one proof for the whole group, but it may leave out some transactions,
+//! and members of earlier releases send none. Looking up a transaction submits nothing, so it is
+//! safe to repeat.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,23 +17,23 @@ use crate::api::{ProvedAnswers, Settled, Transaction};
 use crate::blocks::proof::{Proof, TransactionProof};
 use crate::crypto::PublicKey;
 
-/// Proofs that one member is asked for at once.
+/// The number of concurrent proof requests to one member.
 const AT_ONCE: usize = 8;
-/// Transactions that members are asked about one by one, at most. For more of them it is cheaper to
-/// send the group to another member, so that f + 1 say the same.
+/// The maximum number of transactions that are looked up one by one. For more, it is cheaper to
+/// send the group to further members until f + 1 of them agree.
 pub(crate) const RECALLED_MAX: usize = 8;
-/// How often a member is asked that may be a block behind, and the pause between.
+/// The number of retries, and the pause between them, for a member that may be a block behind.
 const TRIES: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// What one member answered, with proofs by place in the group.
+/// One member's response, with separate proofs by position in the group.
 #[derive(Debug)]
 pub(crate) struct AnswersWithProofs {
     pub(crate) answers: ProvedAnswers,
     pub(crate) singles: BTreeMap<usize, TransactionProof>,
 }
 
-/// Who is asked, for whose transactions, until when.
+/// Looks up one client's transactions on one member, until a deadline.
 #[derive(Clone, Copy)]
 pub(crate) struct Source<'a> {
     pub(crate) transport: &'a dyn Transport,
@@ -50,8 +49,8 @@ impl Source<'_> {
         self.transport.transaction(self.member, name, left).await
     }
 
-    /// Asks for proofs of what `answers` gives under a certificate and does not bind. What the
-    /// member does not give stays its word.
+    /// Fetches proofs for the certified results that `answers` does not prove. A result for which
+    /// the member gives no proof remains only its claim.
     pub(crate) async fn complete(
         &self,
         rules: &Rules,
@@ -72,8 +71,8 @@ impl Source<'_> {
         AnswersWithProofs { answers, singles }
     }
 
-    /// What the member knows of the transactions with `sequences`; nothing where it does not have
-    /// all of them under a certificate soon.
+    /// Looks up the transactions with `sequences`. Returns `None` unless the member can soon report
+    /// all of them as certified.
     pub(crate) async fn recall(&self, sequences: &[u64]) -> Option<AnswersWithProofs> {
         let mut told = Vec::new();
         let mut tries = 0;
@@ -110,7 +109,8 @@ fn proof_of(told: Transaction) -> Option<TransactionProof> {
     }
 }
 
-/// Place and sequence of each result under a certificate that the answer does not bind to it.
+/// Returns the position and sequence of each certified result that the response's own proof does
+/// not cover.
 fn unbound(answers: &ProvedAnswers) -> Vec<(usize, u64)> {
     let others = answers.proof.as_ref().map(|proof| &proof.others[..]);
     let is_bound = |at: usize| others.is_some_and(|all| all.iter().all(|o| *o as usize != at));

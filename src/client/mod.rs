@@ -1,9 +1,16 @@
-//! A client of the ledger: signs, groups, sends, and believes only what holds.
+//! The Rust client, which submits transactions, reads the ledger and verifies the responses.
 //!
-//! In: operations and a wait level. Out: results with their promise.
-//! Holds: what waits while a request is under way goes together under one signature; the same
-//! signed bytes are sent again, to any member, so nothing executes twice.
-//! Elsewhere: one member's HTTP API (`transport`), what is believed (`rules`), verbs (`cli`).
+//! - [`Client`] signs and submits operations with one key, and reads values with proofs.
+//! - [`Members`] reads from several members without a key, and follows events through a [`Tail`].
+//! - [`Api`] calls one member's HTTP API, without retries or verification.
+//! - [`Rules`] says what responses are verified against, which is normally the genesis file.
+//! - [`Keystore`] stores keys, and the transactions that have an idempotency key.
+//!
+//! Operations that arrive while a request is in flight are batched into one *group* under a single
+//! signature. If a member fails, the client sends the same signed bytes to another one. The ledger
+//! recognises the duplicate, so a transaction executes at most once.
+//!
+//! See `docs/use/write-a-client.md` for a complete example.
 
 mod backoff;
 mod block_pace;
@@ -77,24 +84,28 @@ use crate::committee::Height;
 use crate::crypto::{Digest, PublicKey, SecretKey};
 pub use crate::renamed::client::*;
 
-/// Blocks from now after which a transaction does not execute any more, unless asked otherwise; a
-/// client that has seen how fast the chain grows takes as many as a minute has, if those are fewer.
+/// The default number of blocks after which a transaction expires.
+///
+/// Once a client has measured the block rate, it uses about a minute's worth of blocks if that is
+/// fewer, but at least 3,000.
 pub const EXPIRY_BLOCKS: u64 = 5_000;
-/// Submissions that may wait in one client; further ones wait to be taken in.
+/// The capacity of a client's submission queue. When it is full, further submissions wait for room.
 pub const QUEUE_MAX: usize = 16_384;
-/// How old the known height may be before a member is asked again.
+/// How long the known height is used before the members are asked again.
 const HEIGHT_AGE: Duration = Duration::from_secs(2);
 
-/// What is settled when a client is made.
+/// The settings of a [`Client`].
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Transactions under one signature, at most.
+    /// The maximum number of transactions under one signature. The default is the ledger's limit.
     pub group_transactions_max: usize,
-    /// Groups under way at once.
+    /// The maximum number of groups in flight. The default of 1 keeps submissions in order. A
+    /// higher value increases throughput, but groups may then overtake each other.
     pub groups_under_way_max: usize,
-    /// Until a submission is given up.
+    /// The timeout of a submission or a read. The default is 30 seconds.
     pub limit: Duration,
-    /// Blocks until expiry.
+    /// The number of blocks after which a transaction expires, capped at 90% of the ledger's
+    /// maximum. Only the default, [`EXPIRY_BLOCKS`], adapts to the block rate.
     pub expiry_blocks: u64,
 }
 
@@ -109,25 +120,27 @@ impl Default for Options {
     }
 }
 
-/// What all handles of a client and its session share.
+/// The state that a client's clones and its background task share.
 pub(crate) struct Shared {
     transport: Arc<dyn Transport>,
     rules: Rules,
     secret: SecretKey,
     known: Known,
-    /// Asks members for what the ledger holds.
+    /// Chooses the members for reads.
     hedge: Hedge,
-    /// A permit for each forgettable value that is on its way to members.
+    /// One permit for each forgettable value that is being uploaded.
     deliveries: Semaphore,
     bounds: Bounds,
     options: Options,
     height: AtomicU64,
     height_at: std::sync::Mutex<Option<Instant>>,
-    /// By which transactions expire; none where another number of blocks was asked for.
+    /// The block rate estimate, or `None` if the caller chose a fixed expiry.
     pace: Option<std::sync::Mutex<BlockPace>>,
 }
 
-/// A client with one key. Clones share one session.
+/// A client that signs transactions with one key, and verifies results and reads.
+///
+/// Clones are cheap and share one submission queue, so concurrent submissions are batched.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -135,9 +148,12 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client that signs with `secret` for the ledger of `rules`, and starts its session.
+    /// Creates a client that signs with `secret` for the ledger that `rules` describes.
+    /// `parameters` must come from that ledger's genesis file.
     ///
-    /// `parameters` are those of the genesis document; must be called inside a tokio runtime.
+    /// # Panics
+    ///
+    /// Panics outside a Tokio runtime, because it spawns a background task.
     pub fn new(
         transport: Arc<dyn Transport>,
         rules: Rules,
@@ -146,10 +162,11 @@ impl Client {
         mut options: Options,
     ) -> Self {
         let pace = (options.expiry_blocks == EXPIRY_BLOCKS).then(Default::default);
-        // A tenth is left: the member that admits may be behind the one that told the height.
+        // Leave a margin of a tenth, because the member that admits the transaction may be behind
+        // the one that reported the height.
         let ahead_max = u64::from(parameters.expiry_blocks_max);
         options.expiry_blocks = options.expiry_blocks.min(ahead_max - ahead_max / 10).max(1);
-        // Clients begin at different members, each at the one that its key falls on.
+        // Derive the first member from the key, to spread clients over the members.
         let [a, b, c, d, e, f, g, h, ..] = *secret.public().as_bytes();
         let seed = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
         let known = Known::new(Arc::clone(&transport), seed);
@@ -172,22 +189,28 @@ impl Client {
         Self { shared, queue }
     }
 
-    /// Its public key, which is its name on the ledger.
+    /// Returns the public key that identifies this client on the ledger.
     pub fn public(&self) -> PublicKey {
         self.shared.secret.public()
     }
 
-    /// Submits `operation` and waits for `wait`; what waits at the same time goes together.
+    /// Submits `operation`, and waits until it has reached the stage `wait`.
     ///
-    /// Errors: [`ClientError`].
+    /// Concurrent submissions are batched. An operation that the application rejects during
+    /// execution still returns `Ok`, so check the code in [`Submitted::result`].
+    ///
+    /// # Errors
+    ///
+    /// See [`ClientError`]. After a timeout or a lost connection, the transaction may still
+    /// execute. Use [`Client::submit_named`] if you need to retry safely.
     pub async fn submit(&self, operation: Bytes, wait: Wait) -> Result<Submitted, ClientError> {
         let told = self.enqueue(operation, wait).await?;
         let submitted = told.await.map_err(|_| ClientError::Closed)??;
         Ok(*submitted)
     }
 
-    /// Puts `operation` behind those that wait; with one group under way they execute in this
-    /// order, unless one is given up.
+    /// Queues `operation`, and returns a receiver for its result. With one group in flight,
+    /// operations execute in queue order unless one of them times out.
     pub(crate) async fn enqueue(
         &self,
         operation: Bytes,
@@ -204,10 +227,16 @@ impl Client {
         queued.map(|()| told).map_err(|_| ClientError::Closed)
     }
 
-    /// Submits `operation` under `id`: by whichever process of `keystore` it is sent, it executes
-    /// once and has one answer until it expires.
+    /// Submits `operation` with the idempotency key `id`.
     ///
-    /// Errors: [`ClientError::Conflict`] where the id stands for another operation.
+    /// The signed transaction is saved in `keystore`. A repeated call, even from another process
+    /// that uses the same keystore, executes nothing new and returns the same result until the
+    /// transaction expires.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::submit`], and with [`ClientError::Conflict`] if `id` was already used
+    /// for a different operation.
     pub async fn submit_named(
         &self,
         keystore: &Keystore,
@@ -259,12 +288,12 @@ impl Shared {
         Ok(())
     }
 
-    /// The height as far as it is known.
+    /// Returns the highest height that this client has seen.
     fn present(&self) -> Height {
         Height(self.height.load(Ordering::Relaxed))
     }
 
-    /// Notes that the chain has reached `height`, as a settled answer shows.
+    /// Records that the chain has reached `height`.
     fn saw(&self, height: Height) {
         self.height.fetch_max(height.0, Ordering::Relaxed);
         let now = Instant::now();
@@ -275,7 +304,7 @@ impl Shared {
         }
     }
 
-    /// Blocks until a transaction of now expires.
+    /// Returns the lifetime of a new transaction in blocks.
     fn expiry_blocks(&self) -> u64 {
         let most = self.options.expiry_blocks;
         self.pace.as_ref().map_or(most, |pace| {
@@ -290,7 +319,7 @@ impl Shared {
             .expect("no holder of this lock panics")
     }
 
-    /// Asks members for the height, unless it was seen a moment ago.
+    /// Asks the members for the height, unless the known height is recent.
     async fn refresh_height(&self) -> Result<(), ClientError> {
         let seen = *self.height_at();
         match seen.is_none_or(|seen| seen.elapsed() > HEIGHT_AGE) {
@@ -299,7 +328,7 @@ impl Shared {
         }
     }
 
-    /// A transaction that expires a span from now.
+    /// Creates a transaction whose expiry is based on the current height.
     async fn transaction(
         &self,
         sequence: u64,
@@ -313,8 +342,7 @@ impl Shared {
         })
     }
 
-    /// Sends `group` and gives one result per transaction, within the time that is left since
-    /// `start`.
+    /// Sends `group`, and returns one result for each transaction. The timeout counts from `start`.
     async fn send(
         &self,
         group: &SignedGroup,

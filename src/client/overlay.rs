@@ -1,7 +1,4 @@
-//! Asks one member about its overlay, and has it send a user event.
-//!
-//! Source: `src/api/openapi.json`. In: questions, signed orders. Out: that member's word.
-//! Elsewhere: how a member is asked (`transport`), signing an order (`membership`).
+//! The [`Api`] methods for a member's gossip overlay. Their responses are not verified.
 
 use std::time::Duration;
 
@@ -9,18 +6,19 @@ use super::transport::{Api, AskError};
 use crate::api::{OverlayStatus, UserEventOrder, UserEvents};
 
 impl Api {
-    /// `GET /v1/overlay`.
+    /// Returns the member's view of the overlay (`GET /v1/overlay`).
     pub async fn overlay(&self, limit: Duration) -> Result<OverlayStatus, AskError> {
         self.get("/v1/overlay", limit).await
     }
 
-    /// `GET /v1/overlay/events`, from number `from` on.
+    /// Returns the user events that the member has received, starting at the number `from`
+    /// (`GET /v1/overlay/events`).
     pub async fn user_events(&self, from: u64, limit: Duration) -> Result<UserEvents, AskError> {
         let path = format!("/v1/overlay/events?from={from}");
         self.get(&path, limit).await
     }
 
-    /// `POST /v1/overlay/events`.
+    /// Asks the member to broadcast a user event (`POST /v1/overlay/events`).
     pub async fn send_user_event(
         &self,
         order: &UserEventOrder,

@@ -1,9 +1,7 @@
-//! The offline proof of a transaction, from whichever member gives it first.
+//! Fetches the offline proof of a transaction from the first member that can provide it.
 //!
-//! Source: `src/api/openapi.json`, `GET /v1/transactions`. In: what was submitted.
-//! Out: a proof file. Holds: one member at a time is asked, the next one after a silence that
-//! doubles, so one that hangs or gives a wrong proof costs no more than a moment.
-//! Elsewhere: what a proof shows (`rules::check_proof`).
+//! Further members are asked after a delay that doubles, so a member that hangs or sends an invalid
+//! proof costs little time.
 
 use std::time::Duration;
 
@@ -17,17 +15,18 @@ use crate::api::{Outcome, Submitted, Transaction};
 use crate::blocks::Genesis;
 use crate::blocks::proof::Proof;
 
-/// The first silence after which another member is asked too.
+/// The initial delay before another member is asked too.
 const SILENCE: Duration = Duration::from_millis(100);
-/// Before a member that may be a block behind is asked again.
+/// The pause after a failure, which gives a member that is a block behind time to catch up.
 const AGAIN: Duration = Duration::from_millis(50);
 
 impl Client {
-    /// The offline proof of `submitted`, within `limit`; checked where there is a `genesis`
-    /// document.
+    /// Returns the offline proof of `submitted`. The proof is verified if `genesis` is given.
     ///
-    /// Errors: [`ClientError::TimedOut`] with what the last member said, [`ClientError::Unproved`]
-    /// where its proof was of something else.
+    /// # Errors
+    ///
+    /// Retries until `limit` has passed. It then fails with [`ClientError::Unproved`] if the last
+    /// response was an invalid proof, and with [`ClientError::TimedOut`] otherwise.
     pub async fn prove(
         &self,
         submitted: &Submitted,
@@ -75,7 +74,7 @@ impl Client {
     }
 }
 
-/// Whether `proof` is of what was submitted, as far as a document tells.
+/// Checks that `proof` is valid and matches `submitted`. Without `genesis`, accepts any proof.
 fn check(
     proof: &Proof,
     genesis: Option<&Genesis>,

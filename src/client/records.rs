@@ -1,9 +1,8 @@
-//! Lists, history and transactions of the application `records`, for programs.
+//! Verified queries and atomic transactions for the `records` application (see
+//! `docs/use/records.md`).
 //!
-//! Source: `docs/use/records.md`. In: queries, transactions. Out: [`Page`]s, results.
-//! Holds: a page is read out of its proof, which is of the query that was asked; the pages of one
-//! listing show one state. Elsewhere: what a query means (`application::records`), who is asked
-//! (`certified`).
+//! The client computes each page from its proof and checks that the proof is for the query that it
+//! sent. All pages of one listing show the same state.
 
 use std::time::Duration;
 
@@ -19,21 +18,22 @@ use crate::application::records::{
 use crate::blocks::proof::Proof;
 use crate::committee::Height;
 
-/// What a certified state answers to a query.
+/// One page of a query's result, with the proof that it was computed from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Page {
-    /// The question.
+    /// The query that this page answers.
     pub query: Query,
-    /// The items, and where the next page begins.
+    /// The items, and the start of the next page.
     pub answer: Answer,
-    /// The height of that state.
+    /// The height of the certified state that was read.
     pub height: Height,
-    /// The time of its block, in microseconds since the Unix epoch.
+    /// The time of the block at that height, in microseconds since the Unix epoch.
     pub time_us: u64,
-    /// The first event after it: who has read all pages follows from that of the first one on.
+    /// The sequence of the first event after that state. To keep a listing up to date, follow the
+    /// events from the first page's `sequence`.
     pub sequence: u64,
-    /// Shows the same to anybody who has the genesis document, offline.
+    /// The proof, which anyone who has the genesis file can verify offline.
     pub proof: Proof,
     /// The age of the state if it may be out of date, see
     /// [`CertifiedValue::stale_for`](super::CertifiedValue::stale_for).
@@ -41,9 +41,12 @@ pub struct Page {
 }
 
 impl Page {
-    /// What `proof` shows. Its certificate is checked where `rules` have a genesis document.
+    /// Computes the page that `proof` proves. The certificate is verified only if `rules` has a
+    /// genesis file.
     ///
-    /// Errors: [`ClientError::Unproved`] where it shows no page.
+    /// # Errors
+    ///
+    /// [`ClientError::Unproved`] if the proof is invalid or is not the proof of a query.
     pub fn of(proof: Proof, rules: &Rules) -> Result<Self, ClientError> {
         let state = match &proof {
             Proof::State(state) if state.key.is_empty() => state,
@@ -69,7 +72,7 @@ impl Page {
         })
     }
 
-    /// The page in a member's answer to `ask`.
+    /// Verifies a member's response to `ask`, and returns its page.
     fn answering(records: Records, ask: &Ask, rules: &Rules) -> Result<Self, AskError> {
         let bad = |reason: &str| AskError::Malformed(reason.to_owned());
         let proof = records.proof.ok_or_else(|| bad("it holds no proof"))?;
@@ -80,8 +83,8 @@ impl Page {
         is_asked.then_some(page).ok_or_else(other)
     }
 
-    /// How to ask for the next page: of this state while a member holds it, and else of a later
-    /// one that looks back at this one.
+    /// Returns two requests for the next page. The first reads the same state. The second, for when
+    /// no member retains that state, reads a newer state's history at this height.
     fn after(&self) -> Option<[Ask; 2]> {
         let query = self.query.after(&self.answer)?;
         let mut later = query.clone();
@@ -105,7 +108,7 @@ impl Proved for Page {
     }
 }
 
-/// A query, and the state that it is about.
+/// A query, and the height of the state to read. `None` selects the newest state.
 struct Ask {
     query: Query,
     state: Option<Height>,
@@ -121,7 +124,7 @@ impl Ask {
         self.state.map_or(State::Newest(known), |_| State::Pinned)
     }
 
-    /// Its address at a member.
+    /// Returns the URL path and query string of the request.
     fn path(&self) -> String {
         let (name, mut parameters) = self.query.to_parameters();
         parameters.extend(self.state.map(|height| ("state", height.to_string())));
@@ -132,14 +135,16 @@ impl Ask {
 }
 
 impl Members {
-    /// Answers `query` from the newest state that f + 1 members prove.
+    /// Runs `query` on the newest state that f + 1 members prove.
     ///
-    /// Errors: as [`Members::ask`]; [`AskError::Malformed`] where a proof does not hold.
+    /// # Errors
+    ///
+    /// Fails like [`Members::ask`], and with [`AskError::Malformed`] if no proof is valid.
     pub async fn query(&self, query: Query, rules: &Rules) -> Result<Page, AskError> {
         self.query_since(Height(0), query, rules).await
     }
 
-    /// As [`Members::query`]; if that state is below `known`, all members are asked.
+    /// Like [`Members::query`], but asks all members if that state is below the height `known`.
     pub(crate) async fn query_since(
         &self,
         known: Height,
@@ -149,9 +154,11 @@ impl Members {
         self.page(known, &Ask::newest(query), rules).await
     }
 
-    /// As [`Client::next_page`].
+    /// Returns the page after `page`, like [`Client::next_page`].
     ///
-    /// Errors: as [`Members::query`].
+    /// # Errors
+    ///
+    /// Fails like [`Members::query`].
     pub async fn next_page(&self, page: &Page, rules: &Rules) -> Result<Option<Page>, AskError> {
         let Some([held, later]) = page.after() else {
             return Ok(None);
@@ -172,34 +179,43 @@ impl Members {
 }
 
 impl Client {
-    /// The first page of the entries whose keys begin with `prefix`; none between two of them can
-    /// be left out.
+    /// Returns the first page of the entries whose keys begin with `prefix`. The proof also shows
+    /// that no entry was left out.
     ///
-    /// Errors: as [`Client::get`].
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
     pub async fn list(&self, prefix: impl Into<Bytes>) -> Result<Page, ClientError> {
         self.query(Query::List(Range::of(prefix), None)).await
     }
 
-    /// The first page of the versions of `key`, from the newest down.
+    /// Returns the first page of the versions of `key`, newest first.
     ///
-    /// Errors: as [`Client::get`].
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
     pub async fn history(&self, key: impl Into<Bytes>) -> Result<Page, ClientError> {
         let (key, from, limit) = (key.into(), None, LIMIT);
         self.query(Query::History { key, from, limit }).await
     }
 
-    /// What the ledger answers to `query`, in a state as new as that of [`Client::get`].
+    /// Runs `query` and returns its first page, with the same freshness as [`Client::get`].
     ///
-    /// Errors: as [`Client::get`].
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
     pub async fn query(&self, query: Query) -> Result<Page, ClientError> {
         self.page(&Ask::newest(query)).await
     }
 
-    /// The page after `page`, as the ledger stood then; none after the last. Where no member holds
-    /// that state any more it is read from history, and an entry whose version is kept no longer
-    /// says so.
+    /// Returns the page after `page` from the same state, or `None` after the last page.
     ///
-    /// Errors: as [`Client::get`].
+    /// If no member retains that state any longer, the page is read from the keys' history. An
+    /// entry whose version at that height is no longer retained is marked as such.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
     pub async fn next_page(&self, page: &Page) -> Result<Option<Page>, ClientError> {
         let Some([held, later]) = page.after() else {
             return Ok(None);
@@ -210,8 +226,10 @@ impl Client {
         }
     }
 
-    /// Makes all changes of `transaction` or none, and waits until that is durable; the code of the
-    /// result says which.
+    /// Applies all changes of `transaction` atomically, and waits until the result is durable. The
+    /// result code is 0 if the changes were applied.
+    ///
+    /// # Errors
     ///
     /// Fails like [`Client::submit`]. It also fails with [`ClientError::Refused`], before anything
     /// is signed, if the transaction contains a plain value for a forgettable space.

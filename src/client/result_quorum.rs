@@ -1,9 +1,9 @@
-//! The answers about one group, counted until each transaction has its promise.
+//! Collects members' responses about one group until each transaction's outcome can be trusted.
 //!
-//! In: members' answers. Out: one result per transaction. Holds: a result is told once a path binds
-//! it to a certificate that holds, or f + 1 members say it; a refusal once f + 1 members (or all
-//! that can be asked) do. `ordered` is one member's word, and tells no result.
-//! Elsewhere: what makes an answer believable (`rules`), who is asked (`route`).
+//! A single member may lie, so the client accepts:
+//! - a result if a Merkle path links it to a valid certificate, or if f + 1 members report it;
+//! - a rejection if f + 1 members reject the transaction, or all listed members if there are fewer;
+//! - the stage `ordered` from a single member, but without any result.
 
 use std::collections::BTreeSet;
 
@@ -17,25 +17,25 @@ use crate::blocks::receipts::Told as Stated;
 use crate::committee::Certificate;
 use crate::crypto::Digest;
 
-/// What becomes of one transaction.
+/// The final outcome of one transaction.
 pub(crate) type Told = Result<Box<Submitted>, ClientError>;
 
-/// What one member's answer did.
+/// The assessment of one member's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Heard {
-    /// It counts.
+    /// The response is valid and was counted.
     Helps,
-    /// The member cannot now; it said when.
+    /// The member cannot help yet. Contains the retry delay that it requested, and the reason.
     Later(Option<u64>, String),
-    /// The answer does not hold.
+    /// The response failed verification.
     Lies(ClientError),
 }
 
-/// The count for one group.
+/// The responses collected for one group.
 pub(crate) struct ResultQuorum<'a> {
     rules: &'a Rules,
     parcel: &'a Parcel,
-    /// The group's digest, which its receipts name.
+    /// The group's digest, which its receipts refer to.
     group: Digest,
     members_count: usize,
     open: Vec<Open>,
@@ -48,23 +48,23 @@ struct Open {
     told: Option<Told>,
 }
 
-/// One member's word on a result, where no path binds it.
+/// One member's claim about a result that no Merkle path proves.
 struct Word {
     door: usize,
     voice: Voice,
-    /// The certificate beside it, which covers its height.
+    /// The certificate that came with the claim, which covers its height.
     certificate: Option<Certificate>,
     submitted: Submitted,
 }
 
-/// One member's answer about one transaction.
+/// One member's response about one transaction.
 struct Answer<'b> {
     door: usize,
     submitted: &'b Submitted,
     certificate: Option<&'b Certificate>,
-    /// Whether the answer's own path binds it.
+    /// Whether the proof for the whole group covers this result.
     is_bound: bool,
-    /// A proof of its own.
+    /// A separate proof of this transaction.
     proof: Option<&'b TransactionProof>,
 }
 
@@ -90,8 +90,8 @@ impl<'a> ResultQuorum<'a> {
         }
     }
 
-    /// What is waited for at a member. Where so few can be asked that their words convince nobody,
-    /// one certificate does.
+    /// Returns the stage to request from members. If fewer than f + 1 are listed, their replies
+    /// cannot prove a result, so we wait for a certificate instead.
     pub(crate) fn wait(&self) -> Wait {
         let are_few = self.members_count < self.faults_and_one();
         match self.parcel.wait {
@@ -100,7 +100,7 @@ impl<'a> ResultQuorum<'a> {
         }
     }
 
-    /// Members to ask at once from the start.
+    /// Returns the number of members to ask at the start.
     pub(crate) fn members_want(&self) -> usize {
         match self.wait() {
             Wait::Executed => self.faults_and_one(),
@@ -108,41 +108,42 @@ impl<'a> ResultQuorum<'a> {
         }
     }
 
-    /// How many equal refusals decide.
+    /// Returns the number of members that must reject a transaction.
     fn refusals_need(&self) -> usize {
         self.faults_and_one().min(self.members_count.max(1))
     }
 
-    /// What answers are judged by.
+    /// Returns the rules by which responses are verified.
     pub(crate) fn rules(&self) -> &'a Rules {
         self.rules
     }
 
-    /// Members asked at once, at most: one of them is correct.
+    /// Returns f + 1, the smallest number of members that must include a correct one.
     pub(crate) fn faults_and_one(&self) -> usize {
         self.rules.faults() + 1
     }
 
-    /// Whether every transaction has its result.
+    /// Returns whether every transaction has an outcome.
     pub(crate) fn is_settled(&self) -> bool {
         self.open.iter().all(|open| open.told.is_some())
     }
 
-    /// The sequences, where somebody gave a word on each that is open: others may know them too.
+    /// Returns the group's sequences if some member has claimed a result for every undecided
+    /// transaction. Other members can then be asked to look them up.
     pub(crate) fn known(&self) -> Option<Vec<u64>> {
         let mut open = self.open.iter().filter(|open| open.told.is_none());
         let is_known = open.all(|open| !open.words.is_empty());
         is_known.then(|| self.open.iter().map(|open| open.sequence).collect())
     }
 
-    /// The results, in the group's order; what is not settled gets `otherwise`.
+    /// Returns the outcomes in group order. Undecided transactions get the error `otherwise`.
     pub(crate) fn into_told(self, otherwise: &ClientError) -> Vec<Told> {
         let told = self.open.into_iter().map(|open| open.told);
         told.map(|told| told.unwrap_or_else(|| Err(otherwise.clone())))
             .collect()
     }
 
-    /// Counts what the member at `door` answers.
+    /// Verifies and counts the response of the member with the index `door`.
     pub(crate) fn hear(&mut self, door: usize, evidence: &AnswersWithProofs) -> Heard {
         let AnswersWithProofs { answers, singles } = evidence;
         if answers.transactions.len() != self.open.len() {
@@ -153,7 +154,7 @@ impl<'a> ResultQuorum<'a> {
             Err(error) => return Heard::Lies(error),
         };
         let mut heard = Heard::Helps;
-        // One certificate covers many transactions: it is checked for the first only.
+        // One certificate covers many transactions, so it is verified only for the first.
         let mut holds: Option<&Certificate> = None;
         for (index, settled) in answers.transactions.iter().enumerate() {
             let result = match settled {
@@ -182,9 +183,8 @@ impl<'a> ResultQuorum<'a> {
         heard
     }
 
-    /// The places of results that the answer's path binds to its certificate.
-    ///
-    /// Errors: [`ClientError::Unproved`] where it has a path and that does not hold.
+    /// Verifies the response's group proof, if it has one, and returns the positions of the results
+    /// that it proves.
     fn bound(&self, answers: &ProvedAnswers) -> Result<BTreeSet<usize>, ClientError> {
         let (Some(proof), Some(certificate)) = (&answers.proof, &answers.certificate) else {
             return Ok(BTreeSet::new());
@@ -230,7 +230,7 @@ impl<'a> ResultQuorum<'a> {
         Ok(stated.iter().map(|one| one.place as usize).collect())
     }
 
-    /// Counts a refusal of the whole group.
+    /// Counts a rejection of the whole group.
     pub(crate) fn hear_problem(&mut self, door: usize, problem: &Problem) -> Heard {
         let mut heard = Heard::Helps;
         for index in 0..self.open.len() {
@@ -330,7 +330,7 @@ impl<'a> ResultQuorum<'a> {
         };
         let (rules, need) = (self.rules, self.faults_and_one());
         let open = &mut self.open[index];
-        // Of one door and of one member the newest word counts.
+        // Count only the newest claim from each address and from each member.
         let is_other = |word: &Word| word.door != door && word.voice.who != voice.who;
         open.words.retain(is_other);
         open.words.push(Word {
@@ -339,7 +339,7 @@ impl<'a> ResultQuorum<'a> {
             certificate: certificate.cloned(),
             submitted: answer.submitted.clone(),
         });
-        // Who lost its seat meanwhile counts no longer.
+        // A member that has lost its seat in the meantime no longer counts.
         let counts = |word: &&Word| {
             word.voice.says == voice.says && (!word.voice.is_signed || rules.sits(&word.voice.who))
         };
@@ -354,8 +354,8 @@ impl<'a> ResultQuorum<'a> {
     }
 }
 
-/// What `need` of the members behind `words` say, all of whom name one place and one digest of the
-/// result; nothing while too few do. A certificate that was checked needs no second word.
+/// Returns the result that `need` of the claims support. All `words` must have the same position
+/// and result digest. One certificate makes the result durable if it was verified (`is_checked`).
 fn agreed(words: &[&Word], need: usize, is_checked: bool) -> Option<Submitted> {
     if words.len() < need {
         return None;
@@ -364,7 +364,8 @@ fn agreed(words: &[&Word], need: usize, is_checked: bool) -> Option<Submitted> {
         let saying = words.iter().filter(|word| says(&word.submitted));
         saying.count() >= need
     };
-    // A long result may be told cut: then its digest does not prove it.
+    // A long result may be truncated and then does not match its digest, so enough members must
+    // agree on its text too.
     let is_told =
         |word: &&&Word| word.voice.is_whole || say(&|other| other.result == word.submitted.result);
     let best = words.iter().find(is_told)?;
@@ -383,7 +384,7 @@ fn agreed(words: &[&Word], need: usize, is_checked: bool) -> Option<Submitted> {
     })
 }
 
-/// What one member's word is good for: the place in the order, and no result.
+/// Strips a response down to the height, because one member's claim does not prove a result.
 fn ordered(submitted: &Submitted) -> Submitted {
     Submitted {
         index: None,
@@ -396,7 +397,7 @@ fn ordered(submitted: &Submitted) -> Submitted {
     }
 }
 
-/// Whether the same bytes may pass later or elsewhere.
+/// Returns whether the same request may succeed later or on another member.
 fn is_temporary(problem: &Problem) -> bool {
     matches!(problem.status, 408 | 429 | 500..=599)
 }

@@ -1,9 +1,7 @@
-//! Which certificates vouch for an `https://` address.
+//! The root certificates that the client trusts for `https://` addresses.
 //!
-//! Source: rustls-native-certs. In: the system's certificates, files in PEM. Out: settings of TLS.
-//! Holds: ring is the only provider of cryptography.
-//! Elsewhere: connections (`connect`); what a member's answer proves (`rules`), which no
-//! certificate of TLS adds to.
+//! TLS only protects the connection. What a response proves about the ledger depends on the genesis
+//! file alone (see `rules`).
 
 use std::fmt;
 use std::path::Path;
@@ -17,17 +15,17 @@ use rustls::{ClientConfig, RootCertStore};
 use super::ClientError;
 use crate::blocks::saved_text;
 
-/// How a certificate in DER begins: a sequence of more than 255 bytes.
+/// The first bytes of a DER certificate: an ASN.1 sequence with a two-byte length.
 const DER: &[u8] = &[0x30, 0x82];
 
-/// Certificates that may vouch for a member's address, or for the proxy before it.
+/// The certificate authorities that are trusted for a member's address or its reverse proxy.
 #[derive(Clone)]
 pub struct Roots {
     trusted: RootCertStore,
 }
 
 impl Roots {
-    /// Those of the system, or of the file that `SSL_CERT_FILE` names.
+    /// Returns the system's root certificates, or those in `SSL_CERT_FILE` if that is set.
     pub fn system() -> Self {
         let mut roots = Self::none();
         let found = rustls_native_certs::load_native_certs();
@@ -35,16 +33,18 @@ impl Roots {
         roots
     }
 
-    /// Nobody: for addresses without TLS.
+    /// Returns an empty set, for addresses without TLS.
     pub(super) fn none() -> Self {
         let trusted = RootCertStore::empty();
         Self { trusted }
     }
 
-    /// These and the certificates in a file, as of an organisation that signs its own: any number
-    /// in PEM, or a single one in DER, as Windows exports it.
+    /// Adds the certificates in a file, for example those of a private certificate authority. The
+    /// file may contain any number of certificates in PEM, or one in DER as Windows exports it.
     ///
-    /// Errors: [`ClientError::Home`] where the file cannot be read or holds none.
+    /// # Errors
+    ///
+    /// [`ClientError::Home`] if the file cannot be read or contains no valid certificate.
     pub fn and_file(mut self, path: &Path) -> Result<Self, ClientError> {
         let bad = |reason: String| ClientError::Home {
             path: path.into(),
@@ -54,7 +54,7 @@ impl Roots {
         let found = match bytes.starts_with(DER) {
             true => vec![CertificateDer::from(bytes)],
             false => {
-                // What stands between certificates may be in any encoding.
+                // The text between the certificates may be in any encoding.
                 let text = saved_text(&bytes).map_or(bytes, String::into_bytes);
                 let found = CertificateDer::pem_slice_iter(&text);
                 let found: Result<Vec<_>, pem::Error> = found.collect();
@@ -71,7 +71,7 @@ impl Roots {
         Ok(self)
     }
 
-    /// How TLS is spoken to those that they vouch for.
+    /// Returns a TLS configuration that trusts these roots.
     pub(super) fn config(&self) -> ClientConfig {
         ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()

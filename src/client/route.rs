@@ -1,12 +1,13 @@
-//! One signed group on its way: one member first, another where that one hangs or refuses.
+//! Sends one signed group to members until every transaction has an outcome.
 //!
-//! Source: Dean and Barroso, 'The tail at scale' (2013).
-//! In: bytes, a tally. Out: one result per transaction.
-//! Holds: every member gets the same bytes, so nothing executes twice; at most f + 1 are asked at
-//! once, not counting those that hang; once one has answered, the next one is asked first whether
-//! it knows the transactions, which sends nothing to the chain.
-//! Elsewhere: what counts (`result_quorum`), who is next (`member_order`), how long silence is
-//! (`client::backoff`), which members hang (`client::liveness`).
+//! The group goes to as few members as possible. Another member is added if one fails, hangs or
+//! exceeds the timeout, as in Dean and Barroso, "The Tail at Scale" (2013). If a member has claimed
+//! results without proving them, the next member is first asked to look the transactions up, which
+//! is cheaper than submitting them again.
+//!
+//! Invariants:
+//! - Every member gets the same bytes, so no transaction executes twice.
+//! - At most f + 1 requests are in flight, not counting those that we have stopped waiting for.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -28,14 +29,14 @@ use super::views::{follow, is_ahead};
 use crate::api::Wait;
 use crate::blocks::{Bounds, SignedGroup};
 
-/// How long to wait before a member that spoke is asked again.
+/// The minimum pause before a member that has responded is asked again.
 const AGAIN: Duration = Duration::from_millis(50);
-/// Between two looks at who hangs.
+/// The interval between checks for members that hang.
 const GLANCE: Duration = Duration::from_millis(50);
-/// Silences of one group after which a second copy goes out in any case.
+/// After this many timeouts of one group, a copy is sent even if the budget for copies is empty.
 const SILENCES_MAX: u32 = 3;
 
-/// What is known of the members, shared by every group under way.
+/// What the client knows about the members, shared by all groups in flight.
 #[derive(Debug)]
 pub(crate) struct Known {
     member_order: Mutex<MemberOrder>,
@@ -67,29 +68,29 @@ impl Known {
     }
 }
 
-/// What is sent, and for how long.
+/// A group to send, with the stage to wait for and the timeout.
 #[derive(Clone, Debug)]
 pub(crate) struct Parcel {
     pub(crate) group: SignedGroup,
-    /// The group as it is sent.
+    /// The encoded group.
     pub(crate) bytes: Bytes,
     pub(crate) bounds: Bounds,
     pub(crate) wait: Wait,
     pub(crate) limit: Duration,
 }
 
-/// What one member is asked.
+/// A request to one member.
 struct MemberRequest {
     member: usize,
-    /// Transactions that it may know already.
+    /// The sequences to look up first, because they have probably executed already.
     known: Option<Vec<u64>>,
     wait: Wait,
 }
 
-/// What one attempt met.
+/// The member, the start time and the result of one request.
 type Attempt = (usize, Instant, Result<AnswersWithProofs, AskError>);
 
-/// Sends `parcel` until `result_quorum` is settled or its time is over.
+/// Sends `parcel` until every transaction has an outcome or the timeout has passed.
 pub(crate) async fn route(
     transport: &dyn Transport,
     known: &Known,
@@ -174,17 +175,18 @@ async fn ask(
 struct Routing<'a> {
     known: &'a Known,
     result_quorum: ResultQuorum<'a>,
-    /// Members asked in this round, now, those whose answer counts included.
+    /// How many members may be in `busy` and `helped` together.
     allowed: usize,
-    /// Who is being asked.
+    /// The members with a request in flight.
     busy: Vec<usize>,
-    /// Who refused or failed just now: others are asked first.
+    /// The members that have just failed or rejected the group. They are skipped until the next
+    /// round.
     spent: Vec<usize>,
-    /// Who gave an answer that counts in this round.
+    /// The members whose response was counted in this round.
     helped: Vec<usize>,
-    /// Who still has the group and is not waited for any more.
+    /// The members that still have the request, but that we no longer wait for.
     left: Vec<usize>,
-    /// Who was asked first.
+    /// The member that was asked first.
     first: Option<usize>,
     silences: u32,
     last: Option<ClientError>,
@@ -206,12 +208,12 @@ impl<'a> Routing<'a> {
         }
     }
 
-    /// Members asked at once, at most.
+    /// Returns the maximum number of requests in flight.
     fn most(&self) -> usize {
         self.result_quorum.faults_and_one()
     }
 
-    /// What the next member is asked, if another may be asked now.
+    /// Returns the next request to send, if another member may be asked now.
     fn next_member_request(&mut self) -> Option<MemberRequest> {
         let asked = self.busy.len() + self.helped.len();
         if self.busy.len() >= self.most() || asked >= self.allowed {
@@ -225,7 +227,7 @@ impl<'a> Routing<'a> {
         let known = self.result_quorum.known();
         Some(MemberRequest {
             member,
-            // Words did not do: a certificate does.
+            // The claims so far were not enough, so wait for a certificate.
             wait: match known.is_some() {
                 true => self.result_quorum.wait().max(Wait::Durable),
                 false => self.result_quorum.wait(),
@@ -234,14 +236,14 @@ impl<'a> Routing<'a> {
         })
     }
 
-    /// When somebody can be asked whom nobody can now.
+    /// Returns when the next round should start.
     fn again_at(&self) -> Instant {
         let soon = Instant::now() + AGAIN;
         let rested = self.known.member_order().next_rested(&self.busy);
         rested.map_or(soon, |rested| rested.max(soon))
     }
 
-    /// Those that spoke may be asked again.
+    /// Starts a new round, in which members that have responded may be asked again.
     fn start_over(&mut self) {
         self.spent.clear();
         if self.busy.is_empty() {
@@ -283,7 +285,8 @@ impl<'a> Routing<'a> {
             Heard::Helps => {
                 member_order.answered(member);
                 drop(member_order);
-                // All that were asked spoke, and it is not enough: they differ.
+                // Every member that we asked has responded without settling the group, so ask one
+                // more.
                 if self.busy.is_empty() && self.helped.len() >= self.allowed {
                     self.allowed = self.helped.len() + 1;
                 }
@@ -304,12 +307,12 @@ impl<'a> Routing<'a> {
         }
     }
 
-    /// Nothing came for as long as `waited`: one more is asked beside those that are silent.
+    /// Handles a timeout after `waited` by allowing a request to one more member.
     fn escalate(&mut self, waited: Duration) {
         let mut backoff = self.known.backoff();
         backoff.silent(waited);
         self.silences += 1;
-        // All may be slow, and then copies make them slower.
+        // If all members are slow, copies would only make them slower.
         if !backoff.may_repeat() && self.silences < SILENCES_MAX {
             return;
         }
@@ -319,7 +322,7 @@ impl<'a> Routing<'a> {
         } else if let [oldest, rest @ ..] = self.busy.as_slice()
             && !rest.is_empty()
         {
-            // All that may be asked at once are silent.
+            // We are at the limit and all requests are silent, so replace the oldest.
             self.leave(*oldest);
         }
         let mut member_order = self.known.member_order();
@@ -328,7 +331,8 @@ impl<'a> Routing<'a> {
             .for_each(|member| member_order.pass_over(*member));
     }
 
-    /// Looks after those that were asked; who hangs while another one is awake is left.
+    /// Probes the members in `busy`, and stops waiting for those that hang while another member
+    /// responds.
     fn leave_hanging(&mut self) {
         let liveness = self.known.liveness();
         let taken = [self.busy.clone(), liveness.silent()].concat();
@@ -345,18 +349,17 @@ impl<'a> Routing<'a> {
         }
     }
 
-    /// `member` no longer counts as asked: its answer is still taken, but another may be asked in
-    /// its place.
+    /// Frees the place of `member` for another request. A late response from it is still accepted.
     fn leave(&mut self, member: usize) {
         self.busy.retain(|other| *other != member);
         self.left.push(member);
     }
 
-    /// Why those that are not settled are not.
+    /// Returns the error for the transactions that have no outcome.
     fn otherwise(&self, limit: Duration) -> ClientError {
         match &self.last {
             Some(ClientError::TimedOut { last, .. }) => timed_out(limit, last.clone()),
-            // Others were reached, and their answers are still to come.
+            // Other members were reached and may still execute the group.
             Some(ClientError::Unreachable { reason }) if !self.busy.is_empty() => {
                 timed_out(limit, reason.clone())
             }

@@ -1,9 +1,9 @@
-//! Turns an operation that names values of forgettable spaces into one that names stand-ins.
+//! Replaces the forgettable values in an operation with their stand-ins before it is signed.
 //!
-//! Source: `docs/use/forgetting.md`. In: an operation, the forgettable spaces. Out: what is signed.
-//! Holds: no such value is signed, not as a condition either; a salt is drawn at random unless the
-//! same words must lead to it again, and is never stored here.
-//! Elsewhere: bringing the bytes to members (`forgettable`).
+//! A signed operation is stored in a block, where it cannot be erased. A forgettable value must
+//! therefore never be signed, not even as the expected value of a condition. The salt is random
+//! unless a retry has to reproduce it, and the client never stores it. See
+//! `docs/use/forgetting.md`.
 
 use bytes::Bytes;
 use rand::TryRng;
@@ -17,17 +17,17 @@ use crate::application::records::wanted::plain_keys;
 use crate::application::records::{Condition, Mode, Operation, Space, digest_in, stand_in};
 use crate::crypto::{Domain, Hasher};
 
-/// A value, and what stands in for it.
+/// A value with its salt and its stand-in.
 pub(super) struct Salted {
     pub(super) key: Bytes,
     pub(super) salt: [u8; 32],
     pub(super) value: Bytes,
     pub(super) stand_in: Bytes,
-    /// Whether its key is written only once.
+    /// Whether the key is in a write-once space.
     pub(super) is_once: bool,
 }
 
-/// One operation while it is rewritten.
+/// The state of rewriting one operation.
 struct Salting<'a> {
     client: &'a Client,
     spaces: &'a [Space],
@@ -36,8 +36,8 @@ struct Salting<'a> {
 }
 
 impl Client {
-    /// Submits `operation`, under an id where one is `named`. Where it has values for one of the
-    /// forgettable `spaces`, their stand-ins are signed and the bytes are brought to members.
+    /// Submits `operation`, with an id if `named` has one. Values in the forgettable `spaces` are
+    /// replaced with stand-ins, and uploaded after the operation is durable.
     pub(crate) async fn submit_salting(
         &self,
         (spaces, named): (&[Space], Option<(&Keystore, &str)>),
@@ -71,8 +71,10 @@ impl Client {
         }
     }
 
-    /// Salts `value`. Under an id, and where `space` gives no second try, the salt follows from our
-    /// secret, so that whoever repeats the call can bring the bytes of the first one.
+    /// Chooses a salt for `value` and computes its stand-in.
+    ///
+    /// With an id or in a write-once space, a retry cannot commit a new stand-in. The salt is then
+    /// derived from the secret key, so that the retry can still upload the value for the first one.
     pub(super) fn salt(
         &self,
         (space, id): (&Space, Option<&str>),
@@ -145,7 +147,7 @@ impl<'a> Salting<'a> {
         bytes.map_err(invalid)
     }
 
-    /// What is signed for `value` as the new one of `key`.
+    /// Returns the bytes to sign for writing `value` to `key`, and records any value to upload.
     fn written(&mut self, key: &[u8], value: &[u8]) -> Result<Bytes, ClientError> {
         let Some(space) = self.space(key, value) else {
             return Ok(Bytes::copy_from_slice(value));
@@ -156,15 +158,16 @@ impl<'a> Salting<'a> {
         Ok(stand_in)
     }
 
-    /// What is signed for `value` as the present one of `key`: the ledger's stand-in where it is of
-    /// these bytes, else one that nothing equals.
+    /// Returns the bytes to sign for the condition that `key` has `value`. This is the ledger's
+    /// current stand-in if it matches `value`, and otherwise a stand-in that matches nothing.
     async fn expected(&self, key: &[u8], value: &[u8]) -> Result<Bytes, ClientError> {
         let (client, key) = (self.client, Bytes::copy_from_slice(key));
         let Some(space) = self.space(&key, value) else {
             return Ok(Bytes::copy_from_slice(value));
         };
         let (versions, _) = client.versions(&key, client.shared.present()).await?;
-        // Asked again under its id, it has to be the operation that it was before it executed.
+        // A retry with the same id must produce the same operation, so if our write has already
+        // executed, compare with the version before it.
         let is_ours = |held: &Bytes| self.values.iter().any(|ours| ours.stand_in == *held);
         let ours = { versions.iter() }.position(|it| it.value.as_ref().is_some_and(is_ours));
         let before = versions.get(ours.map_or(0, |index| index + 1));
@@ -179,19 +182,19 @@ impl<'a> Salting<'a> {
         Ok(client.salt((space, self.id), &other, value)?.stand_in)
     }
 
-    /// The forgettable space of `key`, unless `value` is a stand-in already.
+    /// Returns the forgettable space of `key`, unless `value` is already a stand-in.
     fn space(&self, key: &[u8], value: &[u8]) -> Option<&'a Space> {
         space_of(self.spaces, key).filter(|_| digest_in(value).is_none())
     }
 }
 
-/// Whether `operation` names a value for one of the forgettable `spaces`.
+/// Returns whether `operation` contains a plain value for one of the forgettable `spaces`.
 pub(crate) fn needs_salt(spaces: &[Space], operation: &[u8]) -> bool {
     let is_in_one = |key: &Bytes| space_of(spaces, key).is_some();
     !spaces.is_empty() && plain_keys(operation).iter().any(is_in_one)
 }
 
-/// The space of `key` among `spaces`, which ascend by prefix and do not overlap.
+/// Returns the space that contains `key`. `spaces` must be sorted by prefix and must not overlap.
 fn space_of<'a>(spaces: &'a [Space], key: &[u8]) -> Option<&'a Space> {
     let below = spaces.partition_point(|space| space.prefix[..] <= *key);
     let space = spaces[..below].last();

@@ -1,8 +1,8 @@
-//! The session of one key: groups what waits, and keeps a few groups under way.
+//! The client's background task, which batches submissions into signed groups.
 //!
-//! In: jobs. Out: a result to each. Holds: a lone job goes at once; what came while all places were
-//! taken goes together, in the order it came, within a group's bounds and of one wait level.
-//! Elsewhere: sending (`route`).
+//! A submission is sent at once if fewer than the maximum number of groups are in flight. Otherwise
+//! it waits, and is later sent together with the others that have arrived, in order. A group stays
+//! within the size limits, and all its submissions wait for the same stage.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,25 +19,27 @@ use super::{ClientError, QUEUE_MAX, Shared};
 use crate::api::Wait;
 use crate::blocks::{SignedGroup, Transaction};
 
-/// Bytes of an encoded group: a count, and per transaction its fixed fields and length.
+/// The encoding overhead of a group (its count), and of each transaction (its sequence, expiry and
+/// length).
 const GROUP_BYTES: usize = 8;
 const TRANSACTION_BYTES: usize = 24;
 
-/// One submission that waits for its result.
+/// A submission, with the channel for its result.
 pub(crate) struct Job {
     pub(crate) operation: Bytes,
     pub(crate) wait: Wait,
     pub(crate) tell: oneshot::Sender<Told>,
 }
 
-/// How large a group may be.
+/// The size limits of a group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GroupBounds {
     pub(crate) transactions_max: usize,
     pub(crate) bytes_max: usize,
 }
 
-/// Takes the next group off the front of what waits: at least one job where there is one.
+/// Removes the jobs for the next group from the front of `waiting`. Takes at least one job if there
+/// is any.
 pub(crate) fn take_group(waiting: &mut VecDeque<Job>, bounds: GroupBounds) -> Vec<Job> {
     let Some(wait) = waiting.front().map(|job| job.wait) else {
         return Vec::new();
@@ -52,7 +54,7 @@ pub(crate) fn take_group(waiting: &mut VecDeque<Job>, bounds: GroupBounds) -> Ve
     waiting.drain(..count).collect()
 }
 
-/// The loop of one client.
+/// The background task of one client.
 pub(crate) struct Session {
     shared: Arc<Shared>,
     jobs: mpsc::Receiver<Job>,
@@ -68,7 +70,7 @@ impl Session {
         }
     }
 
-    /// Runs until every handle of the client is gone and nothing waits.
+    /// Runs until every clone of the client has been dropped and all jobs are finished.
     pub(crate) async fn run(mut self) {
         let options = &self.shared.options;
         let places = options.groups_under_way_max.max(1);
@@ -101,7 +103,7 @@ impl Session {
         }
     }
 
-    /// Takes in what stands in the queue already.
+    /// Moves the jobs that are already in the channel to `waiting`, so that they can share a group.
     fn take_waiting(&mut self) {
         while self.waiting.len() < QUEUE_MAX
             && let Ok(job) = self.jobs.try_recv()
@@ -111,7 +113,7 @@ impl Session {
     }
 }
 
-/// Signs and sends one group, and tells each job what became of it.
+/// Signs and sends one group, and passes each job its result.
 async fn settle(shared: Arc<Shared>, jobs: Vec<Job>) {
     let start = Instant::now();
     let told = match sign(&shared, &jobs).await {
@@ -123,7 +125,7 @@ async fn settle(shared: Arc<Shared>, jobs: Vec<Job>) {
         Err(error) => jobs.iter().map(|_| Err(error.clone())).collect(),
     };
     for (job, told) in jobs.into_iter().zip(told) {
-        // A caller that went away needs no result.
+        // The caller may have stopped waiting.
         let _gone = job.tell.send(told);
     }
 }

@@ -1,8 +1,8 @@
-//! One member's HTTP API, as a client calls it.
+//! Typed calls to one member's HTTP API, and the [`Transport`] trait through which a client uses
+//! them.
 //!
-//! Source: `src/api/openapi.json`. In: requests. Out: the shapes of `api`, or why there are none.
-//! Holds: every answer has a bound in bytes and time.
-//! Elsewhere: which member is asked (`member_order`), whether an answer holds (`rules`).
+//! The routes are described in `src/api/openapi.json`. Every response except an event stream is
+//! limited in size and time. Nothing here retries a request or verifies a proof.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -31,37 +31,41 @@ use crate::committee::{Height, MemberId, ViewId};
 use crate::crypto::PublicKey;
 use crate::membership::Liveness;
 
-/// Bytes of one answer, at most: a page of the largest block as JSON.
+/// The maximum size of a response, which fits a page of the largest block as JSON.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// Bytes of a path with its query, at most: nginx and Apache take request lines of 8 KiB.
+/// The maximum length of a path with its query. nginx and Apache accept request lines of 8 KiB.
 const PATH_BYTES_MAX: usize = 7_000;
 
-/// Why one member gave no answer.
+/// The reason why a request to a member failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
-    /// No connection to the member, or it broke.
+    /// The connection could not be opened, or it broke.
     #[error("{0}")]
     Broken(String),
-    /// Nothing within the time.
+    /// The member did not respond in time.
     #[error("no answer in time")]
     Silent,
-    /// The member says no.
+    /// The member responded with an error.
     #[error("{0}")]
     Problem(#[source] Problem),
-    /// The answer cannot be read.
+    /// The response cannot be parsed, or it failed verification.
     #[error("unreadable answer: {0}")]
     Malformed(String),
 }
 
-/// The future of one member's answer.
+/// The future of one member's response.
 pub type Asked<'a, T> = Pin<Box<dyn Future<Output = Result<T, AskError>> + Send + 'a>>;
 
-/// How signed groups reach members.
+/// The way in which a [`Client`](super::Client) reaches the members, which are numbered from 0.
+///
+/// [`Doors`] implements it over HTTP. A custom transport needs only the required methods to submit
+/// transactions. The provided methods report that the feature is unsupported.
 pub trait Transport: Send + Sync + 'static {
-    /// How many members can be asked.
+    /// Returns the number of members that can be reached.
     fn members_count(&self) -> usize;
 
-    /// Hands `group` to one member, which answers when it is as far as `wait` or `limit` is over.
+    /// Sends the encoded `group` to one member, which responds when it has reached the stage `wait`
+    /// or `limit` has passed.
     fn submit(
         &self,
         member: usize,
@@ -70,8 +74,8 @@ pub trait Transport: Send + Sync + 'static {
         limit: Duration,
     ) -> Asked<'_, Answers>;
 
-    /// As [`Transport::submit`], with what binds the results to the certificate where the member
-    /// gives it.
+    /// Like [`Transport::submit`], but includes the Merkle proof of the results if the member
+    /// provides one.
     fn submit_proved(
         &self,
         member: usize,
@@ -83,8 +87,9 @@ pub trait Transport: Send + Sync + 'static {
         Box::pin(async move { asked.await.map(ProvedAnswers::from) })
     }
 
-    /// What one member knows of the transaction that client and sequence name, with its offline
-    /// proof. A transport that cannot ask says so, and then f + 1 members have to say the same.
+    /// Looks up a transaction by its client and sequence, with its offline proof.
+    ///
+    /// Without this method, a result that has no proof needs matching responses from f + 1 members.
     fn transaction(
         &self,
         _member: usize,
@@ -95,9 +100,9 @@ pub trait Transport: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(AskError::Malformed(reason.into()))))
     }
 
-    /// What one member holds under `key`, with its proof where `is_certified` asks for it. A
-    /// transport that cannot ask says so, and then [`Client::get`](super::Client::get) reads
-    /// nothing.
+    /// Reads `key` from one member, with a proof if `is_certified` is set.
+    ///
+    /// [`Client::get`](super::Client::get) fails without this method.
     fn value<'a>(
         &'a self,
         _member: usize,
@@ -109,8 +114,9 @@ pub trait Transport: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(AskError::Malformed(reason.into()))))
     }
 
-    /// Proofs of the first of `keys` in one state of one member. A transport that cannot ask says
-    /// so, and then each key is read by itself.
+    /// Requests proofs of several keys in one state. The response may cover only the first keys.
+    ///
+    /// Without this method, each key is read separately.
     fn proofs<'a>(
         &'a self,
         _member: usize,
@@ -121,8 +127,9 @@ pub trait Transport: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(AskError::Malformed(reason.into()))))
     }
 
-    /// What one member answers to `GET path`, a read of `records`. A transport that cannot ask
-    /// says so, and then [`Client::query`](super::Client::query) reads nothing.
+    /// Sends a query of the `records` application, given as the path of a `GET` request.
+    ///
+    /// [`Client::query`](super::Client::query) fails without this method.
     fn records<'a>(
         &'a self,
         _member: usize,
@@ -133,25 +140,25 @@ pub trait Transport: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(AskError::Malformed(reason.into()))))
     }
 
-    /// The members' doors, through which forgettable values go. A transport that has none carries
-    /// no such values.
+    /// Returns the members' HTTP APIs. Forgettable values are not supported if the list is empty.
     fn doors(&self) -> &[Api] {
         &[]
     }
 
-    /// Whom the overlay of one member takes for gone. A transport that cannot ask names nobody.
+    /// Returns the members that the overlay of one member considers suspect, dead or departed. The
+    /// default returns none.
     fn suspects(&self, _member: usize) -> Asked<'_, Vec<MemberId>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
-    /// The present height and the number of executed transactions, as one member says.
+    /// Returns the status of one member, which includes its height.
     fn status(&self, member: usize) -> Asked<'_, Status>;
 
-    /// A page of the view chain from view `from` on, as one member keeps it.
+    /// Returns one page of the view chain, starting at the view `from`.
     fn views(&self, member: usize, from: ViewId) -> Asked<'_, Views>;
 }
 
-/// What a member says of the machine that it runs on; a member of an earlier release says nothing.
+/// The status fields that are not in [`Status`]. Members of earlier releases omit them.
 #[derive(Clone, Debug, Default, serde::Deserialize)]
 pub(crate) struct Surroundings {
     pub(crate) clocks: Option<Clocks>,
@@ -160,24 +167,33 @@ pub(crate) struct Surroundings {
     pub(crate) warnings: Vec<String>,
 }
 
-/// One member's door.
+/// A client for one member's HTTP API.
+///
+/// Each method sends a single request, with `limit` as its timeout, and does not verify the
+/// response. Use [`Members`](super::Members) or [`Client`](super::Client) for failover and
+/// verification. Clones share a connection pool.
 #[derive(Clone, Debug)]
 pub struct Api {
     line: Line,
 }
 
 impl Api {
-    /// The door at `base`, such as `http://127.0.0.1:7200`, or `https://ledger.example/consortium`
-    /// where a proxy stands before it whose certificate the system trusts.
+    /// Creates a client for the URL `base`, such as `http://127.0.0.1:7200`, or
+    /// `https://ledger.example/consortium` for a member behind a reverse proxy. An `https` address
+    /// is verified with the system's root certificates.
     ///
-    /// Errors: [`ClientError::Malformed`] where it is no address.
+    /// # Errors
+    ///
+    /// [`ClientError::Malformed`] if `base` is not a valid HTTP or HTTPS URL.
     pub fn new(base: &str) -> Result<Self, ClientError> {
         Self::over(base, Roots::system)
     }
 
-    /// As [`Api::new`], and `roots` vouch for an address of `https`.
+    /// Like [`Api::new`], but verifies an `https` address with `roots`.
     ///
-    /// Errors: [`ClientError::Malformed`] where it is no address.
+    /// # Errors
+    ///
+    /// [`ClientError::Malformed`] if `base` is not a valid HTTP or HTTPS URL.
     pub fn trusting(base: &str, roots: &Roots) -> Result<Self, ClientError> {
         Self::over(base, || roots.clone())
     }
@@ -190,13 +206,13 @@ impl Api {
         Ok(Self { line })
     }
 
-    /// Its address, without a password that may stand in it.
+    /// Returns the URL without any user name and password.
     pub fn base(&self) -> &str {
         self.line.base()
     }
 
-    /// `GET /v1/status` of a member that serves; one that starts says so as a problem, as it does
-    /// to everything else.
+    /// Returns the status of a running member (`GET /v1/status`). If the member is still starting,
+    /// fails with a problem whose code is `bootstrapping`.
     pub async fn status(&self, limit: Duration) -> Result<Status, AskError> {
         match self.standing(limit).await? {
             Standing::Serving(status) => Ok(*status),
@@ -207,66 +223,69 @@ impl Api {
         }
     }
 
-    /// `GET /v1/status`: the member, or how far its start is.
+    /// Like [`Api::status`], but returns the startup progress if the member is still starting.
     pub async fn standing(&self, limit: Duration) -> Result<Standing, AskError> {
         let (status, body) = self.fetch("/v1/status", limit).await?;
         match read(status, &body) {
             Ok(served) => Ok(Standing::Serving(Box::new(served))),
             Err(error) => match read(status, &body) {
                 Ok(starting) => Ok(Standing::Starting(Box::new(starting))),
-                // What it says is about the form of one that serves.
+                // Neither form matches, so report the error for the usual one.
                 Err(_) => Err(error),
             },
         }
     }
 
-    /// How far clocks are apart, of `GET /v1/status`; none where the member does not tell.
+    /// Returns the clock skew from `GET /v1/status`, if the member reports it.
     pub async fn clocks(&self, limit: Duration) -> Result<Option<Clocks>, AskError> {
         Ok(self.surroundings(limit).await?.clocks)
     }
 
-    /// What is to be mended at the member whether it takes part or not, of `GET /v1/status`.
+    /// Returns the problems that the member's operator should fix, from `GET /v1/status`.
     pub async fn warnings(&self, limit: Duration) -> Result<Vec<String>, AskError> {
         Ok(self.surroundings(limit).await?.warnings)
     }
 
-    /// The chance that the member names in its answers, where finality is probabilistic.
+    /// Returns the error probability that the member reports, if the ledger's finality is
+    /// probabilistic.
     pub async fn chance(&self, limit: Duration) -> Result<Option<Chance>, AskError> {
         Ok(self.surroundings(limit).await?.chance)
     }
 
-    /// What `GET /v1/status` says beside [`Status`].
+    /// Returns the fields of `GET /v1/status` that are not in [`Status`].
     pub(crate) async fn surroundings(&self, limit: Duration) -> Result<Surroundings, AskError> {
         self.get("/v1/status", limit).await
     }
 
-    /// `GET /v1/membership`, with the audit trail where `history` asks for it.
+    /// Returns the membership list, with the audit trail if `history` is set
+    /// (`GET /v1/membership`).
     pub async fn membership(&self, history: bool, limit: Duration) -> Result<Membership, AskError> {
         let path = format!("/v1/membership?history={history}");
         self.get(&path, limit).await
     }
 
-    /// `GET /v1/signers`.
+    /// Returns the keys that have names (`GET /v1/signers`).
     pub async fn signers(&self, limit: Duration) -> Result<crate::api::Signers, AskError> {
         self.get("/v1/signers", limit).await
     }
 
-    /// `GET /v1/views`, from view `from` on.
+    /// Returns one page of the view chain, starting at the view `from` (`GET /v1/views`).
     pub async fn views(&self, from: ViewId, limit: Duration) -> Result<Views, AskError> {
         self.get(&format!("/v1/views?from={from}"), limit).await
     }
 
-    /// `GET /v1/faults`, from place `first` on.
+    /// Returns one page of recorded faults, starting at the position `first` (`GET /v1/faults`).
     pub async fn faults(&self, first: u32, limit: Duration) -> Result<Faults, AskError> {
         self.get(&format!("/v1/faults?first={first}"), limit).await
     }
 
-    /// `GET /v1/checkpoints`.
+    /// Returns the member's snapshots (`GET /v1/checkpoints`).
     pub async fn checkpoints(&self, limit: Duration) -> Result<Checkpoints, AskError> {
         self.get("/v1/checkpoints", limit).await
     }
 
-    /// `GET /v1/checkpoints/{height}`, segments from `first` on.
+    /// Returns a snapshot with one page of its segments, starting at the position `first`
+    /// (`GET /v1/checkpoints/{height}`).
     pub async fn checkpoint(
         &self,
         height: Height,
@@ -277,14 +296,15 @@ impl Api {
         self.get(&path, limit).await
     }
 
-    /// `GET /v1/blocks/{height}`, transactions from `first` on.
+    /// Returns a block with one page of its transactions, starting at the position `first`
+    /// (`GET /v1/blocks/{height}`).
     pub async fn block(&self, height: u64, first: u32, limit: Duration) -> Result<Block, AskError> {
         self.get(&format!("/v1/blocks/{height}?first={first}"), limit)
             .await
     }
 
-    /// As [`Api::block`], with its time and the signers' names; a member of an earlier release
-    /// gives no names.
+    /// Like [`Api::block`], but includes the time and the signers' names. Members of earlier
+    /// releases send no names.
     pub async fn detailed_block(
         &self,
         height: u64,
@@ -297,7 +317,8 @@ impl Api {
         Ok(block)
     }
 
-    /// `GET /v1/transactions/{client}/{sequence}`.
+    /// Looks up a transaction, with its offline proof if `with_proof` is set
+    /// (`GET /v1/transactions/{client}/{sequence}`).
     pub async fn transaction(
         &self,
         (client, sequence): (&PublicKey, u64),
@@ -308,7 +329,8 @@ impl Api {
         self.get(&path, limit).await
     }
 
-    /// `GET /v1/kv/{key}`; an absent key is an answer.
+    /// Reads `key`, with a proof if `is_certified` is set (`GET /v1/kv/{key}`). A key that does not
+    /// exist is not an error.
     pub async fn value(
         &self,
         key: &[u8],
@@ -326,7 +348,8 @@ impl Api {
         read(status, &body)
     }
 
-    /// `GET /v1/proofs` with as many of `keys` as an address carries through a proxy.
+    /// Requests proofs for as many of the first `keys` as fit into a URL that proxies accept
+    /// (`GET /v1/proofs`).
     pub async fn proofs(&self, keys: &[Bytes], limit: Duration) -> Result<StateProofs, AskError> {
         let mut path = String::from("/v1/proofs?keys=");
         for (index, key) in keys.iter().take(PROOFS_KEYS_MAX).enumerate() {
@@ -358,12 +381,12 @@ impl Api {
         self.get(path.trim_end_matches(','), limit).await
     }
 
-    /// `GET path`, a read of `records`.
+    /// Sends a query of the `records` application.
     pub(super) async fn records(&self, path: &str, limit: Duration) -> Result<Records, AskError> {
         self.get(path, limit).await
     }
 
-    /// `GET /metrics`.
+    /// Returns the member's metrics in the OpenMetrics text format (`GET /metrics`).
     pub async fn metrics(&self, limit: Duration) -> Result<String, AskError> {
         let (status, body) = self.fetch("/metrics", limit).await?;
         if status != 200 {
@@ -372,17 +395,17 @@ impl Api {
         String::from_utf8(body).map_err(|error| AskError::Malformed(error.to_string()))
     }
 
-    /// `GET /readyz`: whether the member is ready.
+    /// Returns whether the member is reachable and ready (`GET /readyz`).
     pub async fn is_ready(&self, limit: Duration) -> bool {
         matches!(self.fetch("/readyz", limit).await, Ok((200, _)))
     }
 
-    /// `GET /v1/events`, from `from` on.
+    /// Opens the event stream at the sequence `from` (`GET /v1/events`).
     pub async fn events(&self, from: u64) -> Result<EventStream, AskError> {
         self.chosen_events(from, &EventFilter::default()).await
     }
 
-    /// `GET /v1/events`, those from `from` on that `filter` takes.
+    /// Like [`Api::events`], but streams only the events that match `filter`.
     pub async fn chosen_events(
         &self,
         from: u64,
@@ -409,7 +432,7 @@ impl Api {
         })
     }
 
-    /// `POST /v1/transactions` with a signed group.
+    /// Submits an encoded signed group, and waits for the stage `wait` (`POST /v1/transactions`).
     pub async fn submit(
         &self,
         group: Bytes,
@@ -420,8 +443,8 @@ impl Api {
         answers.map(Answers::from)
     }
 
-    /// As [`Api::submit`], with what binds the results to the certificate where the member gives
-    /// it.
+    /// Like [`Api::submit`], but includes the Merkle proof of the results if the member provides
+    /// one.
     pub async fn submit_proved(
         &self,
         group: Bytes,
@@ -453,7 +476,7 @@ impl Api {
         read(status, &body)
     }
 
-    /// `POST` of bytes to `path`.
+    /// Sends a `POST` request, and discards the body of a successful response.
     pub(super) async fn post(
         &self,
         path: &str,
@@ -463,7 +486,7 @@ impl Api {
         acknowledged(limit, self.line.post(path, body)).await
     }
 
-    /// `PUT` of bytes to `path`.
+    /// Sends a `PUT` request, and discards the body of a successful response.
     pub(super) async fn put(
         &self,
         path: &str,
@@ -491,7 +514,7 @@ impl Api {
     }
 }
 
-/// The answer, unless it takes longer than `limit`.
+/// Awaits `answer`, and fails with [`AskError::Silent`] if it takes longer than `limit`.
 async fn within<T>(
     limit: Duration,
     answer: impl Future<Output = Result<T, AskError>>,
@@ -501,13 +524,13 @@ async fn within<T>(
         .unwrap_or(Err(AskError::Silent))
 }
 
-/// A group of which nothing executes.
+/// The error response to a group in which every transaction was rejected.
 #[derive(serde::Deserialize)]
 struct AllRefused {
     transactions: Vec<Refused>,
 }
 
-/// Whether a request is answered with success within `limit`, whatever the answer holds.
+/// Checks that `request` gets a successful JSON response within `limit`.
 async fn acknowledged(
     limit: Duration,
     request: impl Future<Output = Result<Response<Incoming>, AskError>>,
@@ -544,7 +567,7 @@ fn read<T: DeserializeOwned>(status: u16, body: &[u8]) -> Result<T, AskError> {
 fn problem(status: u16, body: &[u8]) -> AskError {
     match serde_json::from_slice::<Problem>(body) {
         Ok(problem) => AskError::Problem(Problem { status, ..problem }),
-        // A proxy stands before the member and does not reach it.
+        // The response comes from a reverse proxy that cannot reach the member.
         Err(_) if matches!(status, 502..=504) => {
             AskError::Broken(format!("the proxy before it answers {status}"))
         }
@@ -558,7 +581,7 @@ fn problem(status: u16, body: &[u8]) -> AskError {
     }
 }
 
-/// The doors of several members.
+/// The HTTP [`Transport`], which is a list of the members' APIs.
 #[derive(Clone, Debug)]
 pub struct Doors(pub Vec<Api>);
 

@@ -1,8 +1,7 @@
-//! From view to view: what a client does when a member speaks of a view that is not proved here.
+//! Extends the client's view chain when a member refers to a view that it has not verified yet.
 //!
-//! Source: `src/api/openapi.json`. In: pages of the view chain. Out: a chain that was walked on.
-//! Holds: each page is walked before the next is asked for, so a liar costs one page.
-//! Elsewhere: what a step must show (`blocks::view_chain`), who is believed (`rules`).
+//! Each page of the chain is verified before the next one is requested, so a member that lies can
+//! waste only one page.
 
 use super::rules::Rules;
 use super::transport::{AskError, Transport};
@@ -10,9 +9,12 @@ use crate::api::{ProvedAnswers, Settled};
 use crate::blocks::{Step, ViewChain};
 use crate::crypto::Verifier;
 
-/// Walks `chain` on to the newest view that `member` can prove.
+/// Extends `chain` to the newest view that `member` can prove.
 ///
-/// Errors: [`AskError`]; what was walked until then stays.
+/// # Errors
+///
+/// Fails if a request fails or a step is invalid. `chain` keeps the views that were verified before
+/// the error.
 pub async fn walk_views(
     chain: &mut ViewChain,
     transport: &dyn Transport,
@@ -36,9 +38,8 @@ pub async fn walk_views(
     }
 }
 
-/// Learns from `member` what follows the newest view that is proved.
-///
-/// Errors: [`AskError`], no problem among them; what was walked until then is learned.
+/// Extends the views in `rules` with those that `member` can prove, and keeps any progress after an
+/// error. Never returns [`AskError::Problem`].
 pub(super) async fn follow(
     rules: &Rules,
     transport: &dyn Transport,
@@ -49,14 +50,14 @@ pub(super) async fn follow(
     };
     let walked = walk_views(&mut chain, transport, member).await;
     rules.learn(chain);
-    // A member that does not show its views refuses nothing of what was submitted.
+    // The caller would mistake a `Problem` for a rejection of its submission.
     walked.map_err(|error| match error {
         AskError::Problem(problem) => AskError::Malformed(problem.message.clone()),
         AskError::Broken(_) | AskError::Silent | AskError::Malformed(_) => error,
     })
 }
 
-/// Whether `answers` come from a view that is not proved here, as far as they tell.
+/// Returns whether `answers` has a certificate or a reply from a view that is not proved yet.
 pub(super) fn is_ahead(rules: &Rules, answers: &ProvedAnswers) -> bool {
     let settled = answers.transactions.iter().filter_map(|one| match one {
         Settled::Done(submitted) => Some(submitted),
