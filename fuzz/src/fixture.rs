@@ -1,0 +1,101 @@
+//! The keys and the genesis document of the ledger that the targets attack.
+
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use consortium::application::{self, Application};
+use consortium::blocks::{
+    Batch, Founder, GENESIS_VERSION, Genesis, Parameters, SignedGroup, Transaction, codec,
+};
+use consortium::committee::{Height, KeyProof, MemberId, ViewId};
+use consortium::consortium::{Execute, Execution};
+use consortium::crypto::{Digest, SecretKey};
+
+pub(crate) const FOUNDERS: usize = 4;
+/// The index in [`KEYS`] of a party that may ask to join.
+pub(crate) const NEWCOMER: usize = 4;
+/// The index in [`KEYS`] of a client.
+pub(crate) const CLIENT: usize = 5;
+
+pub(crate) struct Keys {
+    pub(crate) identity: SecretKey,
+    pub(crate) consensus: SecretKey,
+}
+
+impl Keys {
+    pub(crate) fn id(&self) -> MemberId {
+        MemberId::of(&self.identity.public())
+    }
+
+    /// Returns the proof with which a party registers its first consensus key on `chain`.
+    pub(crate) fn proof(&self, chain: &Digest) -> KeyProof {
+        KeyProof::make(
+            chain,
+            ViewId(0),
+            &Digest::ZERO,
+            &self.identity,
+            &self.consensus,
+        )
+    }
+}
+
+/// The founders, the newcomer and the client.
+pub(crate) static KEYS: LazyLock<Vec<Keys>> = LazyLock::new(|| {
+    let keys = |index: u8| Keys {
+        identity: SecretKey::from_seed([0x10 + index; 32]),
+        consensus: SecretKey::from_seed([0x20 + index; 32]),
+    };
+    (0..6).map(keys).collect()
+});
+
+/// The founders are called `a` to `d`, so that the fuzzer can change one name into another.
+pub(crate) static GENESIS: LazyLock<Genesis> = LazyLock::new(|| {
+    let founder = |(name, keys): (char, &Keys)| Founder {
+        name: name.into(),
+        identity: keys.identity.public(),
+        consensus: Some(keys.proof(&Digest::ZERO)),
+        address: String::new(),
+    };
+    Genesis {
+        version: GENESIS_VERSION,
+        name: "fuzz".into(),
+        founded_us: 1,
+        parameters: Parameters::default(),
+        founders: ('a'..).zip(&KEYS[..FOUNDERS]).map(founder).collect(),
+        successor_of: None,
+    }
+});
+
+/// Returns an encoded batch with one `put` that the client signed.
+pub(crate) fn batch(chain: &Digest, sequence: u64) -> Bytes {
+    let transaction = Transaction {
+        sequence,
+        expiry: Height(1_000),
+        operation: put(b"key", b"value").into(),
+    };
+    let group = SignedGroup::sign(chain, &KEYS[CLIENT].identity, &[transaction]);
+    let groups = vec![group];
+    codec::encode(&Batch { groups }).into()
+}
+
+pub(crate) fn put(key: &[u8], value: &[u8]) -> Vec<u8> {
+    let operation = application::kv::Operation::Put { key, value };
+    operation.to_bytes().expect("a valid operation")
+}
+
+/// Executes a block as a member's executor does.
+pub(crate) fn execute(application: &mut dyn Application, block: &Execute) -> Execution {
+    let operations: Vec<&[u8]> = block.operations.iter().map(|bytes| &bytes[..]).collect();
+    let input = application::Block {
+        height: block.height.0,
+        timestamp_us: block.timestamp_us,
+        operations: &operations,
+        sealed: block.is_sealed,
+    };
+    let executed = application.execute_signed(&input, &block.signers);
+    Execution {
+        height: block.height,
+        outcomes: executed.results,
+        state: executed.state_root,
+    }
+}

@@ -1,0 +1,198 @@
+//! Sequences of operations that all succeed, and that together use most kinds of operation.
+
+use consortium::application::kv;
+use consortium::application::records::{
+    Condition, Keep, Mode, Operation, Rules, SpaceChange, Transaction, Who, stand_in,
+};
+use consortium::blocks::ViewRules;
+use consortium::blocks::codec;
+use consortium::blocks::evidence::Evidence;
+use consortium::committee::{Height, Regency, Voter};
+use consortium::crypto::Digest;
+use consortium::membership::register::{self, Act, Consent, Motion, Request};
+
+use super::{ENDS_BLOCK, IS_REPEATED, SIGNER, USES_FORMAT_1, USES_KV, WAITS, genesis};
+use crate::fixture::{CLIENT, KEYS, NEWCOMER, put};
+use crate::{input, proofs};
+
+pub(super) fn all() -> Vec<Vec<u8>> {
+    let mut seeds = vec![spaces(), forgetting(), tables(), clients()];
+    seeds.extend([0, USES_KV].map(values));
+    for flags in [0, USES_KV | USES_FORMAT_1] {
+        seeds.extend([joining(flags), conviction(flags)]);
+    }
+    seeds.extend(motions());
+    seeds
+}
+
+/// A seed under construction, in which every operation gets its own block.
+struct Seed(Vec<u8>);
+
+impl Seed {
+    fn new(flags: u8) -> Self {
+        Self(vec![flags])
+    }
+
+    fn item(mut self, tag: u8, payload: &[u8]) -> Self {
+        input::push(&mut self.0, tag, payload);
+        self
+    }
+
+    fn by(self, signer: usize, operation: &[u8]) -> Self {
+        self.item(signer as u8 | ENDS_BLOCK, operation)
+    }
+
+    fn records(self, signer: usize, operation: Operation) -> Self {
+        self.by(signer, &operation.to_bytes().expect("a valid operation"))
+    }
+
+    fn ledger(self, signer: usize, operation: register::Operation) -> Self {
+        self.by(signer, &operation.to_bytes())
+    }
+
+    /// Adds the two approvals that a motion of member 0 needs to pass.
+    fn approve(self, ballot: Digest) -> Self {
+        self.ledger(1, register::Operation::Approve(ballot))
+            .ledger(2, register::Operation::Approve(ballot))
+    }
+
+    fn pass(self, motion: Motion) -> Self {
+        let ballot = motion.ballot();
+        self.ledger(0, register::Operation::Move(motion))
+            .approve(ballot)
+    }
+
+    fn queries(self, key: &'static [u8]) -> Self {
+        proofs::queries(key).iter().fold(self, |seed, query| {
+            seed.item(SIGNER, &query.to_bytes().expect("a valid query"))
+        })
+    }
+}
+
+fn values(flags: u8) -> Vec<u8> {
+    let encode = |operation: kv::Operation<'_>| operation.to_bytes().expect("a valid operation");
+    let (key, old, new) = (&b"k"[..], Some(&b"v"[..]), &[b'w'; 300][..]);
+    Seed::new(flags)
+        .item(IS_REPEATED | WAITS | ENDS_BLOCK, &put(key, b"v"))
+        .by(
+            CLIENT,
+            &encode(kv::Operation::CompareAndSet { key, old, new }),
+        )
+        .item(IS_REPEATED, &encode(kv::Operation::Get { key }))
+        .item(SIGNER, &encode(kv::Operation::Get { key }))
+        .by(1, &encode(kv::Operation::Delete { key }))
+        .queries(b"k")
+        .0
+}
+
+fn rules() -> Rules {
+    Rules {
+        writers: [Who::Member("a".into()), Who::Member("b".into())].into(),
+        keep: Keep {
+            versions: 3,
+            seconds: 60,
+        },
+        ..Rules::default()
+    }
+}
+
+fn spaces() -> Vec<u8> {
+    let transaction = Transaction::default()
+        .only_if("s/1", Condition::Value("v".into()))
+        .only_if("s/1", Condition::Version(1))
+        .only_if("s/2", Condition::Absent)
+        .put("s/2", "w")
+        .delete("s/1");
+    let change = SpaceChange {
+        remove_writers: [Who::Member("b".into())].into(),
+        mode: Some(Mode::Grow),
+        keep_versions: Some(4),
+        ..SpaceChange::default()
+    };
+    let removal = Operation::RemoveSpace("s/".into()).to_bytes();
+    let removal = Act::MoveApplication(removal.expect("a valid operation").into());
+    Seed::new(0)
+        .records(0, Operation::CreateSpace("s/".into(), rules()))
+        .by(1, &put(b"s/1", b"v"))
+        .records(0, Operation::Transact(transaction))
+        .records(0, Operation::ChangeSpace("s/".into(), change))
+        .item(WAITS | ENDS_BLOCK, &put(b"s/2", b"ww"))
+        .queries(b"s/2")
+        .by(0, &removal.to_bytes())
+        .approve(removal.ballot().expect("a motion has a ballot"))
+        .0
+}
+
+fn forgetting() -> Vec<u8> {
+    let rules = Rules {
+        is_forgettable: true,
+        ..rules()
+    };
+    Seed::new(0)
+        .records(0, Operation::CreateSpace("f/".into(), rules))
+        .by(0, &put(b"f/1", &stand_in(b"f/1", &[1; 32], b"v")))
+        .records(0, Operation::Forget("f/1".into()))
+        .queries(b"f/1")
+        .0
+}
+
+fn tables() -> Vec<u8> {
+    let transaction = Transaction::default().put("_tables/a/position", "{}");
+    Seed::new(0)
+        .records(0, Operation::CreateSpace("_tables/a/".into(), rules()))
+        .records(0, Operation::Transact(transaction))
+        .0
+}
+
+fn clients() -> Vec<u8> {
+    let consent = Consent::make(&genesis(0).chain(), "a", "c", &KEYS[CLIENT].identity);
+    Seed::new(0)
+        .by(0, &Act::ListClient("c".into(), consent).to_bytes())
+        .records(CLIENT, Operation::CreateSpace("c/".into(), rules()))
+        .by(0, &Act::StrikeClient("c".into()).to_bytes())
+        .0
+}
+
+fn joining(flags: u8) -> Vec<u8> {
+    let newcomer = &KEYS[NEWCOMER];
+    let request = Request {
+        name: "e".into(),
+        address: "e:1".into(),
+        tags: vec!["t".into()],
+        key: newcomer.proof(&genesis(flags).chain()),
+    };
+    Seed::new(flags)
+        .pass(Motion::Invite(newcomer.identity.public()))
+        .ledger(NEWCOMER, register::Operation::Join(request))
+        .ledger(1, register::Operation::Address("b:2".into()))
+        .ledger(1, register::Operation::Renew)
+        .ledger(2, register::Operation::Snapshot)
+        .ledger(3, register::Operation::Leave)
+        .0
+}
+
+fn conviction(flags: u8) -> Vec<u8> {
+    let view = genesis(flags).view().expect("a valid document");
+    let vote = |digest| {
+        let voter = Voter::new(&view, KEYS[3].consensus.clone());
+        let signed = voter.expect("a seat").write(Regency(0), Height(1), digest);
+        signed.expect("a first vote").1.into_inner()
+    };
+    let evidence = Evidence::Votes(vote(Digest([1; 32])), vote(Digest([2; 32])));
+    let convict = register::Operation::Convict(codec::encode(&evidence));
+    Seed::new(flags).ledger(0, convict).0
+}
+
+fn motions() -> [Vec<u8>; 4] {
+    let rules = ViewRules {
+        rotation_blocks: 8,
+        ..ViewRules::default()
+    };
+    let motions = [
+        Motion::Exclude(KEYS[3].id()),
+        Motion::Replace(KEYS[3].id(), KEYS[NEWCOMER].identity.public()),
+        Motion::Weight(KEYS[3].id(), 2),
+        Motion::Rules(rules),
+    ];
+    motions.map(|motion| Seed::new(0).pass(motion).0)
+}

@@ -1,0 +1,245 @@
+//! Fuzzes the proofs that a client accepts from a member that it does not trust.
+//!
+//! The first byte selects the kind of proof, and the rest is the proof. It is verified against a
+//! fixed ledger. Whatever verifies must be true of that ledger, so a forged proof is a finding.
+
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use consortium::application::kv::Kv;
+use consortium::application::records::{self, Moment, Query, Range, Records};
+use consortium::application::{Application, Block};
+use consortium::blocks::proof::{Proof, Proved, ProvedRoot};
+use consortium::blocks::receipts::{
+    MemoryNodes, ReceiptTree, leaf_hash, verify_consistency, verify_inclusion, verify_several,
+};
+use consortium::blocks::{Genesis, Step, ViewChain};
+use consortium::crypto::{Digest, Verifier};
+
+use crate::budget::{Budget, Cost};
+use crate::fixture::put;
+use crate::{Run, Target};
+
+/// Proof files, view changes, and proofs of values, queries and receipts.
+pub const PROOFS: Target = Target {
+    name: "proofs",
+    budget: Budget {
+        // A step may claim a list of any length, for which serde reserves up to 1 MiB.
+        fixed: Cost {
+            peak_bytes: 4 << 20,
+            allocated_bytes: 8 << 20,
+            time_ns: 200_000_000,
+        },
+        // The densest input is a list of signatures, 64 bytes each.
+        per_byte: Cost {
+            time_ns: 50_000,
+            ..Budget::PARSER.per_byte
+        },
+    },
+    seeds,
+    body,
+};
+
+const FILE: u8 = 0;
+const STEP: u8 = 1;
+const VALUE: u8 = 2;
+const QUERY: u8 = 3;
+const RECEIPTS: u8 = 4;
+
+const FILES: [&str; 3] = [
+    include_str!("../../tests/golden/transaction.proof.json"),
+    include_str!("../../tests/golden/state.proof.json"),
+    include_str!("../../tests/golden/view-2.proof.json"),
+];
+
+/// The number of keys and of receipts. It is large enough that the ordered tree has several pages.
+const ENTRIES: u8 = 100;
+
+/// What a proof file shows, without the parts that only lead there.
+#[derive(Debug, PartialEq)]
+enum Shown {
+    Transaction(Proved),
+    Root(ProvedRoot),
+}
+
+struct Truth {
+    genesis: Genesis,
+    shown: Vec<Shown>,
+    steps: Vec<Step>,
+    kv: Kv,
+    kv_root: Digest,
+    records: Records,
+    records_root: Digest,
+    receipts: ReceiptTree<MemoryNodes>,
+}
+
+static TRUTH: LazyLock<Truth> = LazyLock::new(|| {
+    let genesis = Genesis::from_json(include_str!("../../tests/golden/proof-genesis.json"));
+    let genesis = genesis.expect("a valid document");
+    let proofs = FILES.map(|file| Proof::from_json(file).expect("a valid file"));
+    let show = |proof| verify_file(proof, &genesis).expect("a valid proof");
+    let Proof::State(later) = &proofs[2] else {
+        panic!("the proof of view 2 is a proof of state");
+    };
+    let (mut kv, mut records) = (Kv::new(), Records::new());
+    let mut receipts = ReceiptTree::default();
+    for index in 0..ENTRIES {
+        receipts.append(leaf_hash(&[index]));
+    }
+    Truth {
+        shown: proofs.iter().map(show).collect(),
+        steps: later.views.clone(),
+        genesis,
+        kv_root: fill(&mut kv),
+        records_root: fill(&mut records),
+        kv,
+        records,
+        receipts,
+    }
+});
+
+/// Writes two versions of every key, and returns the state root.
+fn fill(application: &mut dyn Application) -> Digest {
+    let mut root = None;
+    for height in [1, 2] {
+        let puts: Vec<_> = (0..ENTRIES).map(|key| put(&[key], &[height; 3])).collect();
+        let operations: Vec<&[u8]> = puts.iter().map(Vec::as_slice).collect();
+        let block = Block {
+            height: height.into(),
+            timestamp_us: height.into(),
+            operations: &operations,
+            sealed: true,
+        };
+        root = application.execute(&block).state_root;
+    }
+    root.expect("a sealed block has a root")
+}
+
+fn body(input: &[u8]) -> Run {
+    Run::accepted_if(match input {
+        [FILE, text @ ..] => check_file(text),
+        [STEP, step @ ..] => check_step(step),
+        [VALUE, key, proof @ ..] => check_value(*key, proof),
+        [QUERY, proof @ ..] => check_query(proof),
+        [RECEIPTS, index, size, path @ ..] => check_receipts(*index, *size, path),
+        _ => false,
+    })
+}
+
+fn verify_file(proof: &Proof, genesis: &Genesis) -> Option<Shown> {
+    let verifier = &Verifier::ed25519();
+    Some(match proof {
+        Proof::Transaction(it) => {
+            Shown::Transaction(it.verify(genesis, verifier).ok()?.into_inner())
+        }
+        Proof::State(it) => Shown::Root(it.verify(genesis, verifier).ok()?.into_inner()),
+    })
+}
+
+fn check_file(text: &[u8]) -> bool {
+    // `from_json` rejects every layout but one, which would hide verification from most mutations.
+    let strict = str::from_utf8(text).ok().map(Proof::from_json);
+    let strict = strict.and_then(Result::ok);
+    let proof = strict.or_else(|| serde_json::from_slice(text).ok());
+    let Some(shown) = proof.and_then(|proof| verify_file(&proof, &TRUTH.genesis)) else {
+        return false;
+    };
+    assert!(TRUTH.shown.contains(&shown), "forged: {shown:?}");
+    true
+}
+
+fn check_step(bytes: &[u8]) -> bool {
+    let Ok(step) = Step::from_bytes(bytes) else {
+        return false;
+    };
+    let mut chain = ViewChain::of(&TRUTH.genesis).expect("a valid document");
+    let steps = [step];
+    if chain.walk(&steps, &Verifier::ed25519()).is_err() {
+        return false;
+    }
+    assert_eq!(steps[0].body, TRUTH.steps[0].body, "a forged view");
+    true
+}
+
+fn check_value(key: u8, proof: &[u8]) -> bool {
+    let Ok(value) = TRUTH.kv.verify(&TRUTH.kv_root, &[key], proof) else {
+        return false;
+    };
+    assert_eq!(value.as_ref(), TRUTH.kv.map().get(&[key]), "a forged value");
+    true
+}
+
+fn check_query(proof: &[u8]) -> bool {
+    let proof = Bytes::copy_from_slice(proof);
+    let Ok((query, _)) = records::check_answer(&TRUTH.records_root, &proof) else {
+        return false;
+    };
+    assert_eq!(proof, prove_query(&query), "a query has one proof");
+    true
+}
+
+fn prove_query(query: &Query) -> Vec<u8> {
+    let request = query.to_bytes().expect("a valid query");
+    TRUTH.records.query(&request).expect("a valid query")
+}
+
+/// Tries `path` as a proof that receipt `index` is in the log of `size` receipts, and as a proof
+/// that this log extends its first `index` receipts.
+fn check_receipts(index: u8, size: u8, path: &[u8]) -> bool {
+    let (tree, leaf) = (&TRUTH.receipts, leaf_hash(&[index]));
+    let (index, size) = (u64::from(index), u64::from(size));
+    let (Ok(old_root), Ok(root)) = (tree.root_at(index), tree.root_at(size)) else {
+        return false;
+    };
+    let path: Vec<Digest> = path.as_chunks().0.iter().copied().map(Digest).collect();
+    let is_included = verify_inclusion(&root, size, index, &leaf, &path);
+    if is_included {
+        assert_eq!(tree.inclusion_proof(index, size).as_ref(), Ok(&path));
+    }
+    if verify_several(&root, size, &[(index, leaf)], &path) {
+        assert_eq!(tree.inclusion_of(&[index], size).as_ref(), Ok(&path));
+    }
+    let is_consistent = verify_consistency((index, &old_root), (size, &root), &path);
+    if is_consistent {
+        assert_eq!(tree.consistency_proof(index, size).as_ref(), Ok(&path));
+    }
+    is_included || is_consistent
+}
+
+fn seeds() -> Vec<Vec<u8>> {
+    let mut seeds = Vec::new();
+    let mut add = |head: &[u8], proof: &[u8]| seeds.push([head, proof].concat());
+    for file in FILES {
+        add(&[FILE], file.as_bytes());
+    }
+    add(&[STEP], &TRUTH.steps[0].to_bytes());
+    for key in [0, ENTRIES, ENTRIES + 1, ENTRIES + 2] {
+        let proof = TRUTH.kv.prove(&[key], &TRUTH.kv_root);
+        add(&[VALUE, key], &proof.expect("the root is retained"));
+    }
+    for query in queries(&[7]) {
+        add(&[QUERY], &prove_query(&query));
+    }
+    let tree = &TRUTH.receipts;
+    for path in [tree.inclusion_proof(5, 77), tree.consistency_proof(5, 77)] {
+        let path = path.expect("the log has 77 receipts");
+        let bytes: Vec<u8> = path.iter().flat_map(|node| node.0).collect();
+        add(&[RECEIPTS, 5, 77], &bytes);
+    }
+    seeds
+}
+
+/// Returns one query of each kind about `key`.
+pub(crate) fn queries(key: &'static [u8]) -> [Query; 5] {
+    [
+        Query::Get(key.into(), Some(Moment::Height(1))),
+        Query::List(Range::of(key), None),
+        Query::History {
+            key: key.into(),
+            from: None,
+            limit: 10,
+        },
+        Query::Diff(Range::of(key), Moment::Time(1), None),
+        Query::Spaces(Range::of("")),
+    ]
+}
