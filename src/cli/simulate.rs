@@ -1,9 +1,7 @@
-//! `simulate`: real members in one process under a seed, virtual time and faults.
+//! The `simulate` command, which runs the simulator and prints its report.
 //!
-//! Source: `docs/internals/simulator.md`. In: seeds, members, steps, faults.
-//! Out: what was broken, with the line that replays it.
-//! Holds: the same seed and source give the same audit; a violation exits 4.
-//! Elsewhere: the world (`sim`).
+//! A violation exits with status 4 and prints the command that replays it. See
+//! `docs/internals/simulator.md`.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -23,92 +21,88 @@ use crate::sim::{
     self, Faults, Options, Report, Speed, Summary, TwinsReport, VillainKind, Violation,
 };
 
-/// About how many worlds it takes to shrink one.
+/// The typical number of worlds that shrinking tries, for the progress bar.
 const WORLDS_TRIED: u64 = 50;
-/// Members and observers of one world, at most; with its newcomers they fit a set of 128.
+/// The maximum number of members and observers. With the newcomers they must fit a 128-bit set.
 const MACHINES_MAX: usize = 108;
-/// What `--plant` calls all bugs, and how many seeds each is given.
+/// The `--plant` value that selects all bugs, and the default number of seeds for each bug.
 #[cfg(feature = "plants")]
 const EVERY_PLANT: &str = "all";
 #[cfg(feature = "plants")]
 const HUNT_SEEDS: u64 = 200;
 
-/// `simulate`.
+/// The arguments of `simulate`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SimulateArgs {
-    /// One seed.
+    /// Simulate the world with this seed
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// So many seeds in a row.
+    /// Simulate this many worlds with consecutive seeds
     #[arg(long)]
     pub(crate) seeds: Option<u64>,
-    /// The first of them.
+    /// The first seed for --seeds
     #[arg(long, default_value_t = 0)]
     first: u64,
-    /// Members.
+    /// The number of founding members
     #[arg(long, default_value_t = 4)]
     members: u16,
-    /// Steps of the phase with faults, at most.
+    /// The maximum number of events in the phase with faults
     #[arg(long, default_value_t = 400_000)]
     steps: u64,
-    /// Which faults may happen: `all`, `none`, or names with commas between them.
+    /// The faults to inject: `all`, `none`, or a comma-separated list of names
     #[arg(long, value_name = "NAMES")]
     faults: Option<String>,
-    /// How hard things go wrong, of a hundred.
+    /// The intensity of the faults; a lower value makes them rarer and weaker
     #[arg(long, value_name = "PERCENT", default_value_t = 100,
           value_parser = clap::value_parser!(u64).range(1..=100))]
     strength: u64,
-    /// Blocks after which a view gives way to the next, at least 8; 0 for never
+    /// Start a new view after this many blocks (at least 8, or 0 for never)
     #[arg(long, default_value_t = 0, value_name = "N")]
     rotation_blocks: u32,
-    /// So many acts of members: joins, leaves, exclusions, fresh keys; 0 for none, else as the seed
-    /// draws.
+    /// Attempt this many membership changes, such as joins and exclusions; by default the seed
+    /// decides
     #[arg(long, value_name = "N")]
     membership: Option<u32>,
-    /// A sample of the members sits, drawn by a beacon; wants --members 5 or more, below 10.
+    /// Draw the committee as a random sample of the members (needs --members 5 to 9)
     #[arg(long, conflicts_with = "membership")]
     sample: bool,
-    /// Blocks after which a checkpoint is due, which prunes; 8 or more, 0 for never. Who is behind
-    /// then fetches a snapshot.
+    /// Take a checkpoint and prune after this many blocks (at least 8, or 0 for never)
     #[arg(long, default_value_t = 0, value_name = "N")]
     checkpoint_blocks: u32,
-    /// With --checkpoint-blocks: so many machines, at most 16, come at once where something was
-    /// pruned; 0 for none, else as the seed draws.
+    /// Start this many newcomers (at most 16) after the first pruning; by default the seed decides
     #[arg(long, value_name = "N", requires = "checkpoint_blocks",
           value_parser = clap::value_parser!(u32).range(0..=16))]
     joiners: Option<u32>,
-    /// One member is a villain of this kind, whatever the seed would draw.
+    /// Make one member Byzantine in this way, instead of letting the seed decide
     #[arg(long, value_name = "NAME")]
     villain: Option<String>,
-    /// The engine by which all members agree on blocks, with its parameters if any.
+    /// The engine with which all members confirm blocks, with any parameters
     #[arg(long, value_name = "CHOICE", conflicts_with = "twins")]
     group_engine: Option<String>,
-    /// The engine that orders in the committee, with its parameters if any.
+    /// The engine with which the committee orders blocks, with any parameters
     #[arg(long, value_name = "ENGINE")]
     committee_engine: Option<String>,
-    /// The state machine; with `records` the ledger is of format 2, and clients use spaces, names
-    /// and votes.
+    /// The application; with `records`, the ledger has format 2 and clients use spaces, names and
+    /// votes
     #[arg(long, default_value = "kv", value_parser = ["kv", "records"])]
     application: String,
-    /// The overlay, with its parameters if any; given several times, the machines take them in
-    /// turn.
+    /// The overlay, with any parameters; if it is repeated, the machines use the overlays in turn
     #[arg(long, value_name = "CHOICE", conflicts_with = "twins")]
     overlay: Vec<String>,
-    /// So many machines follow without being listed; else 0 or 1, as the seed draws.
+    /// The number of machines that follow without being members; by default the seed chooses 0 or 1
     #[arg(long, value_name = "N", conflicts_with = "twins")]
     observers: Option<u32>,
-    /// Runs every scenario of one doubled seat among four instead of a seed.
+    /// Instead of a seed, run every scenario in which two machines share one of four seats
     #[arg(long, conflicts_with_all = ["seed", "seeds", "faults", "villain"])]
     twins: bool,
-    /// Rounds of these scenarios before the network heals.
+    /// The number of rounds in each --twins scenario before the network heals
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=4))]
     rounds: u32,
-    /// Test only, with the feature `plants`: a bug that must be found, or `all` in turn, each in
-    /// at most `--seeds` worlds.
+    /// Inject this bug, or `all` in turn, and check that it is detected within --seeds worlds
     #[cfg(feature = "plants")]
     #[arg(long, value_name = "NAME")]
     plant: Option<String>,
-    /// Looks for a shorter run that shows the same.
+    /// After a violation, search for a shorter run that reproduces it
     #[arg(long)]
     pub(crate) shrink: bool,
 }
@@ -210,7 +204,7 @@ fn plant(_: &SimulateArgs) -> Result<Option<Mutant>, Failure> {
     Ok(None)
 }
 
-/// Plants each of these bugs in turn and looks for a seed that shows it.
+/// Injects each bug in turn, and searches for a seed that detects it.
 #[cfg(feature = "plants")]
 fn hunt(
     common: &Common,
@@ -267,8 +261,8 @@ fn many(common: &Common, options: &Options, count: u64) -> Result<Vec<Violation>
     Ok(summary.violations)
 }
 
-/// Does what tells of each of `count` things when it is done, from any thread, and shows how many
-/// are.
+/// Calls `run` while showing a progress bar of `count` items. `run` reports each finished item,
+/// from any thread.
 fn metered<T>(
     common: &Common,
     what: &'static str,
@@ -289,7 +283,7 @@ fn metered<T>(
     result
 }
 
-/// The same violation in the least world that was found to have it.
+/// Returns the same violation in the smallest world that shrinking finds.
 fn shrunk(common: &Common, options: &Options, found: Violation) -> Violation {
     let options = Options {
         seed: found.seed,

@@ -1,16 +1,13 @@
-//! The audit: one running hash over everything that happens in a world.
+//! A running hash of all events in a world, which shows whether two runs had the same history.
 //!
-//! Source: TigerBeetle's documentation of VOPR, which compares two runs of a seed in this way.
-//! In: numbers, a few per event. Out: 32 hex digits.
-//! Holds: the same events in the same order give the same digits, in every build and on every
-//! machine; it tells histories apart and resists nobody.
-//! Elsewhere: what is noted (`world`, `sim::transport`).
+//! The same events in the same order give the same 32 hex digits in every build and on every
+//! machine. The hash is fast but not cryptographic.
 
 use std::fmt;
 
 use crate::crypto::Digest;
 
-/// The running hash.
+/// The state of the hash.
 #[derive(Clone, Debug)]
 pub(crate) struct Audit(u64, u64);
 
@@ -19,7 +16,7 @@ impl Audit {
         Self(0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344)
     }
 
-    /// Takes numbers in.
+    /// Mixes `words` into the hash.
     pub(crate) fn note<const N: usize>(&mut self, words: [u64; N]) {
         for word in words {
             let mixed = (self.0 ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -30,7 +27,7 @@ impl Audit {
     }
 }
 
-/// A digest in one number.
+/// Returns the first 64 bits of a digest.
 pub(crate) fn brief(digest: &Digest) -> u64 {
     let (head, _) = digest.0.split_at(8);
     u64::from_le_bytes(head.try_into().expect("eight bytes"))

@@ -1,9 +1,7 @@
-//! The queue of a simulated world: what happens next, by time, and in the order of asking where
-//! times are equal.
+//! The queue of future events, ordered by virtual time.
 //!
-//! In: happenings with their time. Out: the earliest.
-//! Holds: entries of the heap are small, what happens lies beside it.
-//! Elsewhere: what it does (`world`).
+//! Events with the same time keep the order in which they were scheduled, so runs are
+//! deterministic. The events are stored outside the heap, which keeps the heap's entries small.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -17,58 +15,60 @@ use super::transport::Frame;
 use crate::committee::Taken;
 use crate::consortium::{Command, Execution, Timer};
 
-/// What happens. Members are named with the life that it belongs to.
+/// An event. A `usize` is a member's index, and a `u64` directly after it is usually the member's
+/// life (see `Member::life`), so that a restart discards the events of the previous process.
 pub(crate) enum Happening {
     /// A member starts.
     Start(usize),
     /// A frame arrives at a member.
     Frame(usize, u64, Rc<Frame>),
-    /// A timer runs out, if the number is still its own.
+    /// A timer expires. The last number identifies the arming, so that a stale expiry is ignored.
     Timer(usize, u64, Timer, u64),
-    /// A timer of a member that fetches a checkpoint runs out, if the number is still its own.
+    /// The same as `Timer`, for a member that is fetching a checkpoint.
     StateSyncTimer(usize, u64, StateSyncTimer, u64),
-    /// A snapshot is durable.
+    /// A snapshot becomes durable.
     Taken(usize, u64, Taken),
-    /// A sync that covers so many records ends.
+    /// A sync of the log completes, which makes this many records durable.
     Synced(usize, u64, usize),
-    /// The application answers.
+    /// The application finishes executing a block.
     Executed(usize, u64, Execution),
-    /// A villain sends late.
+    /// A Byzantine member releases an output that it delayed.
     Leave(usize, u64, Leaving),
-    /// A villain is woken.
+    /// A Byzantine member's own timer expires.
     Wake(usize, u64, u64),
-    /// A member's keys were made or erased.
+    /// A member finishes generating or erasing keys.
     Keys(usize, u64, Command),
-    /// A member learns whether the link to another stands.
+    /// A member learns that its link to another member is up or down.
     Link(usize, usize, bool),
-    /// A client submits.
+    /// A client submits a group.
     Client,
-    /// Operators look round.
+    /// The operators check the ledger and continue their membership changes.
     MembershipPlan,
-    /// A member is handed a group.
+    /// A member receives a group.
     Submit(usize, u64, Submission),
-    /// A kind of trouble strikes.
+    /// The fault schedule with this index injects its fault.
     FaultSchedule(usize),
-    /// One direction of a link is cut, or both are mended.
+    /// One direction of a link is cut (`true`), or both directions are restored (`false`).
     Cut(usize, usize, bool),
-    /// A member is not cut off any more by an ambush.
+    /// A member that an ambush isolated is reconnected.
     Return(usize),
-    /// A link is as fast as others again.
+    /// A slow link returns to its normal speed.
     Fast(usize, usize),
-    /// A disk is as fast as others again.
+    /// A slow disk returns to its normal speed.
     FastDisk(usize),
-    /// A member that stood still goes on.
+    /// A paused member resumes.
     Resume(usize),
-    /// A member loses power, and so often again.
+    /// A member loses power, and will do so this many more times.
     CrashLoop(usize, u64),
-    /// A member that goes on from a snapshot loses power.
+    /// A member loses power while it starts from a fetched snapshot.
     NewcomerCrash(usize, u64, Step),
-    /// Members that were not there come at once.
+    /// The group of newcomers starts.
     NewcomerGroup,
 }
 
 impl Happening {
-    /// The member that must go on to see it.
+    /// Returns the member whose process handles this event. The event waits while that member is
+    /// paused.
     pub(crate) fn seen_by(&self) -> Option<usize> {
         match self {
             Self::Frame(member, ..) | Self::Timer(member, ..) | Self::Synced(member, ..) => {
@@ -91,7 +91,7 @@ impl Happening {
     }
 }
 
-/// The queue.
+/// A priority queue of events.
 pub(crate) struct Queue<T> {
     heap: BinaryHeap<Reverse<(u64, u64, usize)>>,
     happenings: Vec<Option<T>>,
@@ -111,7 +111,7 @@ impl<T> Default for Queue<T> {
 }
 
 impl<T> Queue<T> {
-    /// Something happens at `at`.
+    /// Schedules `what` for the time `at`.
     pub(crate) fn push(&mut self, at: u64, what: T) {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.happenings.push(None);
@@ -122,7 +122,7 @@ impl<T> Queue<T> {
         self.heap.push(Reverse((at, self.number, slot)));
     }
 
-    /// Takes the earliest out, with its time.
+    /// Removes the earliest event and returns it with its time.
     pub(crate) fn pop(&mut self) -> Option<(u64, T)> {
         let Reverse((at, _, slot)) = self.heap.pop()?;
         self.free.push(slot);

@@ -1,33 +1,32 @@
-//! Links between members: how long a frame takes, and whether it comes.
+//! Models the network links, which decide whether and when a frame arrives.
 //!
-//! In: frames with sender, receiver and lane. Out: when each copy arrives.
-//! Holds: a link that neither loses nor reorders is a stream, lane by lane; a cut link carries
-//! nothing; a clogged one delivers everything at its end.
-//! Elsewhere: when links are cut (`faults::schedule`), what a frame says (`sim::transport`).
+//! Without loss and reordering, each lane of a link delivers its frames in order. A cut link
+//! delivers nothing, and a clogged link delivers everything at once when the clog ends.
 
 use super::rng::Rng;
 use crate::consortium::Lane;
 
-/// Bytes that a link carries in a microsecond.
+/// The bandwidth of a link (400 Mbit/s).
 const BYTES_PER_US: u64 = 50;
-/// Sixteen equal parts of the exponential distribution, in thousandths of its mean.
+/// Sixteen equally likely quantiles of the exponential distribution, in thousandths of its mean. A
+/// table avoids floating point, whose results could differ between machines.
 const EXPONENTIAL: [u64; 16] = [
     32, 98, 170, 247, 330, 421, 521, 633, 758, 901, 1068, 1269, 1520, 1856, 2367, 3466,
 ];
-/// How often a delay with a heavy tail may double.
+/// How often a heavy-tailed delay may double.
 const DOUBLINGS_MAX: u32 = 7;
 
-/// How delays are spread around their usual value.
+/// The distribution of delays around their typical value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Spread {
-    /// Always the same.
+    /// Every delay is the same.
     #[default]
     Constant,
-    /// From a tenth to nineteen tenths.
+    /// Delays are uniform between 0.1 and 1.9 times the typical value.
     Uniform,
-    /// Mostly less, at times three times as much.
+    /// Most delays are below the typical value, and some are three times as long.
     Exponential,
-    /// Mostly near it, and seldom a hundred times as much.
+    /// Most delays are near the typical value, and a few are a hundred times as long.
     HeavyTail,
 }
 
@@ -52,40 +51,41 @@ impl Spread {
     }
 }
 
-/// What links do to frames.
+/// The network conditions that apply to all links.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Weather {
-    /// A usual delay in microseconds, and how it is spread.
+    /// The typical delay in microseconds.
     pub(crate) delay_us: u64,
     pub(crate) spread: Spread,
-    /// Frames of a thousand that are lost.
+    /// How many of a thousand frames are lost.
     pub(crate) loss: u64,
-    /// Frames of a thousand that come twice.
+    /// How many of a thousand frames are delivered twice.
     pub(crate) duplicate: u64,
-    /// Whether frames overtake each other.
+    /// Whether frames may overtake each other.
     pub(crate) reorder: bool,
 }
 
-/// One direction between two members.
+/// One direction of the link between two members.
 #[derive(Clone, Copy, Debug, Default)]
 struct Link {
     is_cut: bool,
-    /// Its delays are so many times longer; 0 is once.
+    /// The factor by which delays are multiplied. 0 means the same as 1.
     slow: u64,
-    /// Nothing arrives before.
+    /// No frame arrives before this time.
     clogged_until: u64,
-    /// When the last frame of each lane arrives.
+    /// The arrival time of the latest frame on each lane.
     last: [u64; 2],
 }
 
-/// All links.
+/// The links between all members.
 #[derive(Debug)]
 pub(crate) struct Net {
     pub(crate) weather: Weather,
     rng: Rng,
     members: usize,
     links: Vec<Link>,
-    /// A member all of whose links are cut, whatever else cuts or mends them.
+    /// The member that an ambush has isolated. Its links stay down even if other faults restore
+    /// them.
     outcast: Option<usize>,
     pub(crate) lost: u64,
     pub(crate) duplicated: u64,
@@ -108,33 +108,33 @@ impl Net {
         &mut self.links[from * self.members + to]
     }
 
-    /// Cuts the link from `from` to `to`, this way only, or mends it.
+    /// Cuts or restores the direction from `from` to `to`.
     pub(crate) fn cut(&mut self, from: usize, to: usize, is_cut: bool) {
         self.link(from, to).is_cut = is_cut;
     }
 
-    /// Makes a link slower by a factor.
+    /// Multiplies the delays of a link by `factor`.
     pub(crate) fn slow(&mut self, from: usize, to: usize, factor: u64) {
         self.link(from, to).slow = factor;
     }
 
-    /// Lets nothing arrive over a link before `until`.
+    /// Holds back the frames of a link until the time `until`.
     pub(crate) fn clog(&mut self, from: usize, to: usize, until: u64) {
         self.link(from, to).clogged_until = until;
     }
 
-    /// Whether the link from `from` to `to` carries frames.
+    /// Returns whether frames from `from` can reach `to`.
     pub(crate) fn is_up(&self, from: usize, to: usize) -> bool {
         let is_cut = self.links[from * self.members + to].is_cut;
         !is_cut && !self.is_outcast(from) && !self.is_outcast(to)
     }
 
-    /// Cuts off this member and no other, or nobody; gives who was so before.
+    /// Isolates `outcast` instead of the previously isolated member, and returns that one.
     pub(crate) fn cast_out(&mut self, outcast: Option<usize>) -> Option<usize> {
         std::mem::replace(&mut self.outcast, outcast)
     }
 
-    /// Who is cut off so.
+    /// Returns the isolated member.
     pub(crate) fn outcast(&self) -> Option<usize> {
         self.outcast
     }
@@ -143,7 +143,7 @@ impl Net {
         self.outcast == Some(member)
     }
 
-    /// The weather clears up, and no link is slow any more.
+    /// Ends loss, duplication, reordering and slow links.
     pub(crate) fn calm(&mut self) {
         self.weather.loss = 0;
         self.weather.duplicate = 0;
@@ -151,7 +151,8 @@ impl Net {
         self.links.iter_mut().for_each(|link| link.slow = 0);
     }
 
-    /// When the copies of a frame sent at `now` arrive; none when it is lost.
+    /// Returns the arrival times of a frame sent at `now`: none if it is lost, and two if it is
+    /// duplicated.
     pub(crate) fn send(
         &mut self,
         now: u64,

@@ -1,10 +1,15 @@
-//! A seeded world around real members: the same machines as in `node`, under virtual time and
-//! chance.
+//! A deterministic simulator that runs a whole ledger in one thread, with virtual time and injected
+//! faults.
 //!
-//! Source: the documentation of TigerBeetle's VOPR and of FoundationDB's simulation. In: a seed, a
-//! committee, faults. Out: a [`Report`] with what was broken and the line that replays it.
-//! Holds: one seed is one history on every machine and in every build; an audit digest of every
-//! event proves it. Elsewhere: the machines (`consortium`), real processes (`node`).
+//! The simulated members use the same state machines as a real member, but the simulator replaces
+//! their threads, sockets, disks and clocks. One run is called a *world*. A world has a phase with
+//! faults, followed by a calm phase in which the ledger must recover. *Oracles* check the safety
+//! and liveness properties throughout. The approach follows TigerBeetle's VOPR and FoundationDB's
+//! simulation testing.
+//!
+//! All randomness comes from the seed, so the same seed and source code produce the same history on
+//! every machine and in every build. A [`Report`] contains a digest of all events, which shows
+//! whether two runs were the same, and the command that replays each violation.
 
 mod actors;
 mod audit;
@@ -44,49 +49,52 @@ pub use self::villain::{UnknownVillain, VillainKind};
 use self::world::World;
 use crate::mutants::{self, Mutant};
 
-/// What a run is made of.
+/// The parameters of a simulation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Everything follows from it.
+    /// The seed from which all random choices are derived.
     pub seed: u64,
-    /// Members with a seat.
+    /// The number of founding members.
     pub members: usize,
-    /// Events of the phase with faults, at most; what was admitted must commit afterwards.
+    /// The maximum number of events in the phase with faults. The calm phase follows in any case.
     pub steps: u64,
-    /// What may go wrong.
+    /// The kinds of fault that may be injected.
     pub faults: Faults,
-    /// How hard it goes wrong, of a hundred.
+    /// The intensity of the faults in percent. A lower value makes them rarer and weaker.
     pub strength: u64,
-    /// Blocks after which a view gives way to the next; 0 for never.
+    /// The number of blocks after which the next view begins, or 0 to disable rotation.
     pub rotation_blocks: u32,
-    /// Acts of members: joins, leaves, exclusions and the like. None as the seed draws, often 0.
+    /// The number of membership changes to attempt, such as joins and exclusions. With `None` the
+    /// seed decides, and usually chooses 0.
     pub membership: Option<u32>,
-    /// Whether a sample of the members sits, drawn by a beacon; of five and more.
+    /// Whether the committee is a random sample of the members. This needs five or more members.
     pub sample: bool,
-    /// Blocks after which a checkpoint is due, which prunes; 0 for never.
+    /// The number of blocks between checkpoints, which also prune the log, or 0 for no checkpoints.
     pub checkpoint_blocks: u32,
-    /// Machines that come at once where something was pruned, and fetch a snapshot; none as the
-    /// seed draws, often 0. Only with checkpoints.
+    /// The number of newcomers that start together after the first pruning and fetch a snapshot. It
+    /// only has an effect with checkpoints. With `None` the seed decides, and usually chooses 0.
     pub joiners: Option<u32>,
-    /// One member is a villain of this kind, whatever the seed would draw.
+    /// Makes exactly one founder Byzantine with this strategy, instead of letting the seed decide.
     pub villain: Option<VillainKind>,
-    /// The group engine, as a genesis document names it; none for that of a new ledger.
+    /// The group engine as a genesis document names it, or `None` for the default.
     pub group_engine: Option<String>,
-    /// The same for the engine that orders in the committee.
+    /// The committee's ordering engine as a genesis document names it, or `None` for the default.
     pub committee_engine: Option<String>,
-    /// Whether the ledger is of version 2 and runs `records`, with spaces, names and votes; else it
-    /// is of version 1 and runs `kv`.
+    /// Whether the ledger has format 2 and runs `records`, with spaces, named clients and votes.
+    /// Otherwise it has format 1 and runs `kv`.
     pub records: bool,
-    /// The overlays, as settings name them, which the machines take in turn; none for the default.
+    /// The overlays, named as in the settings. They are assigned to the machines in turn, and an
+    /// empty list selects the default.
     pub overlays: Vec<String>,
-    /// Machines that follow without being listed; none as the seed draws, 0 or 1.
+    /// The number of machines that follow the ledger without being members. With `None` the seed
+    /// chooses 0 or 1.
     pub observers: Option<u32>,
-    /// Test only: the bug that its machines have; only with the feature `plants`.
+    /// A bug to inject into the members, to test the oracles. It needs the feature `plants`.
     pub plant: Option<Mutant>,
 }
 
 impl Options {
-    /// The command that shows the same world again.
+    /// Returns the command that replays this world.
     fn replay(&self) -> String {
         let Self {
             seed,
@@ -178,85 +186,85 @@ impl Default for Options {
     }
 }
 
-/// A rule that was broken.
+/// A property that an oracle found to be violated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Violation {
-    /// The seed of its world.
+    /// The seed of the world in which it happened.
     pub seed: u64,
-    /// Which rule.
+    /// The name of the oracle, for example `agreement` or `liveness`.
     pub oracle: String,
-    /// How.
+    /// A description of what happened.
     pub what: String,
-    /// The command that shows it again.
+    /// The command that reproduces the violation.
     pub replay: String,
 }
 
-/// What came of a run.
+/// The result of simulating one world.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Report {
-    /// The seed.
+    /// The seed of the world.
     pub seed: u64,
-    /// Events handled.
+    /// The number of events that were processed.
     pub steps: u64,
-    /// Time that passed in the world.
+    /// The virtual time that passed.
     pub simulated_seconds: f64,
-    /// Time that passed here.
+    /// The real time that the run took.
     pub wall_seconds: f64,
-    /// Time that a processor spent on it, where the system tells; else what passed here.
+    /// The processor time that the run took, or the real time if the system does not report it.
     pub cpu_seconds: f64,
-    /// Faults that struck, of every kind but the weather.
+    /// The number of injected faults, not counting lost, duplicated or reordered frames.
     pub fault_events: u64,
-    /// The last height.
+    /// The height of the last block.
     pub blocks: u64,
-    /// The last regency.
+    /// The highest regency that a correct member entered.
     pub regencies: u64,
-    /// Views that ordered.
+    /// The number of views, including the first.
     pub views: u64,
-    /// What went wrong, by kind, and how often.
+    /// How often each kind of fault or other notable event occurred.
     pub faults: BTreeMap<&'static str, u64>,
-    /// What was broken.
+    /// The violations that the oracles found, in order.
     pub violations: Vec<Violation>,
-    /// A digest of every event.
+    /// A digest of all events. Two runs with the same digest had the same history.
     pub audit: String,
 }
 
-/// What came of many runs.
+/// The combined result of simulating several worlds.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Summary {
-    /// How many.
+    /// The number of worlds.
     pub seeds: u64,
-    /// The first.
+    /// The seed of the first world. The others have the following seeds.
     pub first: u64,
-    /// Blocks of all.
+    /// The total number of blocks.
     pub blocks: u64,
-    /// Time that passed in the worlds.
+    /// The total virtual time that passed.
     pub simulated_seconds: f64,
-    /// Time that passed here.
+    /// The real time that the runs took together.
     pub wall_seconds: f64,
-    /// Threads used.
+    /// The number of threads that were used.
     pub cores: usize,
-    /// Faults of all, by kind.
+    /// How often each kind of fault or other notable event occurred in all worlds.
     pub faults: BTreeMap<&'static str, u64>,
-    /// How fast it was, where a world counts.
+    /// The speed of the simulation, if any world was busy enough to be measured.
     pub speed: Option<Speed>,
-    /// What was broken.
+    /// The violations of all worlds, ordered by seed.
     pub violations: Vec<Violation>,
 }
 
-/// How much faster than real time a core simulates. Only worlds with many blocks and many faults
-/// count: [`Speed::BLOCKS_MIN`], [`Speed::FAULTS_MIN`].
+/// How much faster than real time one core simulates. An idle world would inflate the figure, so a
+/// world counts only if it reaches [`Speed::BLOCKS_MIN`] and [`Speed::FAULTS_MIN`].
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Speed {
-    /// Worlds that count.
+    /// The number of worlds that were measured.
     pub seeds: u64,
-    /// Simulated seconds per second of a processor.
+    /// Simulated seconds per second of processor time.
     pub times: f64,
 }
 
 impl Speed {
-    /// Blocks that a world has at least.
+    /// The number of blocks that a world needs in order to be measured.
     pub const BLOCKS_MIN: u64 = 200;
-    /// Faults that strike in it at least.
+    /// The number of injected faults that a world needs in order to be measured.
     pub const FAULTS_MIN: u64 = 30;
 
     fn of(reports: &[Report]) -> Option<Self> {
@@ -273,19 +281,19 @@ impl Speed {
     }
 }
 
-/// Seconds that a processor spent on this thread, where the system tells.
+/// Returns the processor time of this thread in seconds, if the system reports it.
 fn cpu_seconds() -> Option<f64> {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
     let nanoseconds: f64 = text.split(' ').next()?.parse().ok()?;
     Some(nanoseconds / 1e9)
 }
 
-/// Runs one world.
+/// Simulates one world and returns its report.
 pub fn run(options: &Options) -> Report {
     let (start, spent) = (Instant::now(), cpu_seconds());
     mutants::plant(options.plant);
     let mut world = World::new(options);
-    // A machine that panics breaks a rule like any other; its world is not used any further.
+    // A panic is reported as a violation. After it, the world is only read to build the report.
     let outcome = catch_unwind(AssertUnwindSafe(|| world.run()));
     if let Err(panic) = outcome {
         let text = panic.downcast_ref::<String>().cloned();
@@ -300,7 +308,8 @@ pub fn run(options: &Options) -> Report {
     report
 }
 
-/// Runs `count` worlds from seed `options.seed` on, on `threads` threads; `progress` hears of each.
+/// Simulates `count` worlds with consecutive seeds from `options.seed`, on `threads` threads. Calls
+/// `progress` after each world.
 pub fn run_many(
     options: &Options,
     count: u64,

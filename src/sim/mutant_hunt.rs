@@ -1,8 +1,7 @@
-//! The hunt: every planted bug must break a rule within a stated number of seeds.
+//! Tests the oracles by injecting known bugs, each of which must be detected within a number of
+//! seeds.
 //!
-//! In: options, bugs, a number of seeds. Out: per bug the first seed that shows it.
-//! Holds: a seed that breaks a rule without the bug as well shows nothing. Elsewhere: the bugs
-//! (`mutants`), who prints it (`cli::simulate`), what was found (`docs/internals/figures.md`).
+//! The bugs are declared in `mutants`. A seed counts only if it passes without the bug.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,7 +12,7 @@ use serde::Serialize;
 use super::{Options, run};
 use crate::mutants::Mutant;
 
-/// Bugs that only a certain villain brings to light in a few worlds.
+/// Bugs that are found quickly only if a member uses a particular Byzantine strategy.
 const VILLAINS: &[(Mutant, &str)] = &[
     (Mutant::EagerJoin, "flooder"),
     (Mutant::UnprovedLock, "schemer"),
@@ -26,7 +25,7 @@ const VILLAINS: &[(Mutant, &str)] = &[
     (Mutant::AnyAnchor, "exhumer"),
 ];
 
-/// Bugs of hand-overs: without any there is nothing to see.
+/// Bugs in view changes, which can only show in worlds whose view changes.
 const OF_VIEWS: &[Mutant] = &[
     Mutant::AnyCall,
     Mutant::FewFreshKeys,
@@ -34,47 +33,48 @@ const OF_VIEWS: &[Mutant] = &[
     Mutant::AnyAssemble,
     Mutant::EndIgnored,
 ];
-/// Blocks of a view, and acts of members, where such a bug is hunted and nothing else is asked for.
+/// The view length and the number of membership changes used for those bugs, unless the options
+/// specify them.
 const ROTATION_BLOCKS: u32 = 8;
 const ACTS: u32 = 10;
 
-/// Bugs of newcomers: some have to come when the others have pruned.
+/// Bugs in bootstrapping, which need newcomers that start after the others have pruned.
 const OF_NEWCOMERS: &[Mutant] = &[Mutant::AnySegment, Mutant::AnyAnchor];
-/// Bugs of shorter ways: members have to know some, which they do not where a group of newcomers is
-/// asked for.
+/// Bugs in checkpoint hints. Members give hints only if they retain old blocks, which they do not
+/// in worlds that request a group of newcomers.
 const OF_SHORTER_WAYS: &[Mutant] = &[Mutant::LoneHint, Mutant::PassedHint];
-/// Blocks between checkpoints there, and how many come at once.
+/// The checkpoint interval and the number of newcomers used for those bugs.
 const CHECKPOINT_BLOCKS: u32 = 8;
 const JOINERS: u32 = 8;
 
-/// What came of the hunt for one bug.
+/// The result of the search for one bug.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Prey {
-    /// Its name.
+    /// The name of the bug.
     pub plant: &'static str,
-    /// The villain that was cast for it; else seeds draw theirs.
+    /// The Byzantine strategy that was forced for this bug, or `None` if the seeds chose.
     pub villain: Option<&'static str>,
-    /// Whether a seed showed it.
+    /// Whether any seed detected the bug.
     pub found: bool,
-    /// Worlds that were run, up to the first that showed it.
+    /// The number of worlds that were run, including the one that detected the bug.
     pub seeds_tried: u64,
-    /// That seed.
+    /// The seed that detected the bug.
     pub seed: Option<u64>,
-    /// The rule that it broke there first.
+    /// The first oracle that the bug violated.
     pub oracle: Option<String>,
-    /// Time that passed here.
+    /// The real time that the search took.
     pub seconds: f64,
 }
 
-/// What came of a hunt.
+/// The results of a search for several bugs.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Hunt {
-    /// Every bug, in the order in which they are declared.
+    /// One result for each bug, in the order in which the bugs were given.
     pub plants: Vec<Prey>,
 }
 
-/// Hunts every bug of `plants` from seed `options.seed` on, through at most `count` seeds each, on
-/// `threads` threads; `told` hears of each bug.
+/// Searches for each bug in `plants` in at most `count` worlds, starting at `options.seed`. Uses
+/// `threads` threads, and calls `told` with each result.
 pub fn hunt(
     options: &Options,
     plants: &[Mutant],

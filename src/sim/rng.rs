@@ -1,16 +1,15 @@
-//! Chance from a seed: the only source of it in a simulated world.
+//! The simulator's only source of randomness: SplitMix64 (Steele, Lea and Flood, 2014).
 //!
-//! Source: SplitMix64 (Steele, Lea and Flood, 2014). In: a seed. Out: numbers. Holds: the same seed
-//! gives the same numbers on every machine and in every build; each part of the world draws from a
-//! generator of its own, so that a change in one does not stir another.
-//! Elsewhere: what is decided with it (`world`, `faults`).
+//! The generator is implemented here so that a seed gives the same numbers in every build. Each
+//! part of a world draws from its own stream, so changing one part does not change the random
+//! choices of the others.
 
-/// A stream of numbers.
+/// A stream of pseudorandom numbers.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);
 
 impl Rng {
-    /// The stream `part` of `seed`.
+    /// Returns stream number `part` of `seed`.
     pub(crate) fn new(seed: u64, part: u64) -> Self {
         let mut rng = Self(seed ^ part.wrapping_mul(0xa076_1d64_78bd_642f));
         rng.next();
@@ -18,7 +17,7 @@ impl Rng {
         rng
     }
 
-    /// The next 64 bits.
+    /// Returns the next 64 bits.
     pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -27,28 +26,29 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number below `n`, which is not 0.
+    /// Returns a number below `n`, which must not be 0.
     pub(crate) fn below(&mut self, n: u64) -> u64 {
         assert!(n > 0, "there is a number below n");
         self.next() % n
     }
 
-    /// A number from `low` to `high`, both included.
+    /// Returns a number from `low` to `high`, inclusive.
     pub(crate) fn within(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low + 1)
     }
 
-    /// Whether something happens that happens `per_mille` times of a thousand.
+    /// Returns `true` with a probability of `per_mille` thousandths.
     pub(crate) fn chance(&mut self, per_mille: u64) -> bool {
         self.below(1000) < per_mille
     }
 
-    /// An index into something of `len` parts, which is not empty.
+    /// Returns an index below `len`, which must not be 0.
     pub(crate) fn index(&mut self, len: usize) -> usize {
         usize::try_from(self.below(len as u64)).expect("an index below a length fits")
     }
 
-    /// A delay around `base`, mostly near it and seldom ten times it; a tenth of it at least.
+    /// Returns a delay between 0.1 and 1.5 times `base`. One delay in fifty is up to ten times
+    /// `base` longer.
     pub(crate) fn delay(&mut self, base: u64) -> u64 {
         let spread = self.within(base / 10, base + base / 2);
         if self.chance(20) {

@@ -1,8 +1,8 @@
-//! What one world is like: its parameters, keys and weather, drawn from the seed.
+//! Derives the parameters, keys and network conditions of a world from its seed.
 //!
-//! Source: swarm testing (Groce et al., 2012). In: options. Out: a genesis document, members,
-//! figures. Holds: every seed draws how strong each fault is, 'never' among the answers; one seed
-//! in ten uses real keys. Elsewhere: what then happens (`world`).
+//! Each seed chooses its own intensity for every fault and switches some faults off, because a bug
+//! that one fault hides can show up without it (swarm testing, Groce et al., 2012). One seed in ten
+//! uses real signatures, encoded frames and the real log. The other seeds use cheaper substitutes.
 
 use std::collections::BTreeMap;
 
@@ -28,41 +28,41 @@ use crate::crypto::{Digest, Domain, SecretKey, Verifier};
 use crate::fsm::PaceOptions;
 use crate::machine::Span;
 
-/// Clocks are fast or slow by at most so many millionths: one hundredth.
+/// The maximum drift of a clock in parts per million (1%).
 const DRIFT_MAX: u64 = 10_000;
 
-/// Figures of a world.
+/// The parameters that were drawn for one world.
 #[derive(Clone, Debug)]
 pub(crate) struct Setting {
     seed: u64,
-    /// The secret of simulated signatures; none where keys are real.
+    /// The secret of the simulated signature scheme, or `None` if the keys are real.
     world: Option<Digest>,
-    /// Whether frames are encoded, checked and decoded as in `node`, under real keys.
+    /// Whether frames are encoded, signed and checked exactly as in a real member.
     pub(crate) is_complete: bool,
     pub(crate) weather: Weather,
-    /// Who does wrong, and how.
+    /// The Byzantine members by index, with their kinds.
     villains: BTreeMap<usize, VillainKind>,
-    /// Machines that may become members.
+    /// The number of machines that may become members.
     pub(crate) newcomers: usize,
-    /// Members that follow only.
+    /// The number of machines that only follow the ledger.
     observers: usize,
-    /// Members that come later: together, or as the last.
+    /// The number of machines that start late: a group after the first pruning, and one at the end.
     later: usize,
     founders: usize,
     pub(crate) sync_us: u64,
     pub(crate) execute_us: u64,
-    /// What each operation of a block takes beside that.
+    /// The execution time that each operation adds to `execute_us`.
     pub(crate) execute_each_us: u64,
     pub(crate) client_us: u64,
     pace: PaceOptions,
-    /// How long the phase with faults is.
+    /// The length of the phase with faults.
     pub(crate) lasts_us: u64,
-    /// How much clocks are fast or slow at most, in millionths.
+    /// The drift of fast and slow clocks in parts per million.
     drift: i64,
     pub(crate) resend_us: u64,
-    /// Operations of a thousand that are large.
+    /// How many of a thousand operations carry a large value.
     pub(crate) large: u64,
-    /// How members keep blocks below their newest checkpoint; none where they keep none.
+    /// How members retain blocks below their newest checkpoint, or `None` if they retain none.
     pub(crate) keeping: Option<checkpoint_hints::Keeping>,
     parameters: Parameters,
 }
@@ -73,7 +73,7 @@ impl Setting {
         let is_complete = options.seed % 10 == 9;
         let world = Digest::of(Domain::Audit, &options.seed.to_le_bytes());
         let delay_us = [200, 2_000, 20_000, 80_000][rng.index(4)];
-        // A strength of its own for each seed, and often none.
+        // Each seed has its own intensity of each fault, which is often zero.
         let spread = Spread::ALL[rng.index(4)];
         let mut strength = |fault: Fault, most: u64| {
             let (is_on, drawn) = (rng.chance(600), rng.within(1, most));
@@ -113,7 +113,8 @@ impl Setting {
             client_us: [300_000, 600_000, 1_200_000][rng.index(3)],
             lasts_us: rng.within(240_000_000, 600_000_000),
             drift,
-            // Several round trips and syncs; one world in five has to learn that it is too short.
+            // The timeout normally covers several round trips and syncs. In one world of five it
+            // starts too short, so that members have to adapt it.
             pace: pace(match rng.below(5) {
                 0 => (delay_us * 2).max(10_000),
                 patience => (delay_us * 10).max(200_000) * patience,
@@ -125,7 +126,7 @@ impl Setting {
         }
     }
 
-    /// Founders alone, with the parameters that a new ledger has but for checkpoints.
+    /// Returns a setting with only the founders, the default ledger parameters and no checkpoints.
     pub(crate) fn standard(options: &Options, pace: PaceOptions, resend: Span) -> Self {
         let checkpoints = CheckpointRules {
             every_blocks: 0,
@@ -146,27 +147,27 @@ impl Setting {
         }
     }
 
-    /// Bounds of the progress timeout.
+    /// Returns the bounds of the progress timeout.
     pub(crate) fn pace(&self) -> PaceOptions {
         self.pace
     }
 
-    /// Whether member `n` is told of no control body that is due.
+    /// Returns whether member `n` is Byzantine and ignores the control bodies that are due.
     pub(crate) fn dodges(&self, n: usize) -> bool {
         self.villains.get(&n).is_some_and(|kind| kind.dodges())
     }
 
-    /// The secret key of `kind` and number `n`.
+    /// Derives secret key number `n` of `kind` (0 is identity, 1 is consensus and 2 is client).
     fn secret(&self, kind: u8, n: usize) -> SecretKey {
         self.secret_of(&format!("{} {kind} {n}", self.seed))
     }
 
-    /// The key that a member makes for a call in one of its lives: no two lives make the same.
+    /// Derives the key that member `n` generates for `call`. It is different after every restart.
     pub(crate) fn key_for(&self, (n, life): (usize, u64), call: &Call) -> SecretKey {
         self.secret_of(&format!("{} {n} {life} {}", self.seed, call.assemble))
     }
 
-    /// The key that a member brings to an admission.
+    /// Derives the consensus key with which member `n` applies for admission.
     pub(crate) fn admission_key(&self, n: usize, number: u64) -> SecretKey {
         self.secret_of(&format!("{} {n} admission {number}", self.seed))
     }
@@ -183,12 +184,12 @@ impl Setting {
         (0..5).map(|n| self.client_secret(n)).collect()
     }
 
-    /// The founders' identity keys.
+    /// Returns the founders' identity keys.
     pub(crate) fn identities(&self) -> Vec<SecretKey> {
         (0..self.founders).map(|n| self.secret(0, n)).collect()
     }
 
-    /// The identity key of machine `n`.
+    /// Returns the identity key of machine `n`.
     pub(crate) fn identity(&self, n: usize) -> SecretKey {
         self.secret(0, n)
     }
@@ -197,7 +198,7 @@ impl Setting {
         self.secret(2, n)
     }
 
-    /// The genesis document, its view, and how signatures are checked.
+    /// Returns the genesis document, its first view and the signature verifier.
     pub(crate) fn found(&self, options: &Options) -> (Genesis, View, Verifier) {
         let founders = (0..options.members).map(|n| {
             let (identity, consensus) = (self.secret(0, n), self.secret(1, n));
@@ -228,7 +229,7 @@ impl Setting {
         (genesis, view, verifier)
     }
 
-    /// Every member, founders first.
+    /// Creates every machine of the world, starting with the founders.
     pub(crate) fn members(&self, genesis: &Genesis) -> Vec<Member> {
         let mut rng = Rng::new(self.seed, 5);
         let mut clock = || {
@@ -293,7 +294,8 @@ fn parameters(rng: &mut Rng, options: &Options) -> Parameters {
     let views = ViewRules {
         rotation_blocks: options.rotation_blocks,
         assemble_blocks: 16,
-        // Members make threshold keys only where a sample is asked for.
+        // Threshold keys are expensive, so large worlds raise the limit to keep every member
+        // seated.
         everyone_below: match options.members as u64 + NEWCOMERS_MAX < EVERYONE_BELOW.into() {
             true => EVERYONE_BELOW,
             false => u32::try_from(SEATS_MAX).expect("a few hundred"),

@@ -1,17 +1,15 @@
-//! Shrinking: the least world that still breaks the same rule.
+//! Reduces a failing world to a smaller one that violates the same oracle.
 //!
-//! Source: delta debugging (Zeller and Hildebrandt, 2002), here greedy.
-//! In: options that break a rule. Out: lesser options that break it too.
-//! Holds: what is given back was run and broke the rule.
-//! Elsewhere: who prints it (`cli::simulate`).
+//! This is a greedy form of delta debugging (Zeller and Hildebrandt, 2002). A reduction is accepted
+//! only after the reduced world has been run and has failed.
 
 use super::{Options, Report, run};
 
-/// Strengths that are tried, of a hundred.
+/// The fault intensities to try, in percent.
 const STRENGTHS: [u64; 4] = [10, 25, 50, 75];
 
-/// Looks for a shorter and weaker world than `options` that breaks `oracle` too: fewer kinds of
-/// faults, then weaker ones, then fewer steps. `told` hears of every world that was tried.
+/// Returns the smallest options found that still violate `oracle`. It tries fewer kinds of fault,
+/// then weaker faults, then fewer steps, and calls `told` after every attempt.
 pub fn shrink(options: &Options, oracle: &str, told: &mut dyn FnMut(&Report)) -> Options {
     let mut least = options.clone();
     let mut breaks = |options: &Options| {
@@ -23,7 +21,8 @@ pub fn shrink(options: &Options, oracle: &str, told: &mut dyn FnMut(&Report)) ->
             .is_some_and(|first| first.oracle == oracle);
         found.then_some(report.steps)
     };
-    // Without one fault, the rule may break a little later: lesser worlds get twice the time.
+    // Without one of the faults the violation may come later, so smaller worlds get twice the
+    // steps.
     if let Some(taken) = breaks(&least) {
         least.steps = least.steps.min(taken.saturating_mul(2));
     }
@@ -51,7 +50,7 @@ pub fn shrink(options: &Options, oracle: &str, told: &mut dyn FnMut(&Report)) ->
     least
 }
 
-/// Halves the steps, then takes away ever smaller parts, as long as the rule breaks.
+/// Removes ever smaller shares of the steps, starting with half, as long as the violation remains.
 fn fewer_steps(least: &mut Options, breaks: &mut dyn FnMut(&Options) -> Option<u64>) {
     if let Some(taken) = breaks(least) {
         least.steps = least.steps.min(taken);

@@ -1,9 +1,8 @@
-//! Carries messages between the members of a simulated world, and checks them on the way.
+//! Delivers messages between simulated members, and checks them as a real member would.
 //!
-//! In: messages that leave. Out: what their receivers hear.
-//! Holds: what is heard passed the same checks as in `node`, once for all receivers; worlds that
-//! take the complete path carry encoded frames, the others the messages themselves.
-//! Elsewhere: when a frame arrives (`sim::links`), who sends (`actors::lifecycle`).
+//! A broadcast frame is checked once for all receivers in the same view, which saves most of the
+//! simulator's signature checks. Worlds with real keys encode and decode every frame, and the
+//! others pass the messages themselves. The `links` module decides when a frame arrives.
 
 use std::cell::OnceCell;
 use std::collections::HashSet;
@@ -22,27 +21,27 @@ use crate::crypto::{Check, Digest};
 use crate::fsm;
 use crate::machine::{Input, To};
 
-/// Bytes that a message of the votes' lane is taken to have beside its payload.
+/// The assumed size of a message without its payload.
 const VOTE_BYTES: usize = 200;
 
-/// A frame on its way.
+/// A frame in transit.
 pub(crate) struct Frame {
     from: usize,
     content: Content,
     length: usize,
-    /// What it says: every receiver in one view checks alike, so it is checked once there.
+    /// The result of the first check, with the view in which it was made.
     heard: OnceCell<(ViewId, Result<Heard, HearError>)>,
 }
 
-/// What a frame is made of.
+/// A frame's content, either encoded or not.
 enum Content {
     Bytes(Bytes),
     Message(Message),
 }
 
 impl Frame {
-    /// What it says. Signatures that were found to hold once are `known` and not checked again, as
-    /// in `node`.
+    /// Checks and decodes the frame. As in a real member, signatures in `known` are not verified
+    /// again.
     fn hear(
         &self,
         frame_checkers: &FrameChecker,
@@ -84,7 +83,7 @@ impl Frame {
         }
     }
 
-    /// What it says, unchecked.
+    /// Returns the message without checking it.
     fn message(&self) -> Option<Message> {
         match &self.content {
             Content::Message(message) => Some(message.clone()),
@@ -92,7 +91,7 @@ impl Frame {
         }
     }
 
-    /// Whom a refused frame convicts.
+    /// Returns the fault that a rejected frame proves, if any.
     fn convict(&self, frame_checkers: &FrameChecker, refused: &HearError) -> Option<Fault> {
         match &self.content {
             Content::Bytes(bytes) => frame_checkers.convict(bytes, refused),
@@ -102,7 +101,7 @@ impl Frame {
 }
 
 impl World {
-    /// A member sends a message.
+    /// Sends a message, after the oracles have checked it if the sender is correct.
     pub(crate) fn send(&mut self, from: usize, to: To<MemberId>, message: Message) {
         if !self.oracle.is_faulty(from) {
             self.judge_voice(from, &message);
@@ -133,7 +132,7 @@ impl World {
         self.send_plain(from, to, message);
     }
 
-    /// A message leaves of which nothing is to be judged.
+    /// Sends a message without showing it to the oracles.
     pub(crate) fn send_plain(&mut self, from: usize, to: To<MemberId>, message: Message) {
         let (lane, length) = (message.lane(), length(&message));
         self.note(3, from, summary(&message));
@@ -145,7 +144,7 @@ impl World {
         self.post(from, to, lane, length, content);
     }
 
-    /// A villain sends bytes.
+    /// Sends raw bytes from a Byzantine member.
     pub(crate) fn send_bytes(&mut self, from: usize, to: To<MemberId>, lane: Lane, bytes: Bytes) {
         let length = bytes.len();
         self.note(8, from, [length as u64, 0]);
@@ -180,7 +179,7 @@ impl World {
         }
     }
 
-    /// A member hears a frame that came to it earlier.
+    /// Delivers a frame again that `to` received earlier and put aside.
     pub(crate) fn hear_again(&mut self, to: usize, from: MemberId, frame: Bytes) {
         let Some(from) = self.ground.by_id.get(&from).copied() else {
             return;
@@ -195,7 +194,7 @@ impl World {
         self.later(1, Happening::Frame(to, life, frame));
     }
 
-    /// A frame arrives; what only a villain sends is dropped, as `node` drops it.
+    /// Delivers a frame. An invalid frame is dropped, and is a violation if its sender is correct.
     pub(crate) fn arrive(&mut self, to: usize, life: u64, frame: &Frame) {
         let member = &self.members[to];
         if member.state_sync.is_some() && member.life == life {
@@ -242,7 +241,7 @@ impl World {
     }
 }
 
-/// Bytes that a link takes a message to have; near enough for bandwidth.
+/// Estimates the size of a message, which determines how long a link needs to carry it.
 fn length(message: &Message) -> usize {
     let bytes = match message {
         Message::Batch(bytes) | Message::Overlay(bytes) | Message::Engine(bytes) => bytes.len(),
@@ -269,7 +268,7 @@ fn length(message: &Message) -> usize {
     VOTE_BYTES + bytes
 }
 
-/// What the audit keeps of a message: what it is, and of what.
+/// Condenses a message into two numbers for the audit digest: its kind and its subject.
 fn summary(message: &Message) -> [u64; 2] {
     let length = length(message) as u64;
     match message {

@@ -1,9 +1,12 @@
-//! The simulated world: virtual time, members, links, clients, and one queue of what happens next.
+//! The state and the event loop of one simulation.
 //!
-//! Source: `src/machine.rs`. In: options. Out: a report.
-//! Holds: what happens next follows from the seed alone; every event enters the audit.
-//! Elsewhere: members (`actors::lifecycle`), what they say to each other (`sim::transport`), what
-//! goes wrong (`faults::schedule`), rules (`oracles::ledger`), chance (`sim::rng`).
+//! A [`World`] owns the members, links, clients and oracles, and one queue of future events. Each
+//! step takes the earliest event, advances virtual time to it and dispatches it. The other modules
+//! of the simulator add their behaviour in further `impl World` blocks.
+//!
+//! Invariants:
+//! - The next event depends only on the options and the seed.
+//! - Virtual time never decreases.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -32,22 +35,23 @@ use crate::crypto::{Digest, Verifier};
 use crate::fsm::PaceOptions;
 use crate::machine::Input;
 
-/// When worlds begin, in microseconds since the Unix epoch.
+/// The virtual time at which every world starts, in microseconds since the Unix epoch.
 pub(crate) const BEGINNING_US: u64 = 1_700_000_000_000_000;
-/// How long after the last fault everything admitted must have committed, and a probe after it.
+/// How long the ledger may take to commit everything that was admitted, once the faults have ended.
 const CALM_US: u64 = 300_000_000;
-/// Of a thousand submissions so many begin a burst, a few of which are silences instead.
+/// Of a thousand submissions, `SILENCES` are followed by a long pause and the rest of the first
+/// `BURSTS` start a burst.
 const BURSTS: u64 = 30;
 const SILENCES: u64 = 3;
-/// Submissions in a burst at most, and how long clients are silent.
+/// The maximum number of submissions in a burst, and the maximum length of a pause.
 const BURST_MAX: u64 = 20;
 const SILENCE_US_MAX: u64 = 20_000_000;
-/// What waits at most for a member that stands still.
+/// The maximum number of events that are buffered for a paused member.
 const HELD_MAX: usize = 20_000;
-/// How often it is looked whether it has.
+/// How often the calm phase checks whether the ledger has settled.
 const LOOK_US: u64 = 200_000;
 
-/// What the world is made of and does not change.
+/// The configuration of a world, which all members share.
 pub(crate) struct Ground {
     pub(crate) options: Options,
     pub(crate) setting: Setting,
@@ -55,12 +59,13 @@ pub(crate) struct Ground {
     pub(crate) view: View,
     pub(crate) verifier: Verifier,
     pub(crate) by_id: BTreeMap<MemberId, usize>,
-    /// What frames are checked against, by the view in which their receiver stands.
+    /// The checker for incoming frames in each view. A frame is checked in its receiver's view.
     pub(crate) frame_checkers: BTreeMap<ViewId, FrameChecker>,
 }
 
 impl Ground {
-    /// Founds the ledger of `setting`, and gives its members, none of which runs yet.
+    /// Creates the ledger that `setting` describes. Returns it with its members, none of which has
+    /// started yet.
     pub(crate) fn found(options: &Options, setting: Setting) -> (Self, Vec<Member>) {
         let (genesis, view, verifier) = setting.found(options);
         let frame_checkers = FrameChecker {
@@ -83,7 +88,7 @@ impl Ground {
     }
 }
 
-/// A world.
+/// The complete state of one simulation.
 pub(crate) struct World {
     pub(crate) ground: Ground,
     pub(crate) now: u64,
@@ -93,7 +98,8 @@ pub(crate) struct World {
     pub(crate) clients: Clients,
     pub(crate) oracle: Oracle,
     pub(crate) promises: Promises,
-    /// Signatures that were found to hold, by name; nobody goes through them.
+    /// The signatures that were already verified. The set is never iterated, so its order cannot
+    /// affect the history.
     pub(crate) known: HashSet<Digest>,
     pub(crate) rng: Rng,
     pub(crate) fault_schedules: Vec<(Fault, FaultSchedule)>,
@@ -102,27 +108,27 @@ pub(crate) struct World {
     pub(crate) liars: Liars,
     pub(crate) newcomer_group: NewcomerGroup,
     pub(crate) hints: Hints,
-    /// Whether members come and go.
+    /// Whether the membership changes in this world.
     pub(crate) has_membership_plan: bool,
     pub(crate) membership_plan: MembershipPlan,
-    /// When the next act of members may begin.
+    /// The earliest time at which the next membership change may start.
     pub(crate) next_act: u64,
-    /// Submissions of a burst that are still to come.
+    /// The number of submissions that remain in the current burst.
     burst: u64,
-    /// Whether the phase with faults is over.
+    /// Whether the phase with faults has ended.
     pub(crate) is_calm: bool,
     audit: Audit,
     pub(crate) counts: Counts,
 }
 
-/// What is counted for the report.
+/// Statistics for the report.
 #[derive(Default)]
 pub(crate) struct Counts {
     steps: u64,
     pub(crate) regencies: u64,
-    /// The newest view that was entered.
+    /// The newest view that any member entered.
     pub(crate) views: u64,
-    /// The highest checkpoint that a member holds certified.
+    /// The height of the newest checkpoint for which any member has a certificate.
     pub(crate) checkpoint: Height,
     pub(crate) faults: BTreeMap<&'static str, u64>,
 }
@@ -165,8 +171,8 @@ impl World {
         }
     }
 
-    /// Runs the whole history: a phase with faults, then calm, in which a healthy quorum commits
-    /// all that its members admitted, and a probe after it.
+    /// Runs the phase with faults and then the calm phase. In the calm phase, a healthy quorum must
+    /// commit everything that its members admitted, and then a new transaction.
     pub(crate) fn run(&mut self) {
         self.begin();
         let (steps, end) = (
@@ -183,10 +189,10 @@ impl World {
         self.judge_the_end();
         let regencies = self.counts.regencies;
         self.judge_healing();
-        self.counts.regencies = regencies; // Those after it are no sign of what went wrong before.
+        self.counts.regencies = regencies; // The leaders killed on purpose do not count.
     }
 
-    /// Members start one after the other; clients and trouble follow.
+    /// Schedules the start of the members, the clients and the faults.
     pub(crate) fn begin(&mut self) {
         for member in 0..self.newcomer_group.present {
             let at = self.rng.below(50_000);
@@ -199,12 +205,12 @@ impl World {
         self.begin_faults();
     }
 
-    /// Whether no rule was broken.
+    /// Returns whether no oracle has found a violation yet.
     pub(crate) fn goes_on(&self) -> bool {
         self.oracle.broken.is_empty()
     }
 
-    /// Runs until everything admitted is answered everywhere, or too much time has passed.
+    /// Runs until the ledger has settled, and reports a liveness violation if that takes too long.
     pub(crate) fn settle(&mut self) {
         let deadline = self.now + CALM_US;
         let mut look = self.now;
@@ -224,7 +230,7 @@ impl World {
         }
     }
 
-    /// Every healthy seat gets a group that nobody sent before.
+    /// Submits a new group to every healthy founder.
     fn probe(&mut self) {
         for index in 0..self.ground.options.members {
             if self.members[index].fate == Fate::Healthy && self.goes_on() {
@@ -234,7 +240,7 @@ impl World {
         }
     }
 
-    /// What can be judged only at the end.
+    /// Checks the properties that can only be decided at the end of a run.
     fn judge_the_end(&mut self) {
         self.oracle.end();
         let PaceOptions { least, most, .. } = self.ground.setting.pace();
@@ -254,7 +260,7 @@ impl World {
         }
     }
 
-    /// Runs for `us` microseconds of the world.
+    /// Runs for `us` microseconds of virtual time.
     #[cfg(test)]
     pub(crate) fn run_for(&mut self, us: u64) {
         let until = self.now + us;
@@ -270,7 +276,7 @@ impl World {
         running.map(|running| running.replica.overview())
     }
 
-    /// Takes the next happening; false when there is none.
+    /// Processes the next event. Returns `false` if there is none.
     pub(crate) fn step(&mut self) -> bool {
         let Some((at, happening)) = self.queue.pop() else {
             return false;
@@ -282,7 +288,7 @@ impl World {
             .seen_by()
             .map(|member| &mut self.members[member].paused);
         if let Some(Some(held)) = paused {
-            // What does not fit the buffers of a process that stands still is lost.
+            // A paused process loses whatever does not fit into its buffers.
             if held.len() < HELD_MAX {
                 held.push(happening);
             }
@@ -344,12 +350,12 @@ impl World {
         true
     }
 
-    /// Something happens `after` microseconds from now.
+    /// Schedules an event `after` microseconds from now.
     pub(crate) fn later(&mut self, after: u64, what: Happening) {
         self.queue.push(self.now + after, what);
     }
 
-    /// The member, if it is still in that life.
+    /// Returns the running member, unless it has stopped or restarted since `life` began.
     pub(crate) fn alive(&mut self, member: usize, life: u64) -> Option<&mut Running> {
         let member = &mut self.members[member];
         if member.life == life {
@@ -359,7 +365,7 @@ impl World {
         }
     }
 
-    /// An event of `kind` at a member enters the audit.
+    /// Adds an event of `kind` at `member` to the audit digest.
     pub(crate) fn note<const N: usize>(&mut self, kind: u64, member: usize, what: [u64; N]) {
         self.audit.note([self.now, kind << 32 | member as u64]);
         self.audit.note(what);
@@ -387,7 +393,7 @@ impl World {
         self.later(after, Happening::Client);
     }
 
-    /// Why not everything is well yet.
+    /// Returns the reason why the ledger has not settled yet, or `None` if it has.
     pub(crate) fn unsettled(&self) -> Option<String> {
         let height = self.oracle.height();
         if self.has_membership_plan && !self.membership_plan.is_settled() {

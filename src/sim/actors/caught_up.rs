@@ -1,9 +1,7 @@
-//! A listed member that has caught up says so, and may be drawn from then on.
+//! Lets a joining member announce that it has caught up, after which it can get a seat.
 //!
-//! In: applied blocks, the register. Out: a transaction of the member's own.
-//! Holds: it does what `node::replica::caught_up` does; one try at a time; what was
-//! refused or expired is tried again some blocks later.
-//! Elsewhere: what counts as caught up (`membership::register`), who is listed (`operators`).
+//! This mirrors `node::replica::caught_up`. A member makes one attempt at a time, and tries again a
+//! few blocks after an attempt was rejected or has expired.
 
 use crate::blocks::Transaction;
 use crate::committee::Height;
@@ -14,12 +12,12 @@ use crate::membership::register::{Marks, Operation, Status};
 use crate::sim::event_queue::Happening;
 use crate::sim::world::World;
 
-/// Blocks that a try may wait, if the ledger allows as many.
+/// The number of blocks after which an attempt expires, unless the ledger's limit is lower.
 const EXPIRY_BLOCKS: u64 = 512;
-/// Blocks between two tries.
+/// The minimum number of blocks between two attempts.
 const REST_BLOCKS: u64 = 8;
 
-/// What a member said last.
+/// A member's latest attempt.
 #[derive(Debug)]
 pub(crate) struct Tried {
     at: Height,
@@ -29,7 +27,8 @@ pub(crate) struct Tried {
 }
 
 impl World {
-    /// A member applied a block: operators see it, and who is new says that it has caught up.
+    /// Shows an applied block to the operators, and lets a joining member announce that it has
+    /// caught up.
     pub(crate) fn follow(&mut self, index: usize, applied: &Applied) {
         if !self.oracle.is_faulty(index) {
             self.membership_plan.follow(applied);
@@ -86,7 +85,7 @@ impl World {
         self.later(1, Happening::Submit(index, life, submission));
     }
 
-    /// A group was not admitted.
+    /// Ends a member's attempt if `group`, which was not admitted, contained it.
     pub(crate) fn refused(&mut self, index: usize, group: &Digest) {
         let tried = self.members[index].tried.as_mut();
         if let Some(tried) = tried.filter(|tried| tried.group == *group) {

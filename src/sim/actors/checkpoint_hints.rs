@@ -1,11 +1,9 @@
-//! Hints in the world that a checkpoint is quicker than blocks: which members give them, follow
-//! them, or lie.
+//! Simulates the hints that tell a lagging member to fetch a checkpoint instead of blocks.
 //!
-//! In: requests for blocks, hints, chance. Out: blocks with hints, members that end their life and
-//! fetch a checkpoint, lies. Holds: a correct member follows a hint only where a correct one gave
-//! it, in this life, of a checkpoint that is still ahead; villains lie to members that ask and to
-//! those that lack nothing. Elsewhere: when a hint is due (`consortium::catchup::serve`), how many
-//! must give it (`consortium::catchup`), fetching (`state_sync`).
+//! Members give such hints only if they still have the old blocks, so this module also decides what
+//! they retain. Byzantine members withhold hints and invent them. The oracle `hint` checks that a
+//! correct member follows a hint only if, since its last start, a correct member has named a
+//! checkpoint above its height.
 
 use std::collections::BTreeMap;
 
@@ -16,18 +14,18 @@ use crate::sim::Options;
 use crate::sim::rng::Rng;
 use crate::sim::world::World;
 
-/// Worlds of a thousand with checkpoints whose members keep blocks below the newest.
+/// How many of a thousand worlds with checkpoints retain blocks below the newest one.
 const KEEPING: u64 = 500;
-/// Members of a thousand that keep all blocks there.
+/// How many of a thousand members in those worlds retain all blocks.
 const KEEPERS: u64 = 250;
-/// Bytes of a file of the log: few, as are blocks here.
+/// The possible sizes of a log file. They are small because simulated blocks are.
 const FILE_BYTES: [u64; 3] = [1 << 10, 4 << 10, 16 << 10];
-/// Checkpoints whose blocks others keep.
+/// The possible numbers of checkpoints whose blocks the other members retain.
 const CHECKPOINTS: [usize; 3] = [2, 4, 8];
-/// Blocks of a thousand behind which a villain hints at a shorter way unasked.
+/// After how many of a thousand blocks a Byzantine member sends an unsolicited hint.
 const WHISPERS: u64 = 100;
 
-/// How members of a world keep blocks below their newest checkpoint.
+/// The retention settings of a world.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Keeping {
     seed: u64,
@@ -36,8 +34,8 @@ pub(crate) struct Keeping {
 }
 
 impl Keeping {
-    /// None where they keep no blocks there, so that nobody knows a shorter way. Who is asked to
-    /// come where something was pruned finds it pruned.
+    /// Returns `None` if members retain no blocks below the newest checkpoint. That is always so if
+    /// the options request a group of newcomers, which must find the blocks pruned.
     pub(crate) fn draw(options: &Options) -> Option<Self> {
         let mut rng = Rng::new(options.seed, 19);
         let (is_keeping, file, kept) = (rng.chance(KEEPING), rng.index(3), rng.index(3));
@@ -50,7 +48,7 @@ impl Keeping {
         })
     }
 
-    /// What member `n` keeps.
+    /// Returns the retention of member `n`.
     pub(crate) fn of(&self, n: usize) -> Retention {
         let keeps_all = Rng::new(self.seed, 10_000 + n as u64).chance(KEEPERS);
         Retention {
@@ -60,7 +58,7 @@ impl Keeping {
     }
 }
 
-/// What a member keeps below its newest checkpoint.
+/// What one member retains below its newest checkpoint.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Retention {
     file_bytes: u64,
@@ -68,21 +66,23 @@ pub(crate) struct Retention {
 }
 
 impl Retention {
-    /// Bytes of a file of its log.
+    /// Returns the size of its log files.
     pub(crate) fn file_bytes(self) -> u64 {
         self.file_bytes
     }
 
-    /// Checkpoints whose blocks it keeps; none where it keeps all blocks.
+    /// Returns the number of checkpoints whose blocks it retains, or `None` if it retains all
+    /// blocks.
     pub(crate) fn checkpoints(self) -> Option<usize> {
         self.checkpoints
     }
 }
 
-/// What members heard of shorter ways.
+/// The hints that members have received.
 pub(crate) struct Hints {
     rng: Rng,
-    /// Of each member: in which life it heard from a correct one, and the highest that was named.
+    /// For each member, its life and the highest hint that it received from a correct member in
+    /// that life.
     heard: BTreeMap<usize, (u64, Height)>,
 }
 
@@ -96,7 +96,8 @@ impl Hints {
 }
 
 impl World {
-    /// What a member answers that is asked for blocks or batches; a villain lies about ways.
+    /// Returns a member's responses to a request for blocks or batches. A Byzantine member may
+    /// alter the hints.
     pub(crate) fn serve(
         &mut self,
         index: usize,
@@ -117,7 +118,8 @@ impl World {
         answers.into_iter()
     }
 
-    /// What a villain makes of its answer to a request for blocks.
+    /// Removes the hints from a Byzantine member's response to a request for blocks, or adds a
+    /// false one.
     fn twist_hints(&mut self, who: MemberId, wanted: &Wanted, answers: &mut Vec<Message>) {
         let (Wanted::Blocks(_), Some(asker)) = (wanted, self.ground.by_id.get(&who).copied())
         else {
@@ -139,8 +141,8 @@ impl World {
         }
     }
 
-    /// A villain has applied a block: at times it hints at a shorter way, to somebody or to all,
-    /// whether or not they lack anything.
+    /// Occasionally lets a Byzantine member send a false hint to one or all members, even if they
+    /// are up to date.
     pub(crate) fn whisper(&mut self, index: usize) {
         let is_villain = self.ground.setting.keeping.is_some() && self.oracle.is_faulty(index);
         if !is_villain || !self.hints.rng.chance(WHISPERS) {
@@ -165,7 +167,7 @@ impl World {
         }
     }
 
-    /// A height that may deceive a member.
+    /// Returns a height that might deceive member `other`.
     fn forged_height(&mut self, other: usize) -> Height {
         let running = self.members[other].running.as_ref();
         let own = running.map_or(Height(0), |running| running.replica.ledger().height());
@@ -181,7 +183,7 @@ impl World {
         heights[self.hints.rng.index(heights.len())]
     }
 
-    /// A member hears of a shorter way.
+    /// Records a hint if it comes from a correct member.
     pub(crate) fn hear_hint(&mut self, from: usize, to: usize, height: Height) {
         if self.oracle.is_faulty(from) {
             return;
@@ -194,8 +196,8 @@ impl World {
         heard.1 = heard.1.max(height);
     }
 
-    /// More members than may be faulty told a member of a shorter way: it takes it, unless it keeps
-    /// all blocks or has just come from a checkpoint.
+    /// Handles a replica's decision, after more than f hints, that a checkpoint is faster. The
+    /// member fetches one unless it retains all blocks or is still catching up from its last one.
     pub(crate) fn on_shorter(&mut self, index: usize) {
         let member = &self.members[index];
         let Some(running) = &member.running else {

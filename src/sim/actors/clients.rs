@@ -1,9 +1,8 @@
-//! Clients of a simulated world: what they submit, and what was admitted.
+//! Simulated clients, which generate the signed groups that members order.
 //!
-//! In: chance, the height. Out: signed groups of key-value operations, new and repeated, some in
-//! conflict, some expired, some large enough to be spread by name.
-//! Holds: every admission is remembered until it is answered.
-//! Elsewhere: whether answers are right (`oracles::ledger`), where groups go (`world`).
+//! Most groups are new. Others repeat an earlier group, reuse its sequence numbers for different
+//! operations, or have an expiry out of range. The clients record which member admitted each group,
+//! so that the liveness oracle can require it to commit.
 
 use std::collections::BTreeMap;
 
@@ -17,17 +16,17 @@ use crate::crypto::{Digest, SecretKey, Verified};
 use crate::sim::oracles::ledger::Name;
 use crate::sim::rng::Rng;
 
-/// Groups that a client may send again.
+/// The number of earlier groups that a client remembers for resubmission.
 const PAST_MAX: usize = 8;
-/// A value that no proposal carries inline, so that its batch is spread by name.
+/// A value of this size is too large to be inlined in a proposal, so its batch is sent separately.
 const LARGE_BYTES: u64 = INLINE_BYTES_MAX as u64;
-/// Keys that operations speak of.
+/// The number of distinct keys that operations use.
 const KEYS: u64 = 64;
 
-/// A group on its way to a member.
+/// A signed group as a member receives it after verification.
 pub(crate) type Submission = Verified<(SignedGroup, Group)>;
 
-/// A client.
+/// One client's key, next sequence number and earlier groups.
 struct Client {
     secret: SecretKey,
     next: u64,
@@ -37,16 +36,16 @@ struct Client {
 /// A group that a member admitted.
 #[derive(Clone, Debug)]
 pub(crate) struct Admitted {
-    /// What it holds.
+    /// The transactions in the group.
     pub(crate) names: Vec<Name>,
-    /// The highest expiry in it.
+    /// The latest expiry among them.
     pub(crate) expiry: Height,
-    /// By whom, and in which of its lives.
+    /// The member that admitted it. The promise holds only as long as that member stays in `life`.
     pub(crate) member: usize,
     pub(crate) life: u64,
 }
 
-/// These transactions in a group that `secret` signs.
+/// Returns a group of `transactions`, signed with `secret`.
 pub(crate) fn signed(
     chain: &Digest,
     secret: &SecretKey,
@@ -61,17 +60,17 @@ pub(crate) fn signed(
     Verified::vouch((signed, group))
 }
 
-/// All clients.
+/// All clients of a world.
 pub(crate) struct Clients {
     clients: Vec<Client>,
     genesis: Genesis,
     chain: Digest,
     rng: Rng,
-    /// Operations of a thousand that are large.
+    /// How many of a thousand operations carry a large value.
     large: u64,
-    /// None where the application is `kv`.
+    /// The generator of `records` operations, or `None` if the application is `kv`.
     spaces: Option<Spaces>,
-    /// What was submitted, by group.
+    /// The transactions and the latest expiry of every submitted group.
     sent: BTreeMap<Digest, (Vec<Name>, Height)>,
     pub(crate) admitted: Vec<Admitted>,
     pub(crate) submitted: u64,
@@ -99,7 +98,7 @@ impl Clients {
         }
     }
 
-    /// From here on they use spaces, and the founders submit too, by their `identities`.
+    /// Switches to `records` operations, and adds the founders as clients with their `identities`.
     pub(crate) fn use_spaces(&mut self, identities: Vec<SecretKey>) {
         let secrets = self.clients.iter().map(|client| client.secret.clone());
         self.spaces = Some(Spaces::new(&self.genesis, secrets.collect()));
@@ -111,22 +110,22 @@ impl Clients {
         self.clients.extend(founders);
     }
 
-    /// The next group, made where the chain stands at `height`.
+    /// Returns the next group to submit while the chain is at `height`.
     pub(crate) fn submit(&mut self, height: Height) -> Submission {
         self.submitted += 1;
         let who = self.rng.index(self.clients.len());
         let has_past = !self.clients[who].past.is_empty();
         let transactions = match self.rng.below(20) {
-            // Byte for byte again, to whichever member: one of late, or the oldest over and over.
+            // Repeat a group exactly: either a random earlier one, or the oldest.
             0..=2 if has_past => self.past(who),
             3 | 4 if has_past => self.clients[who].past[0].clone(),
-            // The same names and operations in another group.
+            // Repeat earlier transactions in a new group.
             5 if has_past => {
                 let mut again = self.past(who);
                 again.extend(self.fresh(who, height));
                 again
             }
-            // The same names for other operations.
+            // Reuse sequence numbers for different operations.
             6 if has_past => {
                 let mut other = self.past(who);
                 for transaction in &mut other {
@@ -134,7 +133,7 @@ impl Clients {
                 }
                 other
             }
-            // Too late or too far ahead.
+            // Use an expiry that has passed, is imminent or is too far ahead.
             7 => {
                 let mut late = self.fresh(who, height);
                 for transaction in &mut late {
@@ -151,7 +150,7 @@ impl Clients {
         self.sign(who, transactions, height)
     }
 
-    /// A group that nobody sent before, made where the chain stands at `height`.
+    /// Returns a new, valid group for a chain at `height`.
     pub(crate) fn probe(&mut self, height: Height) -> Submission {
         let who = self.rng.index(self.clients.len());
         let transactions = self.fresh(who, height);
@@ -217,7 +216,7 @@ impl Clients {
         let client = &mut self.clients[who];
         let submission = signed(&self.chain, &client.secret, transactions.clone());
         if !client.past.contains(&transactions) {
-            // The oldest stays for as long as it can be answered.
+            // Keep the oldest group until it expires, so that very late repeats are tested.
             let is_over = |past: &Vec<Transaction>| past.iter().all(|t| t.expiry <= height);
             let index = usize::from(!client.past.first().is_some_and(is_over));
             if client.past.len() == PAST_MAX {
@@ -240,7 +239,7 @@ impl Clients {
         submission
     }
 
-    /// A member answered a submission.
+    /// Records whether `member` admitted a group.
     pub(crate) fn told(&mut self, group: &Digest, is_admitted: bool, member: usize, life: u64) {
         if !is_admitted {
             self.denied += 1;

@@ -1,9 +1,7 @@
-//! The life of a member in the world: start, input, what leaves, stop.
+//! Starts simulated members, feeds them inputs and carries out their outputs.
 //!
-//! Source: `src/machine.rs`. In: inputs. Out: frames, timers and events, carried out.
-//! Holds: all that leaves a villain passes through its hands; a correct member is never accused.
-//! Elsewhere: the law at one member (`member`), frames (`sim::transport`), what goes
-//! wrong (`faults::schedule`).
+//! This is the simulator's counterpart of the driver in `node`. It also shows every event to the
+//! oracles, and passes all inputs and outputs of a Byzantine member through its [`Villain`].
 
 use super::member::{Fate, Leaving, Running};
 use crate::application::Registry;
@@ -23,10 +21,11 @@ use crate::sim::event_queue::Happening;
 use crate::sim::villain::{Stage, Villain};
 use crate::sim::world::{Ground, World};
 
-/// Outputs that may wait behind one barrier.
+/// The maximum number of outputs that may wait for a sync. More is a violation of `bound`.
 const WAITING_MAX: usize = 20_000;
 
-/// A member as its disk makes it, where its tables stood, and the blocks above that.
+/// A member recovered from its disk, with the height of its tables and the blocks replayed above
+/// it.
 pub(crate) struct Booted {
     pub(crate) running: Running,
     from: Height,
@@ -34,7 +33,7 @@ pub(crate) struct Booted {
 }
 
 impl Ground {
-    /// What the settings and the start of a member give its replica.
+    /// Returns the options with which member `me` creates its replica.
     pub(crate) fn replica_options(
         &self,
         me: MemberId,
@@ -55,7 +54,7 @@ impl Ground {
         }
     }
 
-    /// A member as its disk makes it, and the blocks of its disk; the first key is its identity.
+    /// Recovers a member from its disk, given its identity key and its consensus keys.
     pub(crate) fn boot(
         &self,
         me: MemberId,
@@ -91,11 +90,11 @@ impl Ground {
     }
 }
 
-/// How long records wait for a sync that nothing else waits for, at most.
+/// The longest time for which a sync is postponed if no output waits for it.
 pub(crate) const LINGERS_US: u64 = 10_000;
 
 impl World {
-    /// A member starts from its disk.
+    /// Starts a member from its disk.
     pub(crate) fn start(&mut self, index: usize) {
         let is_calm = self.is_calm;
         let member = &mut self.members[index];
@@ -121,7 +120,8 @@ impl World {
             applied,
         } = self.ground.boot(member.id, keys, &mut member.disk, now);
         let height = running.replica.ledger().height();
-        // It may be the first to stand in a view: the power went before the hand-over was told.
+        // It may be the first member in this view, if it lost power before it reported the view
+        // change.
         let view = running.replica.view().clone();
         let regency = running.replica.overview().regency.0;
         let is_whole = member.keys.resume(&view, &member.id);
@@ -138,7 +138,7 @@ impl World {
             self.oracle.breaks("keys", what);
         }
         self.known_view(index, &view);
-        // The same of a regency: it was installed durably, and nobody heard of it.
+        // Likewise, it may have durably installed a regency that it never reported.
         self.on_regency(index, regency);
         self.oracle.started(index, from, &applied);
         if !self.oracle.is_faulty(index) {
@@ -158,7 +158,7 @@ impl World {
         self.connect(index);
     }
 
-    /// The links of a member that starts come up one after the other.
+    /// Brings up the links of a starting member, each after a random delay.
     pub(crate) fn connect(&mut self, index: usize) {
         for other in (0..self.newcomer_group.present).filter(|other| *other != index) {
             let after = self.rng.delay(2_000);
@@ -167,7 +167,7 @@ impl World {
         }
     }
 
-    /// A member did not start: it found damage, or was deceived and did not find it.
+    /// Handles a failed start. Detected damage is expected, but undetected damage is a violation.
     fn unreadable(&mut self, index: usize, why: Unreadable) {
         match why {
             Unreadable::Damaged(_) => self.count("damage found"),
@@ -178,14 +178,14 @@ impl World {
         }
     }
 
-    /// A member that stood still goes on: everything that happened meanwhile happens now.
+    /// Resumes a paused member, which now receives all events that were buffered.
     pub(crate) fn resume(&mut self, index: usize) {
         for happening in self.members[index].paused.take().into_iter().flatten() {
             self.later(0, happening);
         }
     }
 
-    /// A member that is up learns that the link to another stands or fell.
+    /// Tells a running member that its link to `other` is up or down.
     pub(crate) fn link(&mut self, index: usize, other: usize, is_up: bool) {
         let stands = self.net.is_up(index, other) && self.net.is_up(other, index);
         if is_up && !(stands && self.members[other].is_up()) {
@@ -202,7 +202,7 @@ impl World {
         self.input(index, Input::Command(command));
     }
 
-    /// Hands one input to a member that is up and carries out what leaves.
+    /// Gives one input to a running member, and carries out the outputs that need not wait.
     pub(crate) fn input(&mut self, index: usize, input: Input<Consortium>) {
         if self.members[index].running.is_none() {
             return;
@@ -231,7 +231,8 @@ impl World {
         self.leave(index, leaving);
     }
 
-    /// Something leaves a member: of a villain what it makes of it.
+    /// Carries out a member's outputs. If the member is Byzantine, its [`Villain`] rewrites them
+    /// first.
     pub(crate) fn leave(&mut self, index: usize, leaving: Vec<Leaving>) {
         if self.members[index].villain.is_none() {
             return self.carry_out(index, leaving);
@@ -239,7 +240,7 @@ impl World {
         self.as_villain(index, |villain, stage| villain.twist(stage, leaving));
     }
 
-    /// Lets the villain that a member is do something, and carries that out.
+    /// Calls `act` on the member's [`Villain`], if it has one, and carries out the result.
     fn as_villain(
         &mut self,
         index: usize,
@@ -264,21 +265,21 @@ impl World {
         self.carry_out(index, leaving);
     }
 
-    /// What a villain held back leaves.
+    /// Carries out an output that a Byzantine member delayed.
     pub(crate) fn leave_late(&mut self, index: usize, life: u64, what: Leaving) {
         if self.alive(index, life).is_some() {
             self.carry_out(index, vec![what]);
         }
     }
 
-    /// A villain is woken.
+    /// Fires a Byzantine member's own timer.
     pub(crate) fn wake(&mut self, index: usize, life: u64, number: u64) {
         if self.alive(index, life).is_some() {
             self.as_villain(index, |villain, stage| villain.wake(stage, number));
         }
     }
 
-    /// Begins a sync where something is written and none is under way.
+    /// Starts a sync if there are unsynced records and no sync is running.
     fn sync(&mut self, index: usize) {
         let member = &mut self.members[index];
         let Some(running) = member.running.as_mut().filter(|running| !running.syncs) else {
@@ -288,7 +289,7 @@ impl World {
         if written > member.disk.durable() {
             running.syncs = true;
             let slow = member.slow_disk;
-            // Records that nothing waits for go to the log late: see `node::replica::driver`.
+            // As in `node::replica::driver`, records that nothing waits for are synced late.
             let lingers = match running.waits() {
                 0 => self.rng.below(LINGERS_US),
                 _ => 0,
@@ -320,7 +321,7 @@ impl World {
         self.leave(index, leaving);
     }
 
-    /// A sync failed: nobody knows what is on the disk, so the member ends as if power were lost.
+    /// Crashes a member whose sync failed, because the contents of its disk are now unknown.
     fn crash_by_disk(&mut self, index: usize) {
         let mut rng = self.rng.clone();
         let after = rng.within(10_000, 2_000_000);

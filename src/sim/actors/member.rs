@@ -1,8 +1,10 @@
-//! One simulated member: the replica, its application and its disk under the law of `machine`.
+//! The state of one simulated member: its replica, application, disk and keys.
 //!
-//! Source: `src/machine.rs`. In: inputs. Out: what leaves, in order. Holds: nothing but bulk leaves
-//! after a save that is not durable; a timer that was armed again or cancelled never fires.
-//! Elsewhere: where it goes (`actors::lifecycle`), the same law with threads (`node`).
+//! [`Running`] implements the driver contract of `machine` without threads.
+//!
+//! Invariants:
+//! - An output that follows a save waits until that save is durable, except for bulk messages.
+//! - A timer that was cancelled or armed again does not fire for its earlier arming.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -23,108 +25,110 @@ use crate::sim::event_queue::Happening;
 use crate::sim::faults::clock_skew::Clock;
 use crate::sim::villain::Villain;
 
-/// Something that may leave now.
+/// An output of a member that the world must carry out.
 #[derive(Debug)]
 pub(crate) enum Leaving {
-    /// A message.
+    /// Send a message.
     Send(To<MemberId>, Message),
-    /// An event.
+    /// Report an event.
     Emit(Event),
-    /// A timer runs out after a span, with the number that must still be its own then.
+    /// Arm a timer. The number identifies this arming.
     Arm(Timer, Span, u64),
-    /// A villain's: bytes that no correct member sends.
+    /// Send raw bytes. Only Byzantine members do this.
     Bytes(To<MemberId>, Lane, Bytes),
-    /// A villain's: it leaves after a span.
+    /// Carry out another output after a delay. Only Byzantine members do this.
     Later(Span, Box<Leaving>),
-    /// A villain's: it is woken with a number after a span.
+    /// Wake the [`Villain`] with this number after a delay.
     Wake(Span, u64),
 }
 
-/// What runs while a member is up.
+/// The state that exists only while a member's process runs.
 pub(crate) struct Running {
     pub(crate) replica: Consortium,
     pub(crate) app: Box<dyn Application>,
     outbox: Outbox<Consortium>,
-    /// What waits, each behind so many durable records.
+    /// Outputs behind the save barrier, each with the number of records that must be durable first.
     waiting: VecDeque<(usize, Leaving)>,
     timers: BTreeMap<Timer, u64>,
     armed: u64,
-    /// Whether a sync is under way.
+    /// Whether a sync is running.
     pub(crate) syncs: bool,
-    /// Where its ledger stood when it found that a checkpoint is the shorter way.
+    /// The ledger's height when the replica decided that fetching a checkpoint is faster.
     pub(crate) hinted_at: Option<Height>,
 }
 
-/// A member, up or down.
+/// A machine of the world, whether it is running or not.
 pub(crate) struct Member {
     pub(crate) id: MemberId,
     pub(crate) identity: SecretKey,
-    /// Consensus keys that are not erased.
+    /// The consensus keys that have not been erased.
     pub(crate) keys: Keyring,
     pub(crate) disk: Disk,
-    /// Views below this one have their end durable here.
+    /// The end of every view below this one is durable at this member.
     pub(crate) ended: ViewId,
-    /// Whether its disk was lost and it has had no seat since.
+    /// Whether it lost its disk and has not had a seat since.
     pub(crate) is_wiped: bool,
-    /// What it said last of having caught up.
+    /// Its latest attempt to announce that it has caught up.
     pub(crate) tried: Option<Tried>,
-    /// Its part in a threshold key.
+    /// Its latest contribution to a threshold key.
     pub(crate) part: Option<Part>,
-    /// What makes it faulty; correct members have none.
+    /// Its Byzantine behaviour, or `None` for a correct member.
     pub(crate) villain: Option<Box<dyn Villain>>,
-    /// None while it is down, or fetches a checkpoint.
+    /// `None` while the member is down or is fetching a checkpoint.
     pub(crate) running: Option<Running>,
-    /// While it fetches a checkpoint.
+    /// Present while the member is fetching a checkpoint.
     pub(crate) state_sync: Option<StateSync>,
-    /// Blocks that came with its checkpoint, until it is past them.
+    /// Blocks that were fetched together with a checkpoint and have not been applied yet.
     pub(crate) deferred: Option<PrefetchedBlocks>,
-    /// What is kept for newcomers.
+    /// The snapshots that it has promised to retain for newcomers.
     pub(crate) leases: Leases,
-    /// Bytes of segments that it gave to newcomers.
+    /// The number of segment bytes that it has sent to newcomers.
     pub(crate) served: u64,
-    /// How often it was started; what belongs to an earlier life is dropped.
+    /// The number of times that it has started. One run of its process is called a *life*, and
+    /// events of an earlier life are discarded.
     pub(crate) life: u64,
-    /// How often it forgot what it held of others' votes: at each start, and with each view.
+    /// How often it has lost its in-memory record of other members' votes, which happens at every
+    /// start and in every new view.
     pub(crate) forgot: u64,
     pub(crate) clock: Clock,
-    /// What happened while it stands still; none while it goes.
+    /// The events buffered while it is paused, or `None` if it is not paused.
     pub(crate) paused: Option<Vec<Happening>>,
-    /// Its disk takes so many times as long.
+    /// The factor by which its syncs are slowed down.
     pub(crate) slow_disk: u64,
     pub(crate) fate: Fate,
-    /// The highest regency that it entered.
+    /// The highest regency that it has entered.
     pub(crate) regency: u64,
-    /// Regencies that it entered since the faults ended.
+    /// The number of regencies that it has entered since the faults ended.
     pub(crate) changes: u64,
 }
 
 impl Member {
-    /// Whether it is up.
+    /// Returns whether its process is running.
     pub(crate) fn is_up(&self) -> bool {
         self.running.is_some() || self.state_sync.is_some()
     }
 
-    /// The height of the snapshot that it gathers.
+    /// Returns the height of the snapshot that it is downloading.
     pub(crate) fn gathers(&self) -> Option<Height> {
         self.state_sync.as_ref()?.gathers()
     }
 
-    /// Whether it runs when the faults have ended.
+    /// Returns whether it runs in the calm phase.
     pub(crate) fn comes_back(&self) -> bool {
         self.villain.is_some() || matches!(self.fate, Fate::Healthy | Fate::Back)
     }
 }
 
-/// What a member is in the end.
+/// A member's role in the calm phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// Nothing is settled yet, or it is dead or cut off for good.
+    /// The role is not decided yet, or the member stays down or disconnected.
     Open,
-    /// It is of the quorum that is healthy for good.
+    /// It belongs to the quorum that stays healthy and must make progress.
     Healthy,
-    /// It comes back, and nothing is expected of it.
+    /// It runs, but the liveness oracle expects nothing from it.
     Back,
-    /// It found its disk damaged and never comes back.
+    /// It found its disk damaged and never starts again.
     Ruined,
 }
 
@@ -142,7 +146,7 @@ impl Running {
         }
     }
 
-    /// Whether the timer was neither cancelled nor armed again; it is spent.
+    /// Consumes a timer's expiry. Returns `false` if the timer was cancelled or armed again since.
     pub(crate) fn take_timer(&mut self, timer: &Timer, number: u64) -> bool {
         let is_due = self.timers.get(timer) == Some(&number);
         if is_due {
@@ -151,7 +155,7 @@ impl Running {
         is_due
     }
 
-    /// Hands one input to the replica; what may leave at once goes into `leaving`.
+    /// Gives one input to the replica, and appends the outputs that need not wait to `leaving`.
     pub(crate) fn handle(
         &mut self,
         now: Time,
@@ -194,7 +198,7 @@ impl Running {
         }
     }
 
-    /// Lets through what waited for the records that are durable now.
+    /// Appends to `leaving` the waiting outputs whose records are now durable.
     pub(crate) fn release(&mut self, disk: &Disk, leaving: &mut Vec<Leaving>) {
         while self
             .waiting
@@ -205,14 +209,14 @@ impl Running {
         }
     }
 
-    /// Whether something waits for which `node` would sync at once: of an admission it tells
-    /// nobody.
+    /// Returns whether an output is waiting for which a real member would sync immediately. A
+    /// successful admission is not one, because it is not reported to the client.
     pub(crate) fn awaits_sync(&self) -> bool {
         let mut waiting = self.waiting.iter();
         waiting.any(|(_, what)| !matches!(what, Leaving::Emit(Event::Submitted(_, Ok(())))))
     }
 
-    /// How much waits behind the barrier.
+    /// Returns the number of outputs behind the save barrier.
     pub(crate) fn waits(&self) -> usize {
         self.waiting.len()
     }

@@ -1,9 +1,9 @@
-//! The membership plan: who is to join, leave, be excluded or come back in a world, and when.
+//! Tracks the membership changes of a world, and decides which of them are safe to start.
 //!
-//! In: chance, applied blocks. Out: acts that operators carry out, the committees that may come of
-//! them. Holds: draws from a generator of its own; whatever comes of the acts that are open, and
-//! in whichever order, at most f seats of each committee are suspects; an act stays open until its
-//! effect is seen. Elsewhere: what operators submit (`operators`), a newcomer's part (`caught_up`).
+//! The protocol promises nothing if more than f seats are faulty, so the simulator must never
+//! create such a committee. Open changes can take effect in any order or not at all. The plan
+//! therefore enumerates every committee that could result, and counts the members in it that may be
+//! faulty (the *suspects*). A change stays open until its effect appears in the chain.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,50 +18,51 @@ use crate::sim::faults::Faults;
 use crate::sim::oracles::ledger::faulty_max;
 use crate::sim::rng::Rng;
 
-/// Worlds of a thousand with every fault that have a membership plan where none is asked for.
+/// How many of a thousand worlds with all faults have membership changes, if the options do not
+/// say.
 const DRAWN: u64 = 150;
-/// Acts of a world that draws its own, at most.
+/// The maximum number of changes in such a world.
 const ACTS_MAX: u64 = 12;
-/// Machines that may become members, at most.
+/// The maximum number of machines that may become members.
 pub(crate) const NEWCOMERS_MAX: u64 = 3;
-/// Acts that are open at once, at most.
+/// The maximum number of changes that are open at the same time.
 const OPEN_MAX: usize = 6;
-/// So long operators work on an act.
+/// How long the operators keep pursuing a change.
 const PATIENCE_US: u64 = 90_000_000;
 
-/// Members by index: bit by bit.
+/// A set of members, with one bit for each index.
 pub(crate) type Set = u128;
 
-/// The set of one.
+/// Returns the set that contains only `index`.
 pub(crate) fn bit(index: usize) -> Set {
     1 << index
 }
 
-/// What operators set out to do.
+/// A membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Act {
-    /// A machine becomes a member; it is invited first, or asks first.
+    /// A machine joins. If the flag is set it is invited first, and otherwise it applies first.
     Join(usize, bool),
     /// A member leaves.
     Leave(usize),
-    /// A member is excluded by votes.
+    /// A member is excluded by a vote.
     Exclude(usize),
-    /// A machine takes a member's place.
+    /// A member is replaced by another machine.
     Replace(usize, usize),
-    /// A member goes on under the identity of another machine.
+    /// A member passes its membership to another machine's identity key.
     Heir(usize, usize),
-    /// A member weighs so much.
+    /// A member gets this weight.
     Weight(usize, u32),
-    /// A member is reached elsewhere.
+    /// A member changes its address.
     Address(usize, String),
-    /// Views follow other rules.
+    /// The rules for views change.
     Rules(ViewRules),
-    /// A member that lost its disk, or its trust in it, comes back with a fresh key.
+    /// A member loses its disk and rejoins with a new key.
     Rejoin(usize),
 }
 
 impl Act {
-    /// Whom it is about.
+    /// Returns the members that the change affects.
     pub(crate) fn members(&self) -> Set {
         match self {
             Act::Join(who, _) | Act::Leave(who) | Act::Exclude(who) => bit(*who),
@@ -71,7 +72,8 @@ impl Act {
         }
     }
 
-    /// What may have come of it at any time: whom it takes out of a committee and whom it brings.
+    /// Returns the possible intermediate and final effects on a committee, as members removed and
+    /// added.
     fn ways(&self) -> Vec<(Set, Set)> {
         match self {
             Act::Join(who, _) => vec![(0, 0), (0, bit(*who))],
@@ -91,42 +93,43 @@ impl Act {
     }
 }
 
-/// An act that is under way.
+/// A change that has started and has not taken effect yet.
 #[derive(Debug)]
 pub(crate) struct Open {
     pub(crate) act: Act,
-    /// When it began, in microseconds.
+    /// The time at which it started.
     since: u64,
-    /// When operators look at it again.
+    /// The time at which the operators next work on it.
     pub(crate) again: u64,
 }
 
 impl Open {
-    /// Whether operators still work on it; its effect may come all the same.
+    /// Returns whether the operators are still pursuing it. It may take effect even after they give
+    /// up.
     pub(crate) fn is_pursued(&self, now: u64) -> bool {
         now < self.since + PATIENCE_US
     }
 }
 
-/// The acts of a world, and what the chain says of its members.
+/// The membership changes of a world, and the membership that the chain currently shows.
 #[derive(Debug)]
 pub(crate) struct MembershipPlan {
     pub(crate) rng: Rng,
-    /// Acts that are still to begin.
+    /// The number of changes that have yet to start.
     pub(crate) left: u64,
     pub(crate) open: Vec<Open>,
-    /// Behind the highest block that any correct member applied.
+    /// The register after the highest block that any correct member has applied.
     pub(crate) register: Arc<Register>,
     pub(crate) views: Views,
     pub(crate) height: Height,
-    /// Who sat in the view before.
+    /// The committee of the previous view.
     before: Set,
-    /// Where a group engine is chosen: who is listed for this view, and was for the one before.
+    /// With a group engine, the members listed in the current view and in the previous one.
     listed: Option<[Set; 2]>,
     by_id: BTreeMap<MemberId, usize>,
 }
 
-/// Acts of the world of `options`, and machines that may become members.
+/// Draws the number of membership changes, and the number of machines that may become members.
 pub(crate) fn draw(options: &Options) -> (u64, usize) {
     let mut rng = Rng::new(options.seed, 12);
     let is_drawn = rng.chance(DRAWN) && options.faults == Faults::all();
@@ -165,7 +168,7 @@ impl MembershipPlan {
         }
     }
 
-    /// A correct member applied a block.
+    /// Updates the plan with a block that a correct member applied.
     pub(crate) fn follow(&mut self, applied: &Applied) {
         let height = applied.block.header.height;
         if height != self.height.next() {
@@ -184,7 +187,7 @@ impl MembershipPlan {
         }
     }
 
-    /// Whether nothing is due for the next view.
+    /// Returns whether no view change is due or in progress.
     pub(crate) fn is_settled(&self) -> bool {
         self.views.announced.is_none() && !self.register.is_changed()
     }
@@ -198,18 +201,18 @@ impl MembershipPlan {
         indices.fold(0, |set, index| set | bit(index))
     }
 
-    /// Who sits.
+    /// Returns the current committee.
     pub(crate) fn seats(&self) -> Set {
         self.set(self.register.seats().iter().map(|seat| &seat.member))
     }
 
-    /// Members in one of these states.
+    /// Returns the members whose status satisfies `is`.
     pub(crate) fn having(&self, is: impl Fn(Status) -> bool) -> Set {
         let members = self.register.members();
         self.set(members.filter(|(_, m)| is(m.status)).map(|(id, _)| id))
     }
 
-    /// Who is in the register, and who must not be touched while acts about them are open.
+    /// Returns all members in the register.
     pub(crate) fn known(&self) -> Set {
         self.having(|_| true)
     }
@@ -233,9 +236,10 @@ impl MembershipPlan {
         });
     }
 
-    /// Every committee that votes now or may come of this list and the acts that are open.
+    /// Returns every committee that is voting now, or that could result from the open changes and
+    /// `more`.
     ///
-    /// The view before counts until `certified` covers what opened the present one.
+    /// The previous committee counts until the block that opened the current view is `certified`.
     fn committees(&self, certified: Height, more: Option<&Act>) -> Vec<Set> {
         let footing = self.register.footing();
         let mut made = vec![self.set(footing.members.keys())];
@@ -259,10 +263,11 @@ impl MembershipPlan {
         made
     }
 
-    /// Whether at most f seats of each committee are `suspects`, with one more act and without it.
+    /// Returns whether every possible committee has at most f `suspects`, whether or not the
+    /// further change `more` takes effect.
     pub(crate) fn bears(&self, suspects: Set, certified: Height, more: Option<&Act>) -> bool {
         let count = |set: Set| set.count_ones() as usize;
-        // A group engine counts members without a seat too.
+        // A group engine also depends on the members without a seat.
         let unseated = self.listed.map_or(0, |[present, before]| {
             present | before | self.known() | self.busy() | more.map_or(0, Act::members)
         });

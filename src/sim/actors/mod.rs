@@ -1,4 +1,4 @@
-//! The actors of a simulated world: members, clients, operators, and newcomers.
+//! The participants of a simulated world: members, clients, operators and newcomers.
 
 pub(super) mod caught_up;
 pub(super) mod checkpoint_hints;

@@ -1,9 +1,9 @@
-//! Many newcomers at once, and one that comes when the chain is idle.
+//! Adds late machines to a world with checkpoints: a group that starts together, and one at the
+//! end.
 //!
-//! In: chance, what is pruned. Out: members without a seat that come together, and a last one.
-//! Holds: a newcomer that has not come yet is no part of the world: nothing is sent to it, no fault
-//! strikes it; an idle chain gives the last one a fresh block within a bound. Elsewhere: what a
-//! newcomer does (`state_sync`), which members may get a seat (`membership_plan`).
+//! Until a machine arrives, it receives no messages and no faults. The last one arrives when the
+//! ledger is idle, and the oracle `anchor` checks that it still obtains a recent certified block in
+//! time.
 
 use super::member::Fate;
 use crate::committee::Height;
@@ -13,23 +13,23 @@ use crate::sim::faults::Faults;
 use crate::sim::rng::Rng;
 use crate::sim::world::World;
 
-/// Newcomers that come together, at most.
+/// The maximum size of the group.
 pub(crate) const CROWD_MAX: u32 = 16;
-/// Worlds of a thousand with checkpoints and every fault to which a group of newcomers comes where
-/// none is asked for.
+/// How many of a thousand worlds with checkpoints and all faults have a group, if the options do
+/// not say.
 const DRAWN: u64 = 250;
-/// How long behind the first pruning a group of newcomers comes, in microseconds, at most.
+/// The longest time between the first pruning and the group's arrival.
 const AFTER_US_MAX: u64 = 20_000_000;
-/// How far apart its members start, in microseconds, at most.
+/// The longest time between the starts of the group's machines.
 const APART_US_MAX: u64 = 200_000;
-/// How long the chain is idle before the last one comes, in microseconds.
+/// How long the ledger is idle before the last machine arrives.
 const IDLE_US: u64 = 10_000_000;
-/// How soon it must have a fresh block, in microseconds: the timeouts of a few tries, and so many
-/// of the usual delays, each of which may be a hundred times as long.
+/// The time in which the last machine must obtain a recent block: enough for a few timeouts, plus
+/// many typical delays, because a single delay may be a hundred times the typical one.
 const ANCHOR_US_MAX: u64 = 20_000_000;
 const ANCHOR_DELAYS_MAX: u64 = 400;
 
-/// Members that come together, and whether one comes at the end.
+/// Draws the size of the group, and whether a last machine arrives.
 pub(crate) fn draw(options: &Options) -> (usize, bool) {
     let mut rng = Rng::new(options.seed, 16);
     let is_drawn = rng.chance(DRAWN) && options.faults == Faults::all();
@@ -44,17 +44,17 @@ pub(crate) fn draw(options: &Options) -> (usize, bool) {
     (count, options.checkpoint_blocks > 0)
 }
 
-/// Who has come, and who is to come.
+/// Which of the late machines have arrived.
 pub(crate) struct NewcomerGroup {
-    /// Members that are part of the world: those behind them have not come.
+    /// The number of machines in the world so far. Machines with higher indices have not arrived.
     pub(crate) present: usize,
-    /// Members that come at once.
+    /// The number of machines in the group that have yet to arrive.
     to_come: usize,
-    /// Whether it is settled when.
+    /// Whether the group's arrival has been scheduled.
     is_called: bool,
-    /// The member that came when the chain was idle: when, and what was certified then.
+    /// The last machine's index and time of arrival, and the certified height at that time.
     late: Option<(usize, u64, Height)>,
-    /// When it had a fresh block.
+    /// Whether the last machine has obtained a recent block.
     is_anchored: bool,
 }
 
@@ -72,7 +72,7 @@ impl NewcomerGroup {
 }
 
 impl World {
-    /// Something was pruned: newcomers will have to fetch a snapshot.
+    /// Schedules the group's arrival after the first pruning, so that it has to fetch a snapshot.
     pub(crate) fn call_newcomers(&mut self) {
         if self.newcomer_group.to_come > 0 && !self.newcomer_group.is_called {
             self.newcomer_group.is_called = true;
@@ -81,7 +81,7 @@ impl World {
         }
     }
 
-    /// All that are to come do so at once.
+    /// Starts all machines of the group.
     pub(crate) fn come(&mut self) {
         let first = self.newcomer_group.present;
         let count = std::mem::take(&mut self.newcomer_group.to_come);
@@ -93,7 +93,7 @@ impl World {
         }
     }
 
-    /// L3: who comes when no transaction flows gets a fresh certified block, and follows.
+    /// Checks that a machine that arrives at an idle ledger obtains a recent certified block.
     pub(crate) fn judge_idle(&mut self) {
         let index = self.newcomer_group.present;
         if index == self.members.len() || !self.goes_on() {
@@ -115,13 +115,13 @@ impl World {
         }
     }
 
-    /// What was certified when a newcomer began, if the chain was idle then.
+    /// Returns the certified height at the arrival of machine `index`, if it is the last machine.
     pub(crate) fn idle_since(&self, index: usize) -> Option<Height> {
         let late = self.newcomer_group.late.filter(|(late, ..)| *late == index);
         late.map(|(_, _, certified)| certified)
     }
 
-    /// A newcomer that began on an idle chain has a fresh block.
+    /// Checks that the block that the last machine accepted as recent is not below `least`.
     pub(crate) fn judge_idle_anchor(&mut self, index: usize, height: Height, least: Height) {
         if height < least {
             let what = format!("newcomer {index} takes {height} for fresh, not {least}");
@@ -132,7 +132,7 @@ impl World {
         }
     }
 
-    /// Runs until `is_done` or `deadline`, while no rule is broken.
+    /// Runs until `is_done` returns `true`, the `deadline` passes or an oracle is violated.
     pub(crate) fn run_until(&mut self, deadline: u64, is_done: impl Fn(&Self) -> bool) {
         while self.now < deadline && !is_done(self) && self.goes_on() && self.step() {}
     }

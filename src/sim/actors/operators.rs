@@ -1,10 +1,7 @@
-//! Operators: they vote, submit what members ask for, and bring wiped members back.
+//! Simulated operators, who carry out membership changes by voting and submitting operations.
 //!
-//! Source: `docs/operate/members.md`, `docs/operate/recover.md`. In: the membership plan, chance.
-//! Out: signed transactions at members that run, disks that are wiped.
-//! Holds: only members that have a vote are asked for one; an act that could leave some
-//! committee with more than f suspects is not begun.
-//! Elsewhere: what may be begun (`membership_plan`), what transactions do (`membership::register`).
+//! They start a change only if `membership_plan` confirms that no resulting committee has more than
+//! f faulty seats. They submit its operations again until it takes effect or they give up.
 
 use super::clients;
 use super::member::Fate;
@@ -18,24 +15,25 @@ use crate::sim::oracles::ledger::faulty_max;
 use crate::sim::rng::Rng;
 use crate::sim::world::World;
 
-/// How often operators look, in microseconds.
+/// How often the operators check the ledger.
 const LOOK_US: u64 = 1_000_000;
-/// How long they wait for the effect of what they submitted.
+/// How long they wait for an operation to take effect before they submit it again.
 const AGAIN_US: u64 = 6_000_000;
-/// Between acts lies at most so much.
+/// The longest pause between two changes.
 const PAUSE_US_MAX: u64 = 20_000_000;
-/// Members in one burst of acts, at most.
+/// The maximum number of changes that start together in a burst.
 const BURST_MAX: u64 = 3;
 
 impl World {
-    /// Members that may be faulty now.
+    /// Returns the members that may currently be faulty.
     pub(crate) fn suspects(&self) -> Set {
         let all = 0..self.members.len();
         let lapsed = all.filter(|index| self.oracle.may_lapse(*index));
         lapsed.fold(0, |set, index| set | bit(index))
     }
 
-    /// Whether one member more may be faulty.
+    /// Returns whether the ledger could also tolerate the members in `more` being faulty, during
+    /// `act`.
     pub(crate) fn bears(&self, more: Set, act: Option<&Act>) -> bool {
         let suspects = self.suspects() | more;
         match self.has_membership_plan {
@@ -49,7 +47,8 @@ impl World {
         }
     }
 
-    /// A member's disk is damaged, lost or rolled back; refused where that would be one too many.
+    /// Counts a member as faulty because its disk is about to be damaged, lost or rolled back.
+    /// Returns `false` if it is Byzantine, or if the ledger could not tolerate that.
     pub(crate) fn spare(&mut self, index: usize) -> bool {
         let is_villain = self.oracle.is_faulty(index);
         let bears = self.oracle.may_lapse(index) || self.bears(bit(index), None);
@@ -63,7 +62,7 @@ impl World {
         true
     }
 
-    /// Operators look at the chain, do what is to be done, and look again later.
+    /// Lets the operators close, start and pursue changes, and schedules their next turn.
     pub(crate) fn look_round(&mut self) {
         if self.is_calm {
             return;
@@ -99,7 +98,7 @@ impl World {
         self.status(index).is_some_and(Status::has_vote)
     }
 
-    /// Whether the chain shows the effect.
+    /// Returns whether the chain shows the effect of `act`.
     fn is_done(&self, act: &Act) -> bool {
         let register = &self.membership_plan.register;
         let member = |index: usize| register.get(&self.members[index].id);
@@ -128,7 +127,7 @@ impl World {
                     self.begin_act(act, rng);
                 }
             }
-            // The leader goes while it leads.
+            // Exclude the current leader.
             2 => self.begin_act(self.leader().map(Act::Exclude), rng),
             3 => self.begin_with_f(rng, Act::Exclude),
             4 => self.begin_with_f(rng, Act::Rejoin),
@@ -139,7 +138,7 @@ impl World {
         }
     }
 
-    /// The same with as many members as one view bears.
+    /// Starts the same change for f members of the committee, and for at least one.
     fn begin_with_f(&mut self, rng: &mut Rng, act: fn(usize) -> Act) {
         let seats = self.membership_plan.seats();
         let count = faulty_max(seats.count_ones() as usize).max(1);
@@ -175,7 +174,7 @@ impl World {
                 assemble_blocks: [8, 16, 32][rng.index(3)],
                 ..*membership_plan.register.rules()
             })),
-            // Who is lost already comes first.
+            // Wipe any member. The next arm prefers one whose disk is already damaged.
             13 => Some(Act::Rejoin(member?)),
             _ => {
                 let villains = (0..self.members.len()).filter(|i| self.oracle.is_faulty(*i));
@@ -186,7 +185,7 @@ impl World {
         }
     }
 
-    /// Begins it, where every committee that may come of it bears who is faulty.
+    /// Starts `act` if every committee that could result tolerates the faulty members.
     fn begin_act(&mut self, act: Option<Act>, rng: &mut Rng) {
         let Some(act) = act.filter(|act| self.membership_plan.busy() & act.members() == 0) else {
             return;
@@ -208,7 +207,7 @@ impl World {
         self.membership_plan.begin(act, self.now);
     }
 
-    /// A member loses its disk and the keys on it, and starts again with a key for a new admission.
+    /// Destroys a member's disk and keys, and restarts it with a new admission key.
     fn wipe(&mut self, index: usize, rng: &mut Rng) {
         self.spare(index);
         self.count("wiped members");
@@ -290,7 +289,7 @@ impl World {
         self.members[index].identity.public()
     }
 
-    /// A machine asks to be a member.
+    /// Submits a machine's request to join.
     fn ask(&mut self, index: usize, rng: &mut Rng) {
         if let Some(key) = self.admission(index, rng) {
             let request = Request {
@@ -303,7 +302,7 @@ impl World {
         }
     }
 
-    /// The key that a machine brings to its admission; nothing while another one has a seat.
+    /// Returns the proof of a machine's admission key, or `None` if its current key has had a seat.
     fn admission(&mut self, index: usize, rng: &mut Rng) -> Option<KeyProof> {
         let chain = self.ground.genesis.chain();
         let setting = &self.ground.setting;
@@ -314,7 +313,8 @@ impl World {
         Some(KeyProof::make(&chain, view, &zero, &member.identity, &key))
     }
 
-    /// Whoever has a vote and has not approved does so; villains as they please.
+    /// Submits the approval of every voter that has not approved yet. Byzantine members approve
+    /// half of the time.
     fn vote(&mut self, motion: &Motion, rng: &mut Rng) {
         let voters = self.membership_plan.having(Status::has_vote);
         let ballot = motion.ballot();
@@ -333,7 +333,7 @@ impl World {
         }
     }
 
-    /// A member's operator submits an operation: at the member, or at another where it is down.
+    /// Submits an operation of member `index` to that member, or to another one if it is down.
     fn act(&mut self, index: usize, operation: &Operation, rng: &mut Rng) {
         let ahead = u64::from(self.ground.genesis.parameters.expiry_blocks_max);
         let transaction = Transaction {

@@ -1,8 +1,7 @@
-//! Which overlay each machine of a world runs, and what its host would tell it.
+//! Assigns an overlay to each machine, and gives it the information that a real host would.
 //!
-//! In: the overlays that the options name. Out: a choice and notices for each replica.
-//! Holds: every machine that is no founder is an observer in everybody's settings, also once it is
-//! listed; datagrams are frames like any other. Elsewhere: the overlays (`membership`).
+//! Every machine that is not a founder is configured as an observer at all others, even after it
+//! has become a member. Datagrams are simulated as ordinary frames.
 
 use super::state_sync::StateSyncTimer;
 use crate::committee::MemberId;
@@ -13,7 +12,7 @@ use crate::membership::Notice;
 use crate::sim::world::{Ground, World};
 
 impl Ground {
-    /// The overlay of `member`, as its settings would name it.
+    /// Returns the overlay of `member`, named as in the settings.
     pub(crate) fn overlay_of(&self, member: &MemberId) -> &str {
         let overlays = &self.options.overlays;
         let index = self.by_id.get(member).copied().unwrap_or_default();
@@ -21,7 +20,8 @@ impl Ground {
         chosen.map_or("full-gossip", |place| &overlays[place])
     }
 
-    /// Tells a replica that has not started what settings and links would.
+    /// Tells a replica, before it starts, which machines are observers and which use the same
+    /// overlay.
     pub(crate) fn introduce(&self, replica: &mut Consortium, now: Time) {
         if self.options.overlays.is_empty() {
             return;
@@ -34,7 +34,8 @@ impl Ground {
         assert!(out.is_empty(), "nothing leaves before the start");
     }
 
-    /// The overlay of a machine that begins to fetch a checkpoint, told the same.
+    /// Creates the overlay of a machine that is about to fetch a checkpoint, with the same
+    /// information.
     pub(crate) fn newcomer_overlay(&self, index: usize, now: Time) -> Option<NewcomerOverlay> {
         let identity = self.setting.identity(index);
         let (me, mut out) = (MemberId::of(&identity.public()), Outbox::new());
@@ -56,7 +57,7 @@ impl Ground {
         Notice::Observers(observers.filter(|(id, _)| *id != me).collect())
     }
 
-    /// Whether two run the same overlay, whatever their parameters.
+    /// Returns whether two machines use the same overlay, ignoring its parameters.
     fn share(&self, one: &MemberId, other: &MemberId) -> bool {
         let name = |member| self.overlay_of(member).split(':').next();
         name(one) == name(other)
@@ -64,7 +65,7 @@ impl Ground {
 }
 
 impl World {
-    /// Hands one input to the overlay of a machine that fetches a checkpoint, where it has one.
+    /// Gives one input to the overlay of a machine that is fetching a checkpoint, if it has one.
     pub(crate) fn tell_newcomer_overlay(&mut self, index: usize, input: Input<NewcomerOverlay>) {
         let member = &mut self.members[index];
         let (now, mut out) = (member.clock.read(self.now), Outbox::new());
@@ -90,12 +91,13 @@ impl World {
                 }
             }
             if self.members[index].state_sync.is_none() {
-                return; // Power was lost, or there is nothing more to fetch.
+                return; // The machine crashed or has finished fetching.
             }
         }
     }
 
-    /// Counts what machines that are no founders pull, where an overlay is named.
+    /// Counts the blocks and batches that non-founders had to request, if the options name an
+    /// overlay.
     pub(crate) fn count_pulls(&mut self, sender: usize, to: usize, heard: &Heard) {
         let options = &self.ground.options;
         if options.overlays.is_empty() {

@@ -1,11 +1,8 @@
-//! Blocks above a snapshot in the world: fetched together with it, and heard by the replica
-//! after it.
+//! Lets a newcomer fetch the blocks above its snapshot while it downloads the snapshot.
 //!
-//! In: what a newcomer hears, what its replica asks for. Out: questions to others; frames that the
-//! replica hears once more, from the members that sent them.
-//! Holds: what is kept is bounded (B1 in `ARCHITECTURE.md`).
-//! Elsewhere: the queue (`consortium::PrefetchedBlocks`), the same with threads (`node::sync`), the
-//! snapshot (`state_sync`).
+//! The blocks are stored in a [`PrefetchedBlocks`] queue, as in `node::sync`. When the replica
+//! later requests them, they are delivered again as frames from their original senders. The oracle
+//! `bound` checks the size of the queue.
 
 use std::collections::BTreeSet;
 
@@ -16,16 +13,16 @@ use crate::consortium::{Message, PREFETCHED_BYTES_MAX, PrefetchedBlocks, Wanted}
 use crate::machine::To;
 use crate::sim::world::World;
 
-/// What a newcomer keeps beside its snapshot.
+/// A newcomer's state for prefetching.
 #[derive(Default)]
 pub(crate) struct Beside {
-    /// Members to whom links stand.
+    /// The members that it is connected to.
     pub(crate) linked: BTreeSet<MemberId>,
     pub(crate) deferred: Option<PrefetchedBlocks>,
 }
 
 impl World {
-    /// While a newcomer gathers segments it asks for the blocks above them.
+    /// Requests the next blocks above the snapshot that a newcomer is downloading.
     pub(crate) fn defer(&mut self, index: usize) {
         let member = &mut self.members[index];
         let now = member.clock.read(self.now);
@@ -49,7 +46,7 @@ impl World {
         }
     }
 
-    /// A newcomer hears what only a replica understands.
+    /// Offers the queue a message that arrived before the newcomer's replica exists.
     pub(crate) fn keep_deferred(&mut self, index: usize, from: MemberId, message: &Message) {
         let member = &mut self.members[index];
         let now = member.clock.read(self.now);
@@ -77,8 +74,8 @@ impl World {
         }
     }
 
-    /// A newcomer asks a member for blocks above its snapshot; some villains invent them for some
-    /// newcomers.
+    /// Responds to a newcomer's request for blocks. Byzantine members send altered blocks to half
+    /// of the newcomers.
     pub(crate) fn answer_above(&mut self, index: usize, who: MemberId, wanted: &Wanted) {
         let mut answers: Vec<Message> = self.serve(index, who, wanted).collect();
         let is_liar = self.oracle.is_faulty(index) && usize::from(who.0.0[0]) % 2 == index % 2;
@@ -96,7 +93,8 @@ impl World {
         self.leave(index, leaving.collect());
     }
 
-    /// What a replica asks others for may be here; gives what is left to ask.
+    /// Answers a replica's request from the queue as far as possible, and returns the part still to
+    /// send.
     pub(crate) fn recall(&mut self, index: usize, asked: Message) -> Option<Message> {
         let Some(deferred) = &mut self.members[index].deferred else {
             return Some(asked);
@@ -109,7 +107,7 @@ impl World {
         rest
     }
 
-    /// A replica is past these blocks.
+    /// Drops the prefetched blocks up to `height`, which the replica has applied.
     pub(crate) fn forget_deferred(&mut self, index: usize, height: Height) {
         let member = &mut self.members[index];
         if let Some(deferred) = &mut member.deferred {

@@ -1,8 +1,7 @@
-//! What clients submit in a world whose application is `records`: spaces, names and votes.
+//! Generates the operations of worlds that run `records`: writes to spaces, client names and votes.
 //!
-//! In: chance, who signs. Out: operations. Holds: few prefixes, names and motions, so that they
-//! meet: keys are overwritten, names change hands, ballots pass and fall.
-//! Elsewhere: groups, repeats and expiry (`clients`).
+//! It uses very few prefixes, names and motions, so that operations collide. Keys are overwritten,
+//! names move between clients, and ballots both pass and fail.
 
 use bytes::Bytes;
 
@@ -15,21 +14,22 @@ use crate::crypto::{Digest, SecretKey};
 use crate::membership::register::{self, Act, Consent};
 use crate::sim::rng::Rng;
 
-/// Prefixes that become spaces.
+/// The number of spaces.
 const SPACES: u8 = 4;
-/// Keys under each.
+/// The number of keys in each space.
 const KEYS: u64 = 6;
-/// What members call their clients.
+/// The names that members give their clients.
 const NAMES: [&str; 2] = ["billing", "audit"];
 
-/// The operations of such a world.
+/// The generator's state.
 pub(crate) struct Spaces {
     chain: Digest,
     /// The founders' names.
     members: Vec<String>,
-    /// The keys that members list.
+    /// The client keys that members may list.
     clients: Vec<SecretKey>,
-    /// Spaces that were asked for: a prefix that is written to before that becomes none.
+    /// The number of spaces requested so far. Only these are written to, because a prefix that
+    /// already has entries cannot become a space.
     asked: u8,
 }
 
@@ -43,8 +43,8 @@ impl Spaces {
         }
     }
 
-    /// An operation of signer `who`: the clients come first, then the founders. None where it is to
-    /// be one of `kv` outside of every space.
+    /// Returns an operation for signer `who`, where the clients are numbered before the founders.
+    /// Returns `None` if the caller should use a plain `kv` operation instead.
     pub(crate) fn operation(&mut self, who: usize, rng: &mut Rng) -> Option<Bytes> {
         let founder = who.checked_sub(self.clients.len());
         if founder.is_some() && self.asked < SPACES {
@@ -80,7 +80,7 @@ impl Spaces {
         }
     }
 
-    /// What only a member does.
+    /// Returns an operation that only a member may perform.
     fn govern(&self, founder: usize, rng: &mut Rng) -> Bytes {
         let (name, space) = (NAMES[rng.index(NAMES.len())], self.space(rng));
         let change = |change| bytes_of(&Operation::ChangeSpace(prefix(space), change));

@@ -1,12 +1,10 @@
-//! Checkpoints in the world: members take them and prune; one that falls behind fetches one from
-//! all others.
+//! Simulates checkpoints: members take snapshots and prune, and a member that lags fetches a
+//! snapshot.
 //!
-//! Source: S5, S6 and B1 in `ARCHITECTURE.md`. In: events of replicas, messages of a bootstrap.
-//! Out: snapshots in snapshot stores, answers, members that go on from one.
-//! Holds: what a newcomer takes is what the chain has (S5), and of the liars among its servers it
-//! names no correct one (S6); what it keeps is bounded (B1).
-//! Elsewhere: the machine (`bootstrap`), snapshot stores (`snapshot_store`), lies (`sync_liars`),
-//! where newcomers lose power (`newcomer_crashes`), many at once (`actors::newcomers`).
+//! This module drives the real [`Bootstrap`] machine, and serves its requests from the simulated
+//! disks. Its oracles check that a newcomer accepts only the chain's own blocks and snapshots,
+//! never bans a correct server, and keeps a bounded amount of state. `villain::sync_liars` supplies
+//! the lies, and `faults::newcomer_crashes` the crashes.
 
 use std::collections::BTreeMap;
 
@@ -34,33 +32,33 @@ use crate::sim::event_queue::Happening;
 use crate::sim::faults::newcomer_crashes::{self, NewcomerCrash, Regained};
 use crate::sim::world::World;
 
-/// How long a snapshot takes to be durable.
+/// The typical time until a snapshot is durable.
 const TAKE_US: u64 = 200_000;
 
-/// What a timer of a member that fetches a checkpoint belongs to.
+/// A timer of a member that is fetching a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum StateSyncTimer {
     Bootstrap(Timer),
     Overlay(newcomer_overlay::Timer),
 }
 
-/// A member that fetches a checkpoint.
+/// The state of a member that is fetching a checkpoint.
 pub(crate) struct StateSync {
     pub(crate) machine: Bootstrap,
     pub(crate) overlay: Option<NewcomerOverlay>,
     timers: BTreeMap<StateSyncTimer, u64>,
     armed: u64,
-    /// Where the outputs stand that are carried out.
+    /// The step to which the outputs being carried out belong.
     step: newcomer_crashes::Step,
     newcomer_crash: Option<NewcomerCrash>,
     regained: Regained,
-    /// The fresh block must be at least as high: the chain was idle when this began.
+    /// The lowest height that it may accept as recent, if it arrived at an idle ledger.
     least: Option<Height>,
     pub(crate) beside: Beside,
 }
 
 impl StateSync {
-    /// Outputs of another stage follow.
+    /// Notes that the following outputs belong to `stage`.
     fn enter(&mut self, stage: Stage) {
         let gathering = self.machine.gathering();
         let has_manifest = gathering.is_none_or(|gathering| gathering.manifest().is_some());
@@ -74,16 +72,16 @@ impl StateSync {
         };
     }
 
-    /// The height of the snapshot that is gathered.
+    /// Returns the height of the snapshot that is being downloaded.
     pub(crate) fn gathers(&self) -> Option<Height> {
         Some(self.machine.gathering()?.taken().height)
     }
 }
 
-/// What a member serves to newcomers.
+/// The data that a member can serve to newcomers.
 struct Stock<'a> {
     disk: &'a Disk,
-    /// What it gathers itself.
+    /// Its own download, whose segments it can already pass on.
     gathering: Option<&'a Assembler>,
     genesis: Digest,
 }
@@ -146,14 +144,14 @@ impl snapshot_source::SnapshotSource for Stock<'_> {
 }
 
 impl World {
-    /// A snapshot is due at a member; some time later it is durable.
+    /// Takes the snapshot that is due at a member, and schedules the moment when it is durable.
     pub(crate) fn take_snapshot(&mut self, index: usize, base: Base) {
         let member = &mut self.members[index];
         let Some(running) = &member.running else {
             return;
         };
         if running.replica.ledger().height() != base.parts.tip.height {
-            return; // Behind a barrier for so long that the state is another by now.
+            return; // The event waited for a sync, and the state has moved on.
         }
         let snapshot = Snapshot::cut(base, running.replica.ledger(), &*running.app);
         let (taken, life) = (snapshot.taken, member.life);
@@ -162,11 +160,11 @@ impl World {
         self.later(after, Happening::Taken(index, life, taken));
     }
 
-    /// A certificate may cover a checkpoint: what that makes superfluous goes, unless a newcomer
-    /// holds a lease on it.
+    /// Prunes below the checkpoint that `certificate` covers, unless a newcomer has a lease on
+    /// older data.
     pub(crate) fn prune(&mut self, index: usize, certificate: &Certificate) {
         let member = &mut self.members[index];
-        // Newcomers take the checkpoint that a certified header names.
+        // Newcomers fetch the checkpoint that the latest certified header names.
         let newest = member.disk.block(certificate.ballot.height);
         let named = newest.map_or(Height(0), |newest| newest.header.checkpoint.height);
         let Some(block) = member.disk.block(named) else {
@@ -191,7 +189,7 @@ impl World {
         }
     }
 
-    /// A checkpoint is certified somewhere: it may be newer than what newcomers gather.
+    /// Records a certified checkpoint, which may overtake the one that newcomers are downloading.
     fn new_checkpoint(&mut self, height: Height) {
         if height <= self.counts.checkpoint {
             return;
@@ -202,7 +200,7 @@ impl World {
         (0..overtaken).for_each(|_| self.count("checkpoints under way overtaken"));
     }
 
-    /// A newcomer asks what a member's disk may have; a villain answers as it likes.
+    /// Responds to a newcomer's request from a member's disk.
     pub(crate) fn answer_newcomer(&mut self, index: usize, who: MemberId, ask: &Ask) {
         if let Some(wanted) = serve::above(ask) {
             return self.answer_above(index, who, &wanted);
@@ -227,7 +225,7 @@ impl World {
         self.answer(index, who, answers);
     }
 
-    /// A member's word on where it stands leaves, with the header.
+    /// Sends a newcomer the member's signed anchor, together with its header.
     pub(crate) fn anchor(&mut self, index: usize, who: MemberId, standing: Standing) {
         let genesis = self.ground.genesis.header();
         let disk = &self.members[index].disk;
@@ -268,14 +266,14 @@ impl World {
         self.leave(index, leaving.collect());
     }
 
-    /// What a member lacks nobody has any more: it fetches a checkpoint.
+    /// Makes a member fetch a checkpoint, because no member has the blocks that it lacks.
     pub(crate) fn fall_behind(&mut self, index: usize) {
         self.count("bootstraps");
         self.go_back(index);
     }
 
-    /// This life of a member ends in order, and the next one fetches a checkpoint above what it
-    /// holds certified; its log stays.
+    /// Shuts a member down cleanly, and restarts it to fetch a checkpoint above its certified
+    /// height. It keeps its log.
     pub(crate) fn go_back(&mut self, index: usize) {
         let member = &mut self.members[index];
         let Some(running) = member.running.take() else {
@@ -287,7 +285,7 @@ impl World {
         self.begin_state_sync(index, local);
     }
 
-    /// A member starts with fetching a checkpoint.
+    /// Starts a member in order to fetch a checkpoint above height `local`.
     pub(crate) fn begin_state_sync(&mut self, index: usize, local: Height) {
         let genesis = self.ground.genesis.clone();
         let member = &mut self.members[index];
@@ -383,7 +381,7 @@ impl World {
         }
     }
 
-    /// Arms `timer` to run out `after`, or cancels it.
+    /// Arms `timer` to expire `after` that span, or cancels it if `after` is `None`.
     pub(crate) fn set_state_sync_timer(
         &mut self,
         index: usize,
@@ -408,7 +406,7 @@ impl World {
         self.drive_state_sync(index, |machine, now, out| machine.handle(now, input, out));
     }
 
-    /// Has the machine `act`, and carries out what it wants.
+    /// Calls `act` on the bootstrap machine, and carries out its outputs.
     pub(crate) fn drive_state_sync(
         &mut self,
         index: usize,
@@ -427,7 +425,7 @@ impl World {
         }
         for output in out.drain() {
             let Some(state_sync) = &mut self.members[index].state_sync else {
-                return; // Power was lost, or there is nothing more to fetch.
+                return; // The member crashed or has finished fetching.
             };
             let step = state_sync.step;
             if state_sync
@@ -442,7 +440,7 @@ impl World {
         }
     }
 
-    /// What the disk gave back is neither asked for nor saved again.
+    /// Checks that a newcomer does not request or save again what it found on its disk.
     fn judge_again(&mut self, index: usize, output: &Output<Bootstrap>) {
         let Some(state_sync) = &mut self.members[index].state_sync else {
             return;
@@ -593,7 +591,7 @@ impl World {
         }
     }
 
-    /// A member goes on from what it has.
+    /// Ends a bootstrap, and starts the member from its disk.
     fn end_state_sync(&mut self, index: usize) {
         let member = &mut self.members[index];
         let Some(state_sync) = member.state_sync.take() else {

@@ -1,8 +1,7 @@
-//! Worlds whose committees are samples: members make threshold keys in the chain.
+//! Supports worlds whose committee is a random sample, in which members generate a threshold key.
 //!
-//! In: applied blocks, the register. Out: a transaction of the member's own. Holds: members do as
-//! in `node`; so few may be faulty that every sample bears them; one try of a part at a time.
-//! Elsewhere: keys and draws (`membership::register`, `consortium`).
+//! As in `node`, each member submits its contributions to the key as transactions. The number of
+//! faulty members is limited so that every possible sample tolerates them.
 
 use super::clients;
 use crate::blocks::{Call, Transaction, ViewRules};
@@ -14,19 +13,20 @@ use crate::sim::event_queue::Happening;
 use crate::sim::oracles::ledger::faulty_max;
 use crate::sim::world::World;
 
-/// Where so many may be drawn, fewer sit.
+/// With this many members or more, the committee is a sample.
 const EVERYONE_BELOW: u32 = 5;
-/// Seats of a sample: with a tenth of fewer than ten members faulty, four bear the one.
+/// The size of a sample. The rules assume that a tenth of fewer than ten members is faulty, and
+/// four seats tolerate that one member.
 const SEATS: usize = 4;
-/// A try waits so many blocks.
+/// The number of blocks after which a contribution expires.
 const EXPIRY_BLOCKS: u64 = 64;
-/// Blocks between two tries of one part.
+/// The minimum number of blocks between two submissions of the same contribution.
 const REST_BLOCKS: u64 = 4;
 
-/// The part that a member gave last, and when.
+/// A member's latest contribution, with the height at which it was submitted.
 pub(crate) type Part = (Call, Stage, Height);
 
-/// The rules of a world that draws.
+/// Adapts `rules` so that the committee is a sample.
 pub(crate) fn rules(rules: ViewRules) -> ViewRules {
     ViewRules {
         rotation_blocks: rules.rotation_blocks.max(8),
@@ -41,7 +41,7 @@ pub(crate) fn rules(rules: ViewRules) -> ViewRules {
 }
 
 impl Options {
-    /// Members that may be faulty at once.
+    /// Returns how many members may be faulty at the same time.
     pub(crate) fn bearable(&self) -> usize {
         match self.sample {
             true => faulty_max(SEATS),
@@ -51,7 +51,7 @@ impl Options {
 }
 
 impl World {
-    /// A member applied a block: it gives its part in the threshold key under way.
+    /// Submits the contribution that a member owes to the running key generation, if any.
     pub(crate) fn give_part(&mut self, index: usize, applied: &Applied) {
         let height = applied.block.header.height;
         let member = &mut self.members[index];

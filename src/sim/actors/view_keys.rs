@@ -1,8 +1,7 @@
-//! Views in the world: keys that members make and erase, and the views that they know of.
+//! Generates and erases a simulated member's keys when the view changes.
 //!
-//! In: calls, views that begin. Out: keys, commands. Holds: a key is durable before its public half
-//! leaves; what a hand-over erases is gone in every later life.
-//! Elsewhere: the same with files (`node`), when it happens (`consortium`).
+//! As with the key files of a real member, a key is durable before its public half is sent, and an
+//! erased key does not come back after a restart.
 
 use crate::blocks::{Call, NextKey};
 use crate::committee::{KeyProof, View, ViewId};
@@ -10,18 +9,18 @@ use crate::consortium::{Command, FrameChecker};
 use crate::sim::event_queue::Happening;
 use crate::sim::world::World;
 
-/// How long a key file takes to be written or erased, in microseconds.
+/// The typical time to write or erase a key file.
 const KEYS_US: u64 = 2_000;
 
 impl World {
-    /// The view in which a member stands; that of the founders while it is down.
+    /// Returns a member's current view, or the first view while the member is down.
     pub(crate) fn view_at(&self, index: usize) -> &View {
         let running = self.members[index].running.as_ref();
         running.map_or(&self.ground.view, |running| running.replica.view())
     }
 
-    /// A member makes its key for a call, or finds it; while one of an admission is not in force,
-    /// it gives none.
+    /// Generates a member's key for `call`, or reuses it. A member sends none until its admission
+    /// key is in effect.
     pub(crate) fn make_key(&mut self, index: usize, call: Call) {
         let chain = self.ground.genesis.chain();
         let member = &mut self.members[index];
@@ -45,7 +44,7 @@ impl World {
         self.keys_done(index, Command::Key(Box::new(key)));
     }
 
-    /// A view begins at a member: every key but that of its seat is erased.
+    /// Enters `view` at a member, which erases its obsolete keys.
     pub(crate) fn step_over(&mut self, index: usize, view: &View) {
         self.known_view(index, view);
         let member = &mut self.members[index];
@@ -64,7 +63,7 @@ impl World {
         self.later(after, Happening::Keys(index, life, command));
     }
 
-    /// A view is known to the judges: there is one of each number.
+    /// Records that a member is in `view`, and checks that no other view has the same number.
     pub(crate) fn known_view(&mut self, index: usize, view: &View) {
         let known = self
             .ground

@@ -1,9 +1,8 @@
-//! The consensus keys of one simulated member: made, taken over, erased.
+//! The consensus keys of one simulated member, which a real member stores in files.
 //!
-//! In: calls, views that begin. Out: the key for a call, the secret of a seat.
-//! Holds: one key for one call in one life of the disk; a secret votes only while its view lasts; a
-//! key of an admission waits for its first seat, and everything else that has no seat is erased.
-//! Elsewhere: the same with files (`node`), when a view begins (`consortium`).
+//! A member generates a new key for each view, and erases it when the view ends. The key with which
+//! it applied for admission is the exception: that one is retained until it first gets a seat. A
+//! repeated call for a key returns the same key.
 
 use std::collections::BTreeSet;
 
@@ -12,29 +11,29 @@ use crate::committee::{MemberId, View};
 use crate::crypto::{PublicKey, SecretKey};
 use crate::membership::register::Register;
 
-/// The key that votes, or waits for its first seat.
+/// The key that currently votes, or that is waiting for its first seat.
 #[derive(Debug)]
 struct Present {
     secret: SecretKey,
-    /// Whether it may have voted.
+    /// Whether it has had a seat, and so may have voted.
     is_bound: bool,
 }
 
-/// The consensus keys of one member that are not erased.
+/// One member's consensus keys.
 #[derive(Debug, Default)]
 pub(crate) struct Keyring {
     present: Option<Present>,
-    /// The one for the view to come, and what called for it.
+    /// The key for the next view, with the call that requested it.
     next: Option<(Call, SecretKey)>,
-    /// Those made in this life of the process: nothing was signed with them before it.
+    /// The keys generated since the process started. No earlier process can have signed with them.
     made: BTreeSet<PublicKey>,
-    /// For judges and villains alone: what is erased, which an adversary would have without
-    /// erasure, and a villain keeps.
+    /// The erased keys. Byzantine members keep using them, and tests use them to show what erasure
+    /// prevents.
     erased: Vec<SecretKey>,
 }
 
 impl Keyring {
-    /// Holds `secret`, which has not voted.
+    /// Returns a keyring with one key that has not voted yet.
     pub(crate) fn of(secret: SecretKey) -> Self {
         let is_bound = false;
         Self {
@@ -43,29 +42,30 @@ impl Keyring {
         }
     }
 
-    /// Every secret that is there.
+    /// Iterates over the keys that have not been erased.
     pub(crate) fn held(&self) -> impl Iterator<Item = &SecretKey> {
         let present = self.present.iter().map(|present| &present.secret);
         present.chain(self.next.iter().map(|(_, secret)| secret))
     }
 
-    /// Every secret that was ever there and is not.
+    /// Returns the erased keys.
     pub(crate) fn erased(&self) -> &[SecretKey] {
         &self.erased
     }
 
-    /// The secret of the seat of `me` in `view`; nothing without a seat, or where it is gone.
+    /// Returns the key of `me` in `view`, or `None` if it has no seat or has lost the key.
     pub(crate) fn secret(&self, view: &View, me: &MemberId) -> Option<&SecretKey> {
         let key = wanted(view, me)?;
         self.held().find(|secret| secret.public() == key)
     }
 
-    /// The public halves of what is held.
+    /// Returns the public keys of [`Self::held`].
     pub(crate) fn publics(&self) -> BTreeSet<PublicKey> {
         self.held().map(SecretKey::public).collect()
     }
 
-    /// Whether there is nothing but the key of the seat in `view` and one for the view behind it.
+    /// Returns whether all keys are erased, except that of the seat in `view` and one for a later
+    /// view.
     pub(crate) fn is_clean(&self, view: &View, me: &MemberId) -> bool {
         let key = wanted(view, me);
         let is_seat = |present: &Present| Some(present.secret.public()) == key;
@@ -73,13 +73,13 @@ impl Keyring {
         self.present.as_ref().is_none_or(is_seat) && self.next.as_ref().is_none_or(is_ahead)
     }
 
-    /// A process starts.
+    /// Notes that the member's process has restarted.
     pub(crate) fn restart(&mut self) {
         self.made.clear();
     }
 
-    /// The key of an admission: the one that waits, or else what `make` gives. Nothing while
-    /// another key has a seat.
+    /// Returns the key for an admission, calling `make` if there is none yet. Returns `None` if the
+    /// current key has already had a seat.
     pub(crate) fn admission(&mut self, make: impl FnOnce() -> SecretKey) -> Option<SecretKey> {
         let present = self.present.get_or_insert_with(|| Present {
             secret: make(),
@@ -88,19 +88,19 @@ impl Keyring {
         (!present.is_bound).then(|| present.secret.clone())
     }
 
-    /// The secret of the key for `call`, if one was given.
+    /// Returns the key that was generated for `call`, if any.
     pub(crate) fn called(&self, call: &Call) -> Option<&SecretKey> {
         let next = self.next.as_ref().filter(|(held, _)| held == call);
         next.map(|(_, secret)| secret)
     }
 
-    /// Whether this key of an admission still waits for its first seat.
+    /// Returns whether an admission key is still waiting for its first seat.
     pub(crate) fn is_waiting(&self) -> bool {
         self.present.as_ref().is_some_and(|key| !key.is_bound)
     }
 
-    /// Whether a key may be asked for behind `register`: one of an admission waits until that is in
-    /// force there.
+    /// Returns whether the member may answer a call for a key. While it has an unused admission
+    /// key, it may do so only once `register` lists that key and shows the member as ready.
     pub(crate) fn may_answer(&self, register: &Register, me: &MemberId) -> bool {
         let waits = self.present.as_ref().filter(|key| !key.is_bound);
         waits.is_none_or(|waits| {
@@ -110,7 +110,7 @@ impl Keyring {
         })
     }
 
-    /// The key for `call`: the one that answered it before, or what `make` gives.
+    /// Returns the key for `call`, calling `make` if this call is new.
     pub(crate) fn answer(&mut self, call: Call, make: impl FnOnce() -> SecretKey) -> SecretKey {
         if let Some((_, secret)) = self.next.as_ref().filter(|(held, _)| *held == call) {
             return secret.clone();
@@ -122,8 +122,8 @@ impl Keyring {
         secret
     }
 
-    /// `view` begins: every secret but that of the seat in it is erased. Gives that one, and
-    /// whether it was made in this life.
+    /// Enters `view`, and erases the keys that it makes obsolete. Returns the key of the member's
+    /// seat, and whether this process generated it.
     pub(crate) fn enter(&mut self, view: &View, me: &MemberId) -> (Option<SecretKey>, bool) {
         if !self.take_next(view, me) {
             self.drop_next();
@@ -135,14 +135,14 @@ impl Keyring {
         (secret.clone(), secret.as_ref().is_some_and(is_fresh))
     }
 
-    /// A start in `view` goes on where a hand-over was cut short; false where the secret of the
-    /// seat is gone and none waits to take its place.
+    /// Completes an interrupted view change after a start in `view`. Returns `false` if the key of
+    /// the member's seat is lost and no admission key is waiting to replace it.
     pub(crate) fn resume(&mut self, view: &View, me: &MemberId) -> bool {
         let has_lost = wanted(view, me).is_some() && self.secret(view, me).is_none();
         let is_missing = has_lost && !self.is_waiting();
         if !self.take_next(view, me) {
             self.erase_used(view, me);
-            // The view that it was for may have been passed over, by a snapshot of a later one.
+            // The member may have skipped that key's view by starting from a later snapshot.
             let is_past = |(call, _): &(Call, SecretKey)| call.next <= view.id();
             if self.next.as_ref().is_some_and(is_past) {
                 self.drop_next();
@@ -159,7 +159,7 @@ impl Keyring {
         }
     }
 
-    /// Takes the next key over, if it has the seat.
+    /// Makes the next key the current one, if it has the member's seat in `view`.
     fn take_next(&mut self, view: &View, me: &MemberId) -> bool {
         let key = wanted(view, me);
         let next = self.next.take_if(|(_, next)| Some(next.public()) == key);
@@ -172,7 +172,7 @@ impl Keyring {
         true
     }
 
-    /// Erases a present key that has no seat any more. One of an admission waits for its first.
+    /// Erases the current key if it had a seat and has none in `view`.
     fn erase_used(&mut self, view: &View, me: &MemberId) {
         let key = wanted(view, me);
         let used = self
@@ -190,7 +190,7 @@ impl Keyring {
         self.erased.extend(secret);
     }
 
-    /// The disk is lost with every key on it, and `secret` is made for another admission.
+    /// Loses every key together with the disk, and stores `secret` for a new admission.
     pub(crate) fn wipe(&mut self, secret: SecretKey) {
         self.drop_next();
         let is_bound = false;
@@ -200,7 +200,7 @@ impl Keyring {
     }
 }
 
-/// The key of a seat.
+/// Returns the public key of the seat of `me` in `view`.
 fn wanted(view: &View, me: &MemberId) -> Option<PublicKey> {
     view.seat_of(me).and_then(|seat| view.key(seat))
 }

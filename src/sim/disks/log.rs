@@ -1,9 +1,11 @@
-//! The simulated log of one member: what is written, what is durable, and how it comes back.
+//! The simulated log of one member, and its recovery after a restart.
 //!
-//! In: records. Out: an archive to serve from, and a replica's restored state.
-//! Holds: only what a sync covered counts as durable; records come back in the order in which they
-//! were saved, or the damage is found. Elsewhere: the real log beneath it in worlds that take the
-//! complete path (`real_log`), real files (`storage`), the real recovery (`node`).
+//! Most worlds model the log as a list of records, of which a prefix is durable. Worlds with real
+//! keys also write the records through the real log (see `real_log`).
+//!
+//! Invariants:
+//! - A record is durable only after a sync that covers it has completed.
+//! - After a restart, the durable records are read back in order, or the damage is detected.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -26,40 +28,41 @@ use crate::sim::actors::checkpoint_hints::Retention;
 use crate::sim::rng::Rng;
 use crate::storage::simulated::Crash;
 
-/// Of a thousand power losses so many damage the tables.
+/// How many of a thousand power losses destroy the tables.
 const TABLES_LOST: u64 = 20;
 
-/// A member's log.
+/// A member's log, tables and snapshots.
 #[derive(Default)]
 pub(crate) struct Disk {
     records: Vec<Record>,
-    /// How many of them are durable.
+    /// The number of records that are durable.
     durable: usize,
-    /// The real log, in some worlds.
+    /// The real log, if this world uses it.
     stored: Option<RealLog>,
     tables: Option<Tables>,
-    /// A record whose checksum does not hold any more.
+    /// The index of a record that a flipped bit has damaged.
     flipped: Option<usize>,
-    /// The next sync fails.
+    /// Whether the next sync fails.
     fails: bool,
     blocks: BTreeMap<Height, usize>,
     certificates: BTreeMap<Height, usize>,
     batches: BTreeMap<Digest, usize>,
     snapshot_store: SnapshotStore,
-    /// What is kept below the newest checkpoint; none where that prunes all.
+    /// What is retained below the newest checkpoint, or `None` if everything there is pruned.
     retention: Option<Retention>,
-    /// Bytes of the log up to each durable record, where something is kept.
+    /// The size of the log up to each durable record. It is tracked only with a `retention`.
     offsets: Vec<u64>,
 }
 
-/// What `node` keeps in tables beside its log, so that a start need not replay everything: written
-/// at each start, and at times lost with the power, which a start from genesis makes good.
+/// The state that a real member stores in tables, so that a start need not replay the whole log.
+/// Here it is written at each start. A power loss sometimes destroys it, which forces a full
+/// replay.
 struct Tables {
     ledger: Ledger,
     rows: Vec<(Bytes, Bytes)>,
-    /// Records that are in it.
+    /// The number of records that the tables cover.
     folded: usize,
-    /// Batches that stand in no block.
+    /// The stored batches that no block has included yet.
     open: Vec<Verified<CheckedBatch>>,
 }
 
@@ -73,7 +76,7 @@ impl Tables {
         }
     }
 
-    /// Tables out of a snapshot.
+    /// Returns the tables that `snapshot` restores.
     fn of(root: &Root<'_>, snapshot: &Snapshot) -> Self {
         let (ledger, app) = snapshot.restore(root);
         Self {
@@ -84,7 +87,7 @@ impl Tables {
         }
     }
 
-    /// Gives the application its state back.
+    /// Loads the stored state into the application.
     fn load(&self, app: &mut dyn Application) {
         let height = self.ledger.height();
         if height > Height(0) {
@@ -100,17 +103,17 @@ impl Tables {
     }
 }
 
-/// Why a member does not start from its disk.
+/// Why a member cannot start from its disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Unreadable {
-    /// It found the damage that was done to it.
+    /// The member detected damage that was injected.
     Damaged(String),
-    /// It reads something else than was synced and does not know.
+    /// The log lost or changed synced records without a detected cause, which is a violation.
     Deceived(String),
 }
 
 impl Disk {
-    /// A disk with the real log on it.
+    /// Returns a disk that uses the real log.
     pub(crate) fn stored(number: usize) -> Self {
         Self {
             stored: Some(RealLog::new(number)),
@@ -118,56 +121,56 @@ impl Disk {
         }
     }
 
-    /// The same, of a member that keeps blocks below its newest checkpoint.
+    /// Sets what the member retains below its newest checkpoint.
     pub(crate) fn keeping(self, retention: Option<Retention>) -> Self {
         Self { retention, ..self }
     }
 
-    /// What is kept below the newest checkpoint; none where that prunes all.
+    /// Returns what the member retains below its newest checkpoint.
     pub(crate) fn retention(&self) -> Option<Retention> {
         self.retention
     }
 
-    /// Blocks up to the snapshot at `height` are superfluous, but for those that are kept.
+    /// Prunes the blocks up to the snapshot at `height`, except those that the retention covers.
     pub(crate) fn prune(&mut self, height: Height) {
         let kept = self.retention.map_or(Some(1), Retention::checkpoints);
         self.snapshot_store.prune(height, kept);
     }
 
-    /// Writes a record; it is not durable yet.
+    /// Appends a record, which is not durable yet.
     pub(crate) fn write(&mut self, record: Record) {
         self.records.push(record);
     }
 
-    /// Records written.
+    /// Returns the number of records written.
     pub(crate) fn written(&self) -> usize {
         self.records.len()
     }
 
-    /// Records that are durable.
+    /// Returns the number of durable records.
     pub(crate) fn durable(&self) -> usize {
         self.durable
     }
 
-    /// The records that are written and not durable.
+    /// Returns the records that are written but not durable.
     pub(crate) fn unsynced(&self) -> &[Record] {
         &self.records[self.durable..]
     }
 
-    /// Whether the block with this header is durable.
+    /// Returns whether the block with this header digest is durable.
     pub(crate) fn holds(&self, height: Height, header: &Digest) -> bool {
         let record = self.blocks.get(&height).map(|index| &self.records[*index]);
         matches!(record, Some(Record::Block(block)) if block.header.digest() == *header)
     }
 
-    /// The next sync fails.
+    /// Makes the next sync fail.
     pub(crate) fn fail_sync(&mut self) {
         self.fails = true;
         self.stored.iter_mut().for_each(RealLog::fail_sync);
     }
 
-    /// A sync that began when `upto` records were written has ended; false when it failed, and
-    /// nobody knows what is on the disk.
+    /// Completes a sync that started when `upto` records had been written. Returns `false` if it
+    /// failed, in which case the contents of the disk are unknown.
     pub(crate) fn synced(&mut self, upto: usize) -> bool {
         let logged = self
             .stored
@@ -180,7 +183,7 @@ impl Disk {
         true
     }
 
-    /// Counts the first `upto` records as durable and can serve them.
+    /// Marks the first `upto` records as durable, and indexes them so that they can be served.
     fn take(&mut self, upto: usize) {
         for index in self.durable..upto {
             if self.retention.is_some() {
@@ -207,7 +210,7 @@ impl Disk {
         self.durable = self.durable.max(upto);
     }
 
-    /// Power is lost: `how` what was not durable is torn.
+    /// Loses power. `how` decides which unsynced records survive.
     pub(crate) fn crash(&mut self, how: Crash, rng: &mut Rng) {
         self.fails = false;
         if rng.chance(TABLES_LOST) {
@@ -218,7 +221,7 @@ impl Disk {
         match &mut self.stored {
             Some(stored) => stored.crash(&self.records, how, rng),
             None => {
-                // A log ends at its first hole, so any subset is a prefix to it.
+                // A log ends at its first gap, so losing a subset is the same as keeping a prefix.
                 let kept = match how {
                     Crash::Lose => 0,
                     Crash::Keep => open,
@@ -230,7 +233,7 @@ impl Disk {
         }
     }
 
-    /// The member ends in good order.
+    /// Shuts down cleanly, which makes every record durable.
     pub(crate) fn close(&mut self) {
         self.fails = false;
         self.snapshot_store.close();
@@ -240,12 +243,12 @@ impl Disk {
         self.take(self.records.len());
     }
 
-    /// Its tables were not whole when power was lost.
+    /// Discards the tables, as if a power loss had left them incomplete.
     pub(crate) fn lose_tables(&mut self) {
         self.tables = None;
     }
 
-    /// The disk is an older copy of itself: of its records the first `kept` are left.
+    /// Replaces the disk with an older copy that has only the first `kept` records.
     pub(crate) fn roll_back(&mut self, kept: usize) {
         let mut records = std::mem::take(&mut self.records);
         records.truncate(kept);
@@ -261,7 +264,7 @@ impl Disk {
         self.take(kept);
     }
 
-    /// A bit of something durable flips, where there is something.
+    /// Flips a bit of a durable record, if there is one.
     pub(crate) fn flip(&mut self, rng: &mut Rng) {
         if self.durable > 0 {
             self.flipped = Some(rng.index(self.durable));
@@ -269,9 +272,11 @@ impl Disk {
         }
     }
 
-    /// Reads everything again at a start, as far as it survived.
+    /// Reads the log at a start.
     ///
-    /// Errors: [`Unreadable`]; the member must not start.
+    /// # Errors
+    ///
+    /// Returns [`Unreadable`] if the member must not start.
     pub(crate) fn open(&mut self) -> Result<(), Unreadable> {
         let flipped = self.flipped.take();
         let Some(stored) = &mut self.stored else {
@@ -293,7 +298,7 @@ impl Disk {
         Ok(())
     }
 
-    /// What a member starts from, and its application at the same height.
+    /// Recovers a replica's state and brings `app` to the same height.
     pub(crate) fn recover(&mut self, root: &Root<'_>, mut app: Box<dyn Application>) -> Recovered {
         let base = self.snapshot_store.base();
         let tables = self
@@ -314,7 +319,8 @@ impl Disk {
         let from = ledger.height();
         let mut applied = Vec::new();
         let mut log_replay = LogReplay::default();
-        // What opened views below the snapshot; above it the records say it.
+        // The steps supply the certificates of views below the snapshot, and the log supplies the
+        // rest.
         let steps = self.snapshot_store.steps();
         let below = steps.filter(|step| step.header.height <= base);
         below.for_each(|step| log_replay.take(&Record::Certificate(step.certificate.clone())));
@@ -360,7 +366,7 @@ impl Disk {
         }
     }
 
-    /// Applies a stored block again.
+    /// Executes a stored block again, and asserts that it gives the same result.
     fn replay(
         &self,
         root: &Root<'_>,
@@ -392,7 +398,7 @@ impl Disk {
         applied
     }
 
-    /// Blocks from `certified` on: header digest and whether it is sealed.
+    /// Returns the height, header digest and sealed flag of each block from `certified` on.
     fn recent(&self, certified: Height, parameters: &Parameters) -> Vec<(Height, Digest, bool)> {
         let blocks = self.blocks.range(certified..);
         let blocks = blocks.filter_map(|(_, index)| match &self.records[*index] {
@@ -406,7 +412,7 @@ impl Disk {
 }
 
 impl Disk {
-    /// Snapshots and the view chain.
+    /// Returns the member's snapshots and chain of views.
     pub(crate) fn snapshot_store(&self) -> &SnapshotStore {
         &self.snapshot_store
     }
@@ -415,7 +421,7 @@ impl Disk {
         &mut self.snapshot_store
     }
 
-    /// The block at `height`, whether or not it counts as pruned.
+    /// Returns the block at `height`, even if it counts as pruned.
     fn held(&self, height: Height) -> Option<Block> {
         let Record::Block(block) = &self.records[*self.blocks.get(&height)?] else {
             return None;
@@ -423,7 +429,8 @@ impl Disk {
         Some(block.clone())
     }
 
-    /// In which file of the log the block at `height` stands, were they of `file_bytes`.
+    /// Returns the number of the file that would contain block `height` if log files had
+    /// `file_bytes`.
     fn file_of(&self, height: Height, file_bytes: u64) -> Option<u64> {
         let offset = self.offsets.get(*self.blocks.get(&height)?)?;
         Some(offset / file_bytes)
@@ -468,29 +475,29 @@ impl Archive for Disk {
     }
 }
 
-/// What a log gave back.
+/// The result of recovering from a disk.
 pub(crate) struct Recovered {
     pub(crate) restored: Restored,
     pub(crate) app: Box<dyn Application>,
-    /// Where the tables stood.
+    /// The height of the tables.
     pub(crate) from: Height,
-    /// Every block of the log above that, applied again.
+    /// The blocks that were replayed above that height.
     pub(crate) applied: Vec<Applied>,
 }
 
-/// What a log is read against.
+/// What recovery needs to know in addition to the disk.
 pub(crate) struct Root<'a> {
     pub(crate) genesis: &'a Genesis,
     pub(crate) view: &'a View,
     pub(crate) me: MemberId,
-    /// The consensus keys that are not erased.
+    /// The member's consensus keys that have not been erased.
     pub(crate) keys: &'a Keyring,
-    /// The signature scheme of the world.
+    /// The world's signature scheme.
     pub(crate) verifier: Verifier,
 }
 
 impl Root<'_> {
-    /// Our key in `view`, where we have a seat and still have it.
+    /// Returns the member's key in `view`, if it has a seat and has not erased the key.
     fn secret(&self, view: &View) -> Option<SecretKey> {
         self.keys.secret(view, &self.me).cloned()
     }
@@ -503,7 +510,7 @@ impl Root<'_> {
     }
 }
 
-/// Runs a block on an application.
+/// Executes a block on an application.
 pub(crate) fn run(app: &mut dyn Application, block: &Execute) -> Execution {
     let operations: Vec<&[u8]> = block.operations.iter().map(|bytes| &bytes[..]).collect();
     let asked = crate::application::Block {

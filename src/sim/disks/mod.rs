@@ -1,4 +1,5 @@
-//! What simulated members keep: logs, snapshots and keys, and what a power loss leaves of them.
+//! The simulated storage of a member (log, snapshots and keys), and the effects of a power loss on
+//! it.
 
 pub(super) mod keyring;
 pub(super) mod log;

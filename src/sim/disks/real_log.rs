@@ -1,8 +1,7 @@
-//! The real log on a simulated disk, beneath the records of one member.
+//! Runs the real log from `storage` on a simulated disk.
 //!
-//! In: records, power losses, flipped bits. Out: what the log reads back. Holds: what was synced is
-//! read back equal, or the damage is named: anything else is told as a broken rule.
-//! Elsewhere: worlds that only count records (`disks::log`), the log and the disk (`storage`).
+//! This exposes the real code to power losses, failed syncs and flipped bits. `disks::log` checks
+//! that it either reads back every synced record or reports the damage.
 
 use std::sync::Arc;
 
@@ -14,18 +13,19 @@ use crate::sim::rng::Rng;
 use crate::storage::simulated::{Crash, Faults, SimulatedDisk};
 use crate::storage::{Log, LogError, Medium, Options, StoreId};
 
-/// Length of a log file: small, so that a world goes through several.
+/// The size of a log file. It is small so that a world uses several files.
 const FILE_BYTES: u32 = 512 << 10;
-/// Acts of the disk in one sync, about; power is lost before or behind any of them.
+/// The approximate number of disk operations in one sync. Power may fail before or after any of
+/// them.
 const ACTS_MAX: u64 = 8;
 
-/// A log and the disk that it is on.
+/// A log together with its disk.
 pub(crate) struct RealLog {
     disk: SimulatedDisk,
     store: StoreId,
-    /// None while its member is down.
+    /// `None` while the member is down.
     log: Option<Log<SimulatedDisk>>,
-    /// Records that were handed to it.
+    /// The number of records that were appended to the log.
     appended: usize,
 }
 
@@ -41,7 +41,7 @@ impl RealLog {
         }
     }
 
-    /// A disk of the same store on which a log holds `records` and no more.
+    /// Returns a new disk with the same store id, whose log contains exactly `records`.
     pub(crate) fn again(&self, records: &[Record]) -> Self {
         let mut again = Self {
             disk: SimulatedDisk::default(),
@@ -56,7 +56,9 @@ impl RealLog {
 
     /// Opens the log and reads every record.
     ///
-    /// Errors: what the log says of damage.
+    /// # Errors
+    ///
+    /// Returns the log's error if it finds damage.
     pub(crate) fn open(&mut self) -> Result<Vec<Record>, LogError> {
         let options = Options {
             file_bytes: FILE_BYTES,
@@ -75,7 +77,9 @@ impl RealLog {
 
     /// Makes the first `upto` of `records` durable.
     ///
-    /// Errors: the log's; it is of no use any more.
+    /// # Errors
+    ///
+    /// Returns the log's error, after which the log is unusable.
     pub(crate) fn sync(&mut self, records: &[Record], upto: usize) -> Result<(), LogError> {
         let Some(log) = &mut self.log else {
             return Ok(());
@@ -88,7 +92,7 @@ impl RealLog {
         log.sync()
     }
 
-    /// The next sync fails.
+    /// Makes the next sync fail.
     pub(crate) fn fail_sync(&mut self) {
         let sync_after = Some(0);
         self.disk.set_faults(Faults {
@@ -97,28 +101,28 @@ impl RealLog {
         });
     }
 
-    /// Power is lost while the rest of `records` is on its way; `how` it tears what was not synced.
+    /// Loses power while the rest of `records` is being written. `how` decides what survives.
     pub(crate) fn crash(&mut self, records: &[Record], how: Crash, rng: &mut Rng) {
         let power_after = Some(rng.below(ACTS_MAX));
         self.disk.set_faults(Faults {
             power_after,
             ..Faults::default()
         });
-        // Whether it still succeeds is the disk's secret: nothing of it was promised.
+        // The sync may or may not finish. Either is acceptable, because nothing was promised yet.
         self.sync(records, records.len()).ok();
         self.log = None;
         self.disk
             .crash(how, &mut ChaCha12Rng::seed_from_u64(rng.next()));
     }
 
-    /// Ends in good order.
+    /// Shuts down cleanly.
     pub(crate) fn close(&mut self, records: &[Record]) {
         self.sync(records, records.len()).ok();
         self.log = None;
         self.disk.set_faults(Faults::default());
     }
 
-    /// Flips a bit somewhere in a log file.
+    /// Flips a random bit in the used part of a log file.
     pub(crate) fn flip(&mut self, rng: &mut Rng) {
         let names = self.disk.names().unwrap_or_default();
         let mut logs: Vec<String> = names

@@ -1,9 +1,7 @@
-//! The real packs on a simulated disk, beneath the segments that one newcomer fetched.
+//! Stores the segments that a newcomer fetches in the real pack files, on a simulated disk.
 //!
-//! In: segments, power losses. Out: what the packs read back.
-//! Holds: it syncs when `node::sync::state_sync` does; a segment that was synced is read back
-//! as it was stored, whatever was torn beside it. Elsewhere: which segments a newcomer wants
-//! (`bootstrap`), snapshots and steps (`snapshot_store`).
+//! It syncs at the same points as `node::sync::state_sync`. A synced segment must be read back
+//! unchanged, even if a power loss tore the data next to it.
 
 use std::collections::BTreeSet;
 
@@ -17,29 +15,31 @@ use crate::sim::rng::Rng;
 use crate::storage::Packs;
 use crate::storage::simulated::{Crash, SimulatedDisk};
 
-/// Bytes of segments after which packs are made durable: as few as segments are small here, so that
-/// a power loss finds some that are and some that are not.
+/// The number of bytes after which the packs are synced. It is as small as the simulated segments,
+/// so that a power loss finds both synced and unsynced ones.
 const SYNC_BYTES: usize = 6 << 10;
-/// What cannot go wrong on a disk without planned failures.
+/// The message for operations that cannot fail, because no faults are injected into them.
 const WORKS: &str = "no failure is planned on this disk";
 
-/// The packs of one newcomer.
+/// The pack files of one newcomer.
 #[derive(Default)]
 pub(crate) struct RealPacks {
     disk: SimulatedDisk,
-    /// None while its member is down, or needs none.
+    /// `None` while the member is down or is not fetching a snapshot.
     packs: Option<Packs<SimulatedDisk>>,
-    /// What was synced, or survived a power loss.
+    /// The segments that were synced, or that survived a power loss.
     durable: BTreeSet<Digest>,
-    /// Whether power was lost since the packs were read.
+    /// Whether power was lost since the packs were last opened.
     is_shaken: bool,
     unsynced: usize,
 }
 
 impl RealPacks {
-    /// Reads what is there.
+    /// Opens the packs.
     ///
-    /// Errors: which segment was durable and is not there, or is another one.
+    /// # Errors
+    ///
+    /// Fails if a durable segment is missing or has changed.
     pub(crate) fn open(&mut self) -> Result<(), String> {
         let packs = Packs::open_on(self.disk.clone()).map_err(|error| error.to_string())?;
         let damaged = packs.forget_damaged(&|| true);
@@ -58,7 +58,7 @@ impl RealPacks {
         Ok(())
     }
 
-    /// Stores a segment; false where it is there already.
+    /// Stores a segment. Returns `false` if it was already present.
     pub(crate) fn add(&mut self, digest: &Digest, bytes: &[u8]) -> bool {
         let packs = self.packs.as_ref().expect("a newcomer opens its packs");
         let is_new = packs.append(digest, bytes).expect(WORKS);
@@ -69,7 +69,7 @@ impl RealPacks {
         is_new
     }
 
-    /// Everything stored so far is durable.
+    /// Makes all stored segments durable.
     pub(crate) fn sync(&mut self) {
         self.unsynced = 0;
         if let Some(packs) = &self.packs {
@@ -78,14 +78,14 @@ impl RealPacks {
         }
     }
 
-    /// Which of these a power loss at this moment might take.
+    /// Returns the first of `digests` that a power loss could destroy right now.
     pub(crate) fn at_risk(&self, digests: impl Iterator<Item = Digest>) -> Option<Digest> {
         let safe = Packs::open_on(self.disk.durable_copy()).expect(WORKS);
         let mut digests = digests;
         digests.find(|digest| !matches!(safe.read(digest), Ok(Some(_))))
     }
 
-    /// Power is lost; `how` what was not synced is torn.
+    /// Loses power. `how` decides which unsynced data survives.
     pub(crate) fn crash(&mut self, how: Crash, rng: &mut Rng) {
         if self.packs.take().is_some() {
             let mut chance = ChaCha12Rng::seed_from_u64(rng.next());
@@ -94,18 +94,18 @@ impl RealPacks {
         }
     }
 
-    /// The process ends; what it wrote is there, and not all of it durable.
+    /// Closes the packs without syncing them.
     pub(crate) fn close(&mut self) {
         self.packs = None;
     }
 
-    /// Everything that is there.
+    /// Returns the digests of all stored segments.
     pub(crate) fn digests(&self) -> BTreeSet<Digest> {
         let packs = self.packs.as_ref();
         packs.map(Packs::digests).unwrap_or_default()
     }
 
-    /// A segment.
+    /// Reads a segment.
     pub(crate) fn read(&self, digest: &Digest) -> Option<Bytes> {
         self.packs.as_ref()?.read(digest).expect(WORKS)
     }

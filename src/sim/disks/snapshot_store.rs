@@ -1,10 +1,8 @@
-//! What a simulated member keeps beside its log: snapshots, and the view chain.
+//! The snapshots and the chain of views of a simulated member, like `node::store::snapshot_store`.
 //!
-//! In: states to cut, steps, what was fetched. Out: the same, to serve and to start from.
-//! Holds: it does what `node::store::snapshot_store` does; what that seals counts as durable once
-//! it is written, fetched segments only after a sync; a block at or below its floor counts as
-//! pruned, though the log has it still. Elsewhere: when (`state_sync`), segments and what a power
-//! loss leaves of them (`real_packs`), the log (`disks::log`).
+//! Data that the real store writes atomically is durable here as soon as it is written, but fetched
+//! segments are durable only after a sync. Pruning only raises a floor: the simulated log keeps the
+//! blocks below it and stops serving them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,21 +24,21 @@ use crate::crypto::Digest;
 use crate::sim::rng::Rng;
 use crate::storage::simulated::Crash;
 
-/// Snapshots that are kept beside the base.
+/// The maximum number of snapshots. The base snapshot is never the one that is evicted.
 const SNAPSHOTS_MAX: usize = 3;
 
-/// A whole snapshot.
+/// A complete snapshot.
 #[derive(Clone)]
 pub(crate) struct Snapshot {
     pub(crate) taken: Taken,
     manifest: Manifest,
     segments: Vec<Bytes>,
-    /// Its checkpoint block, once it is one.
+    /// Its checkpoint block, once that is certified.
     block: Option<(Header, Checkpoint)>,
 }
 
 impl Snapshot {
-    /// Cuts the state of a ledger and its application.
+    /// Takes a snapshot of a ledger and its application.
     pub(crate) fn cut(base: Base, ledger: &Ledger, app: &dyn Application) -> Self {
         let bytes = ledger.parameters().checkpoints.segment_bytes as usize;
         let pieces = app.snapshot(bytes);
@@ -68,12 +66,12 @@ impl Snapshot {
         }
     }
 
-    /// Its checkpoint block, once it is one.
+    /// Returns its checkpoint block, once that is certified.
     pub(crate) fn block(&self) -> Option<&(Header, Checkpoint)> {
         self.block.as_ref()
     }
 
-    /// Its segment of this number, and a page of its manifest.
+    /// Returns the segment with this index.
     pub(crate) fn segment(&self, index: u32) -> Option<&Bytes> {
         self.segments.get(index as usize)
     }
@@ -82,14 +80,14 @@ impl Snapshot {
         self.manifest.page(page)
     }
 
-    /// Its segment of this digest.
+    /// Returns the segment with this digest.
     fn find(&self, digest: &Digest) -> Option<&Bytes> {
         let mut leaves = self.manifest.leaves().iter();
         let place = leaves.position(|leaf| leaf.digest == *digest)?;
         self.segments.get(place)
     }
 
-    /// The ledger and the application that it makes.
+    /// Restores the ledger and the application from this snapshot.
     pub(crate) fn restore(&self, root: &Root<'_>) -> (Ledger, Box<dyn Application>) {
         let registry = Registry::standard().expect("our own applications have distinct names");
         let plugin = registry.get(&root.genesis.parameters.application);
@@ -121,27 +119,27 @@ impl Snapshot {
     }
 }
 
-/// Snapshots and the view chain of one member.
+/// One member's snapshots and chain of views.
 #[derive(Default)]
 pub(crate) struct SnapshotStore {
     snapshots: BTreeMap<Height, Snapshot>,
-    /// A start begins here; there is a snapshot here, or it is 0.
+    /// The height of the snapshot from which recovery starts, or 0 for genesis.
     base: Height,
-    /// Blocks up to here are not served any more: the base, or below it.
+    /// Blocks up to this height are no longer served. It is never above `base`.
     floor: Height,
-    /// Checkpoints whose blocks are kept, the oldest first.
+    /// The checkpoints whose blocks are retained, oldest first.
     kept: Vec<Height>,
-    /// The fresh block that the chain must come to, after a bootstrap.
+    /// After a bootstrap, the height of the recent block that the member has yet to reach.
     awaited: Option<Height>,
-    /// Snapshots that were fetched, and how many records the log had then.
+    /// The fetched snapshots, each with the length of the log at the time. A rollback needs them.
     origins: Vec<(usize, Snapshot)>,
-    /// By view.
+    /// The step that opened each view.
     steps: BTreeMap<ViewId, Step>,
-    /// While a checkpoint is to be fetched: where the own ledger stands.
+    /// While the member needs a checkpoint, the height of its own ledger.
     wanted: Option<Height>,
     target: Option<Box<Target>>,
     pages: Vec<Page>,
-    /// Segments that were fetched.
+    /// The segments fetched so far.
     packed: RealPacks,
 }
 
@@ -154,17 +152,17 @@ impl SnapshotStore {
         self.floor
     }
 
-    /// The fresh block that the chain must still come to, after a bootstrap.
+    /// Returns the height that the member has yet to reach after a bootstrap.
     pub(crate) fn awaited(&self) -> Option<Height> {
         self.awaited
     }
 
-    /// A newcomer goes on, with a chain that must come to this height.
+    /// Records the height that the member must reach after its bootstrap.
     pub(crate) fn await_block(&mut self, height: Height) {
         self.awaited = Some(height);
     }
 
-    /// The chain has come to `height`.
+    /// Notes that the member has reached `height`.
     pub(crate) fn came_to(&mut self, height: Height) {
         self.awaited.take_if(|awaited| *awaited <= height);
     }
@@ -182,7 +180,7 @@ impl SnapshotStore {
         self.steps.values()
     }
 
-    /// A block is certified: it may be a step.
+    /// Records a certified block as a step if it is a reconfiguration.
     pub(crate) fn step_of(&mut self, block: &Block, certificate: &Certificate) {
         if let Body::Reconfiguration(body) = &block.body {
             let step = Step {
@@ -194,7 +192,7 @@ impl SnapshotStore {
         }
     }
 
-    /// The block of a step.
+    /// Returns the block at `height` if it is a step.
     pub(crate) fn block(&self, height: Height) -> Option<Block> {
         let step = self
             .steps
@@ -206,7 +204,7 @@ impl SnapshotStore {
         })
     }
 
-    /// The certificate of the step at this very height.
+    /// Returns the certificate of the step at exactly `height`.
     pub(crate) fn certificate(&self, height: Height) -> Option<Certificate> {
         let step = self
             .steps
@@ -225,7 +223,8 @@ impl SnapshotStore {
         }
     }
 
-    /// The snapshot of `body` became a checkpoint with this header; whether it is here.
+    /// Attaches a certified checkpoint block to its snapshot. Returns `false` if that snapshot is
+    /// not here.
     pub(crate) fn certify(&mut self, header: &Header, body: &Checkpoint) -> bool {
         let held = self.snapshots.get_mut(&body.height);
         let Some(held) = held.filter(|held| held.taken == body.taken()) else {
@@ -235,8 +234,8 @@ impl SnapshotStore {
         true
     }
 
-    /// Blocks up to the snapshot at `height` are superfluous, but for those above the oldest of
-    /// the newest `kept` checkpoints; none where all blocks are kept.
+    /// Makes the snapshot at `height` the base. The blocks above the oldest of the last `kept`
+    /// checkpoints are retained, or all blocks if `kept` is `None`.
     pub(crate) fn prune(&mut self, height: Height, kept: Option<usize>) {
         if height > self.base && self.snapshots.contains_key(&height) {
             self.base = height;
@@ -250,13 +249,13 @@ impl SnapshotStore {
         assert!(self.floor <= self.base, "a start has the blocks above it");
     }
 
-    /// The newest snapshot that became a checkpoint.
+    /// Returns the newest snapshot that has a certified checkpoint.
     pub(crate) fn newest_certified(&self) -> Option<Taken> {
         let mut held = self.snapshots.values().rev();
         Some(held.find(|held| held.block.is_some())?.taken)
     }
 
-    /// The disk is an older copy of itself with `kept` records: what was fetched later is gone.
+    /// Returns the store as it was when the log had `kept` records, without anything fetched later.
     pub(crate) fn rolled_back(self, kept: usize) -> Self {
         let mut older = Self::default();
         let origins = self.origins.into_iter();
@@ -282,7 +281,7 @@ impl SnapshotStore {
         self.wanted = local;
     }
 
-    /// What a newcomer goes on from.
+    /// Returns what an interrupted bootstrap can resume from.
     pub(crate) fn to_go_on(&self) -> Held {
         let own = self.snapshots.values();
         let own = own.flat_map(|held| held.manifest.leaves().iter().map(|leaf| leaf.digest));
@@ -294,19 +293,21 @@ impl SnapshotStore {
         }
     }
 
-    /// A newcomer begins: it reads the segments of an earlier try.
+    /// Opens the segments of an earlier bootstrap attempt.
     ///
-    /// Errors: what was durable and is not there.
+    /// # Errors
+    ///
+    /// Fails if a durable segment is missing.
     pub(crate) fn open(&mut self) -> Result<(), String> {
         self.packed.open()
     }
 
-    /// Power is lost.
+    /// Loses power.
     pub(crate) fn crash(&mut self, how: Crash, rng: &mut Rng) {
         self.packed.crash(how, rng);
     }
 
-    /// The process ends in good order.
+    /// Shuts down cleanly.
     pub(crate) fn close(&mut self) {
         self.packed.close();
     }
@@ -324,20 +325,20 @@ impl SnapshotStore {
         self.pages.push(page);
     }
 
-    /// Whether the segment is new.
+    /// Stores a fetched segment, and returns whether it is new.
     pub(crate) fn add_segment(&mut self, digest: &Digest, bytes: &[u8]) -> bool {
         self.packed.add(digest, bytes)
     }
 
-    /// A segment that was fetched, or that a snapshot has.
+    /// Returns a segment from the member's snapshots or from those fetched so far.
     pub(crate) fn find(&self, digest: &Digest) -> Option<Bytes> {
         let mut held = self.snapshots.values();
         let own = held.find_map(|held| held.find(digest).cloned());
         own.or_else(|| self.packed.read(digest))
     }
 
-    /// Everything of the snapshot is here and is made durable: which segment would not survive a
-    /// power loss all the same.
+    /// Syncs a completely fetched snapshot. Returns a segment that a power loss could still
+    /// destroy, which would be a bug.
     pub(crate) fn sync(&mut self, manifest: &Manifest) -> Option<Digest> {
         self.packed.sync();
         let own = |digest: &Digest| {
@@ -348,8 +349,7 @@ impl SnapshotStore {
         self.packed.at_risk(leaves.filter(|digest| !own(digest)))
     }
 
-    /// Everything of the snapshot is durable, and the log has `records`: it is the base from now
-    /// on.
+    /// Makes the fetched snapshot the base. `records` is the current length of the log.
     pub(crate) fn assemble(&mut self, target: &Target, manifest: &Manifest, records: usize) {
         let segments = manifest.leaves().iter().map(|leaf| {
             let segment = self.find(&leaf.digest);
@@ -363,7 +363,7 @@ impl SnapshotStore {
         };
         self.packed = RealPacks::default();
         self.base = snapshot.taken.height;
-        // Of the blocks below it some were never here.
+        // The member never had some of the blocks below it.
         self.floor = self.base;
         self.kept = vec![self.base];
         self.snapshots.clear();
@@ -373,7 +373,7 @@ impl SnapshotStore {
         self.pages.clear();
     }
 
-    /// A certified snapshot beside the one with this manifest: the oldest.
+    /// Returns the oldest certified snapshot other than the one with this manifest.
     pub(crate) fn other(&self, manifest: &Digest) -> Option<&Snapshot> {
         let mut held = self.snapshots.values();
         held.find(|held| held.block.is_some() && held.taken.manifest != *manifest)
@@ -384,7 +384,7 @@ impl SnapshotStore {
         held.find(|held| held.block.is_some() && held.taken.manifest == *manifest)
     }
 
-    /// The snapshot with this manifest, where it is here.
+    /// Describes the certified snapshot with this manifest, if it is here.
     pub(crate) fn taken_of(&self, manifest: &Digest) -> Option<Taken> {
         Some(self.of(manifest)?.taken)
     }

@@ -1,11 +1,10 @@
-//! Ambushes: a member that alone holds a lock or a decision is cut off while the others replace
-//! the leader.
+//! Isolates the only member that has locked or decided a block, while the others replace the
+//! leader.
 //!
-//! In: regencies, votes that arrive, locks and decisions.
-//! Out: votes that are lost, and one member at a time that is cut off.
-//! Holds: it repeats the shortest runs by which a model broke the ordering rules; an ambush lasts
-//! for one regency, a series for a few in a row; calm ends it and mends what it cut.
-//! Elsewhere: cuts that strike by chance (`faults::schedule`), what a villain adds (`villain`).
+//! This is the situation that a regency change must get right, and random faults rarely produce it.
+//! The pattern comes from the shortest counterexamples that the model checker found for faulty
+//! ordering rules. An ambush lasts for one regency, and a series covers several consecutive
+//! regencies.
 
 use crate::committee::{Ballot, Height, Kind};
 use crate::consortium::Heard;
@@ -14,33 +13,35 @@ use crate::sim::event_queue::Happening;
 use crate::sim::rng::Rng;
 use crate::sim::world::World;
 
-/// Of a thousand ambushes at a time when nobody is cut off so many make somebody deaf.
+/// How many of a thousand ambushes also withhold all votes from a second member, if no member is
+/// isolated yet.
 const DEAF: u64 = 300;
-/// Regencies of a series, at most.
+/// The maximum number of regencies in a series.
 const SERIES_MAX: u64 = 4;
-/// After a series who is cut off stays so for so many first timeouts: the others order meanwhile.
+/// After a series, the isolated member stays away for this many initial timeouts, so that the
+/// others order blocks without it.
 const ABSENCE_MIN: u64 = 2;
 const ABSENCE_MAX: u64 = 8;
-/// Nobody is cut off for longer: without it the others may not be enough to replace a leader.
+/// The longest isolation. It is limited because the others may be too few to replace a leader.
 const ABSENCE_US_MAX: u64 = 100_000_000;
 
-/// What the network does in one regency.
+/// How the network drops votes in one regency.
 #[derive(Clone, Copy, Debug)]
 struct Ambush {
     regency: u64,
-    /// Votes of this kind reach only the victim: it locks alone, or decides alone. If it is cut off
-    /// already they reach nobody, and the regency ends without one.
+    /// Votes of this kind reach only the victim, so it alone locks or decides. If the victim is
+    /// already isolated, they reach no member.
     kind: Kind,
     victim: usize,
-    /// They do so at every height, or at every second one, where the others decide without it.
+    /// 1 to affect every height, or 2 to affect every second height and let the others be decided.
     every: u64,
-    /// Who was cut off before, or somebody else, hears no vote: what it has locked stays what it
-    /// was.
+    /// A member that receives no votes, so that its locks do not change. It is the previously
+    /// isolated member, if there is one.
     deaf: Option<usize>,
 }
 
 impl Ambush {
-    /// Whether it is laid for votes of that kind at that height.
+    /// Returns whether the ambush affects votes of `kind` at `height`.
     fn is_for(&self, kind: Kind, height: Height) -> bool {
         self.kind == kind && height.0.is_multiple_of(self.every)
     }
@@ -51,17 +52,17 @@ impl Ambush {
     }
 }
 
-/// The ambushes of a world.
+/// The state of the ambushes in a world.
 #[derive(Debug)]
 pub(crate) struct Ambushes {
     rng: Rng,
     laid: Option<Ambush>,
-    /// Regencies that the series still lasts.
+    /// The number of regencies that remain in the series.
     left: u64,
 }
 
 impl Ambushes {
-    /// None yet; all follows from `rng`.
+    /// Returns the state before the first ambush.
     pub(crate) fn new(rng: Rng) -> Self {
         Self {
             rng,
@@ -72,7 +73,7 @@ impl Ambushes {
 }
 
 impl World {
-    /// A series begins in the present regency, unless one is under way.
+    /// Starts a series in the current regency, unless one is running.
     pub(crate) fn begin_ambushes(&mut self) {
         if self.ambushes.laid.is_some() {
             return;
@@ -81,7 +82,7 @@ impl World {
         self.lay_ambush();
     }
 
-    /// The regency is a new one: the ambush of the last is over, and the next is laid.
+    /// Ends the previous regency's ambush and prepares the next one of the series.
     pub(crate) fn next_ambush(&mut self) {
         if self.ambushes.laid.take().is_some() {
             self.ambushes.left -= 1;
@@ -113,10 +114,10 @@ impl World {
         });
     }
 
-    /// Whether what arrives at `to` is lost.
+    /// Returns whether an ambush drops this message.
     pub(crate) fn is_ambushed(&self, from: usize, to: usize, heard: &Heard) -> bool {
         if self.net.is_outcast(from) || self.net.is_outcast(to) {
-            return true; // It was on its way.
+            return true; // It was already in transit.
         }
         let Heard::Order(order) = heard else {
             return false;
@@ -128,7 +129,7 @@ impl World {
         laid.is_some_and(|ambush| ambush.loses(to, &vote.ballot))
     }
 
-    /// `member` is about to say its ACCEPT, so it has locked.
+    /// Notes that `member` has locked a proposal, because it is sending ACCEPT.
     pub(crate) fn on_lock(&mut self, member: usize, accept: &Ballot) {
         let laid = self.ambushes.laid.as_ref();
         if laid.is_some_and(|ambush| ambush.regency == accept.regency.0) {
@@ -136,12 +137,13 @@ impl World {
         }
     }
 
-    /// `member` has decided everything up to `height`.
+    /// Notes that `member` has decided every height up to `height`.
     pub(crate) fn on_decision(&mut self, member: usize, height: Height) {
         self.spring_ambush(member, Kind::Accept, height);
     }
 
-    /// If that is what was waited for, the member is cut off, and who was so before is no more.
+    /// Isolates `member` if it is the victim and has just locked or decided alone. This reconnects
+    /// the previously isolated member.
     fn spring_ambush(&mut self, member: usize, kind: Kind, height: Height) {
         let laid = self.ambushes.laid.as_ref();
         let is_waited_for =
@@ -154,20 +156,20 @@ impl World {
         self.later(ABSENCE_US_MAX, Happening::Return(member));
     }
 
-    /// An outcast returns, if it is still the last.
+    /// Reconnects `member` if it is still the isolated one.
     pub(crate) fn return_outcast(&mut self, member: usize) {
         if self.net.is_outcast(member) {
             self.cast_out(None);
         }
     }
 
-    /// All of it ends.
+    /// Ends the series and reconnects the isolated member.
     pub(crate) fn end_ambushes(&mut self) {
         self.ambushes.laid = None;
         self.cast_out(None);
     }
 
-    /// One member and nobody else is cut off; both ends of its links learn of it.
+    /// Changes which member is isolated, and notifies both ends of every affected link.
     fn cast_out(&mut self, outcast: Option<usize>) {
         let before = self.net.cast_out(outcast);
         let changed = [(before, true), (outcast, false)];

@@ -1,29 +1,29 @@
-//! A member's clock: ahead or behind, fast or slow, and it may jump.
+//! A member's clock, which may be offset, may drift and may jump.
 //!
-//! In: the world's time. Out: the member's. Holds: within one life the time of its timers never
-//! jumps, as `node` starts at the wall clock and goes on with one that only grows; the wall clock
-//! itself does. Elsewhere: when (`faults::schedule`).
+//! A real member reads the wall clock when it starts, and uses a monotonic clock from then on. A
+//! jump therefore shows in the wall clock immediately, but in the time of timers only after a
+//! restart.
 
 use crate::machine::{Span, Time};
 
-/// One million.
 const MILLION: i64 = 1_000_000;
 
-/// A clock.
+/// Converts the world's time into a member's time.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Clock {
-    /// How far it is ahead, in microseconds.
+    /// The offset from the world's time.
     ahead_us: i64,
-    /// How much faster it runs, in millionths.
+    /// How much faster than the world's time it runs, in parts per million.
     drift: i64,
-    /// How far the wall clock jumped since the member started.
+    /// How far the wall clock has jumped since the member started.
     jumped_us: i64,
 }
 
 impl Clock {
-    /// A clock that is ahead and runs fast from the world's `beginning` on.
+    /// Returns a clock that is `ahead_us` ahead at the time `beginning`, and drifts from there.
     pub(crate) fn new(ahead_us: i64, drift: i64, beginning: u64) -> Self {
-        // What it gained since the epoch is not what it gains in the world.
+        // `read` applies the drift since the Unix epoch, so subtract the part before the world
+        // began.
         let gained = gain(signed(beginning), drift);
         let ahead_us = ahead_us - gained;
         Self {
@@ -33,42 +33,43 @@ impl Clock {
         }
     }
 
-    /// A life begins: the wall clock is read.
+    /// Sets the monotonic clock to the wall clock, as happens when a member starts.
     pub(crate) fn start(&mut self) {
         self.ahead_us += std::mem::take(&mut self.jumped_us);
     }
 
-    /// What the wall clock shows at `now`.
+    /// Returns the wall clock's reading at the world's time `now`.
     pub(crate) fn wall(&self, now: u64) -> Time {
         Time(self.read(now).0.saturating_add_signed(self.jumped_us))
     }
 
-    /// The time of timers at `now`.
+    /// Returns the monotonic clock's reading at the world's time `now`.
     pub(crate) fn read(&self, now: u64) -> Time {
         let now = signed(now);
         let shown = now + gain(now, self.drift) + self.ahead_us;
         Time(u64::try_from(shown).unwrap_or_default())
     }
 
-    /// How long `span` takes in the world's time.
+    /// Returns how long `span` on this clock takes in the world's time.
     pub(crate) fn lasts(&self, span: Span) -> u64 {
         let span = signed(span.0);
         let shorter = span.saturating_mul(self.drift) / MILLION;
         u64::try_from(span.saturating_sub(shorter)).unwrap_or_default()
     }
 
-    /// The wall clock jumps.
+    /// Moves the wall clock by `by_us`.
     pub(crate) fn jump(&mut self, by_us: i64) {
         self.jumped_us += by_us;
     }
 
-    /// The wall clock is set to `now`, as NTP does in the end.
+    /// Corrects the wall clock to `now`, as NTP eventually does.
     pub(crate) fn set(&mut self, now: u64) {
         self.jumped_us = signed(now) - signed(self.read(now).0);
     }
 }
 
-/// What a clock gains in `us`: less than that, so it never goes back.
+/// Returns the drift that accumulates in `us`. It is smaller than `us`, so a clock never runs
+/// backwards.
 fn gain(us: i64, drift: i64) -> i64 {
     let (seconds, rest) = (us / MILLION, us % MILLION);
     seconds * drift + rest * drift / MILLION

@@ -1,8 +1,7 @@
-//! What may go wrong in a world, by name.
+//! The kinds of fault that the simulator can inject.
 //!
-//! In: names. Out: a set of kinds. Holds: a kind that is taken out leaves the draws of the others
-//! as they were, so that a shorter list shows the same history as far as it can.
-//! Elsewhere: when and how each strikes (`faults::schedule`), how often (`setting`).
+//! Each kind has its own random stream. Disabling one kind therefore leaves the random choices of
+//! the others unchanged, which is what makes a failing world shrinkable.
 
 pub(super) mod ambush;
 pub(super) mod clock_skew;
@@ -13,20 +12,20 @@ pub(super) mod schedule;
 use std::fmt;
 use std::str::FromStr;
 
-/// Declares the kinds: one line each, with what it does.
+/// Declares [`Fault`] from a list of variants and their names.
 macro_rules! faults {
     ($($(#[doc = $doc:literal])+ $variant:ident = $name:literal,)+) => {
-        /// A kind of fault.
+        /// A kind of fault that the simulator can inject.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Fault {
             $($(#[doc = $doc])+ $variant,)+
         }
 
         impl Fault {
-            /// Every kind.
+            /// Every kind of fault.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)+];
 
-            /// Its name, as `simulate --faults` takes it.
+            /// Returns the name that `simulate --faults` accepts.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)+
@@ -37,100 +36,101 @@ macro_rules! faults {
 }
 
 faults! {
-    /// Frames get lost.
+    /// Frames are lost.
     Loss = "loss",
-    /// Frames come twice.
+    /// Frames are delivered twice.
     Duplicate = "duplicate",
     /// Frames overtake each other.
     Reorder = "reorder",
-    /// Members are on two sides, and nothing passes between them.
+    /// The network splits into two sides that cannot communicate.
     Partition = "partition",
-    /// Frames from one side to the other are lost; back they pass.
+    /// The network splits, and frames pass in only one direction.
     OneWay = "one-way",
-    /// One member is cut off, often the leader.
+    /// One member, often the leader, is disconnected from all others.
     Isolate = "isolate",
-    /// A link fails and stands again, many times.
+    /// A link goes down and up repeatedly.
     Flap = "flap",
-    /// A link takes many times as long.
+    /// A link becomes many times slower.
     SlowLink = "slow-link",
-    /// A link holds everything back and then delivers it at once.
+    /// A link holds all frames back, and then delivers them at once.
     Clog = "clog",
-    /// A member ends in good order and starts again.
+    /// A member shuts down cleanly and starts again.
     Restart = "restart",
-    /// A member loses power: what is not durable is gone, or a part of it.
+    /// A member loses power, and with it some or all of its unsynced writes.
     Crash = "crash",
-    /// A member stands still and then hears everything at once.
+    /// A member's process is suspended, and then receives all pending events at once.
     Pause = "pause",
-    /// A member loses power again and again, soon after each start.
+    /// A member loses power repeatedly, soon after each start.
     CrashLoop = "crash-loop",
-    /// All members lose power at once.
+    /// All members lose power at the same time.
     AllDown = "all-down",
-    /// Of what was not synced any records survive a power loss, not only the first.
+    /// Any subset of the unsynced writes may survive a power loss.
     Torn = "torn",
-    /// A sync fails: the member ends at once, as nobody knows what is on its disk.
+    /// A sync fails. The member stops immediately, because the contents of its disk are unknown.
     SyncFails = "sync-fails",
     /// A bit of a stored record flips while the member is down.
     BitFlip = "bit-flip",
-    /// A disk is full: the member ends at once, and starts when there is room.
+    /// A disk fills up. The member stops immediately, and starts again later.
     Full = "full",
-    /// A disk takes many times as long.
+    /// A disk becomes many times slower.
     SlowDisk = "slow-disk",
-    /// A wall clock jumps, which timers notice at the next start.
+    /// A wall clock jumps. Timers are affected only after the member's next start.
     Jump = "jump",
     /// Clocks run at different speeds.
     Drift = "drift",
-    /// At most f members come back with an older copy of their disk.
+    /// Up to f members restart from an older copy of their disk.
     Rollback = "rollback",
-    /// At most f members do wrong on purpose, each in a way of its own.
+    /// Up to f members are Byzantine.
     Villains = "villains",
-    /// Who locks or decides alone is cut off while the others replace the leader.
+    /// The only member that has locked or decided a block is isolated while the others replace the
+    /// leader.
     Ambush = "ambush",
-    /// A newcomer loses power, or ends, at some step of its bootstrap, and again at another.
+    /// A newcomer crashes or shuts down at random steps of its bootstrap.
     Doom = "doom",
 }
 
-/// Kinds of faults that may happen; how often is drawn from the seed, never among it.
+/// A set of fault kinds. The seed decides how often each one occurs, which may be never.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Faults(u32);
 
 impl Faults {
-    /// Nothing goes wrong.
+    /// Returns the empty set.
     pub const fn none() -> Self {
         Self(0)
     }
 
-    /// Everything goes wrong.
+    /// Returns the set of all kinds.
     pub const fn all() -> Self {
         Self((1 << Fault::ALL.len()) - 1)
     }
 
-    /// Whether this may happen.
+    /// Returns whether the set contains `fault`.
     pub const fn has(self, fault: Fault) -> bool {
         self.0 & 1 << fault as u32 != 0
     }
 
-    /// The same and `fault`.
+    /// Returns this set with `fault` added.
     pub const fn with(self, fault: Fault) -> Self {
         Self(self.0 | 1 << fault as u32)
     }
 
-    /// The same without `fault`.
+    /// Returns this set with `fault` removed.
     pub const fn without(self, fault: Fault) -> Self {
         Self(self.0 & !(1 << fault as u32))
     }
 
-    /// What may happen.
+    /// Iterates over the kinds in the set.
     pub fn iter(self) -> impl Iterator<Item = Fault> {
         let all = Fault::ALL.iter().copied();
         all.filter(move |fault| self.has(*fault))
     }
 }
 
-/// Why a text names no faults. The caller's input is at fault.
+/// The error for a list of faults that contains an unknown name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("'{name}' is no fault; there are none, all, {}", names(Faults::all()))]
 pub struct ParseFaultsError {
-    /// What was not understood.
+    /// The unknown name.
     name: String,
 }
 

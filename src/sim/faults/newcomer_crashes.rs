@@ -1,10 +1,8 @@
-//! Newcomers that go down at every step, and what they must not ask for again.
+//! Crashes newcomers during their bootstrap, and checks that they resume without repeating work.
 //!
-//! In: chance, what a newcomer's disk gave back, what it asks and saves then. Out: at which step it
-//! loses power or ends; what was fetched although the disk had it.
-//! Holds: draws from a generator of its own; it goes down between any two outputs of the machine.
-//! Elsewhere: how a crash tears what was not synced (`real_packs`), who carries a newcomer
-//! (`state_sync`).
+//! A crash can happen between any two outputs of the bootstrap machine. After the restart,
+//! [`Regained`] records what the disk still contained. Requesting or saving any of that again
+//! violates the oracle `resumption`.
 
 use std::collections::BTreeSet;
 
@@ -17,37 +15,39 @@ use crate::sim::event_queue::Happening;
 use crate::sim::rng::Rng;
 use crate::sim::world::World;
 
-/// Of a thousand lives of newcomers so many end at a drawn step, by the world.
+/// How many of a thousand bootstrap attempts are interrupted. Each world chooses one of these
+/// rates.
 const DOOMED: [u64; 4] = [0, 300, 600, 900];
-/// Of a thousand of these so many end in good order: what was not synced is there, and may be lost
-/// with the power later.
+/// How many of a thousand interruptions are clean shutdowns. These preserve unsynced writes, which
+/// a later power loss may still destroy.
 const ORDERLY: u64 = 300;
-/// How long a newcomer is down, in microseconds, at most.
+/// The longest time for which an interrupted newcomer stays down.
 const DOWN_US_MAX: u64 = 3_000_000;
-/// How long behind its start a member is taken to replay, in microseconds, at most.
+/// How long after its start a member is assumed to be replaying blocks.
 const REPLAY_US_MAX: u64 = 500_000;
-/// Outputs of one step behind which power may be lost, at most; of segments there are more.
+/// The maximum number of outputs of a step before the crash. Fetching segments produces more
+/// outputs than the other steps.
 const OUTPUTS_MAX: u64 = 8;
 const SEGMENT_OUTPUTS_MAX: u64 = 60;
 
 /// A step of a bootstrap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// The view chain is walked.
+    /// Following the chain of views.
     Walk,
-    /// A fresh block is asked for.
+    /// Requesting a recent certified block.
     Anchor,
-    /// The checkpoint block is asked for.
+    /// Requesting the checkpoint block.
     Checkpoint,
-    /// Pages of the manifest are.
+    /// Requesting the pages of the manifest.
     Page,
-    /// Segments are.
+    /// Requesting the segments.
     Segments,
-    /// Everything is here and becomes the member's own snapshot.
+    /// Registering the complete download as the member's own snapshot.
     Listing,
-    /// Its state is made of it.
+    /// Restoring the state from the snapshot.
     Restore,
-    /// Blocks above it are fetched and applied.
+    /// Fetching and applying the blocks above the snapshot.
     Replay,
 }
 
@@ -63,7 +63,7 @@ impl Step {
         Self::Replay,
     ];
 
-    /// What is counted when a newcomer goes down here.
+    /// Returns the counter under which a crash at this step is reported.
     fn name(self) -> &'static str {
         match self {
             Self::Walk => "newcomers down at the walk",
@@ -78,7 +78,7 @@ impl Step {
     }
 }
 
-/// Where a newcomer loses power: behind so many outputs of a step.
+/// A planned crash, which happens after `left` more outputs of `step`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NewcomerCrash {
     pub(crate) step: Step,
@@ -86,7 +86,7 @@ pub(crate) struct NewcomerCrash {
 }
 
 impl NewcomerCrash {
-    /// An output of `step` is about to be carried out; whether power is lost before that.
+    /// Counts an output of `step`, and returns whether the crash happens before it is carried out.
     pub(crate) fn strikes(&mut self, step: Step) -> bool {
         if step != self.step {
             return false;
@@ -97,7 +97,7 @@ impl NewcomerCrash {
     }
 }
 
-/// Draws where newcomers of one world lose power.
+/// Plans the crashes of a world's newcomers.
 pub(crate) struct NewcomerCrashes {
     rng: Rng,
     per_mille: u64,
@@ -115,7 +115,7 @@ impl NewcomerCrashes {
         let most = match step {
             Step::Segments => SEGMENT_OUTPUTS_MAX,
             Step::Walk | Step::Anchor | Step::Checkpoint | Step::Page => OUTPUTS_MAX,
-            // Before the snapshot is listed, and before it is noted that nothing is to do.
+            // The crash comes either before the snapshot is registered or directly after.
             Step::Listing => 1,
             Step::Restore | Step::Replay => 0,
         };
@@ -125,13 +125,13 @@ impl NewcomerCrashes {
 }
 
 impl World {
-    /// Where the newcomer that begins now loses power, if it does.
+    /// Plans the crash, if any, for a bootstrap attempt that starts now.
     pub(crate) fn draw_newcomer_crash(&mut self) -> Option<NewcomerCrash> {
         let is_on = self.ground.options.faults.has(Fault::Doom) && !self.is_calm;
         is_on.then(|| self.newcomer_crashes.draw()).flatten()
     }
 
-    /// A newcomer loses power at `step`, or ends in good order, and starts again later.
+    /// Crashes or shuts down a newcomer at `step`, and starts it again later.
     pub(crate) fn meet_newcomer_crash(&mut self, index: usize, step: Step) {
         self.count(Fault::Doom.name());
         self.count(step.name());
@@ -144,7 +144,8 @@ impl World {
         self.newcomer_crashes.rng = rng;
     }
 
-    /// A member goes on from what it fetched: its next life may end while it restores or replays.
+    /// Schedules a crash that was planned for after the download, while the member restores or
+    /// replays.
     pub(crate) fn follow_newcomer_crash(
         &mut self,
         index: usize,
@@ -163,7 +164,7 @@ impl World {
         self.later(1_000 + after, Happening::NewcomerCrash(index, life, step));
     }
 
-    /// A member that restores or replays loses power.
+    /// Carries out a crash that `follow_newcomer_crash` scheduled.
     pub(crate) fn late_newcomer_crash(&mut self, index: usize, life: u64, step: Step) {
         if self.is_calm || self.alive(index, life).is_none() {
             return;
@@ -175,11 +176,11 @@ impl World {
     }
 }
 
-/// What a newcomer's disk gave back when it began, all of it durable.
+/// What a newcomer found on its disk when its bootstrap attempt started.
 #[derive(Default)]
 pub(crate) struct Regained {
     view: ViewId,
-    /// The manifest that was aimed at, while nobody said that it is gone.
+    /// The manifest that it was downloading, until it learns that no member has it any more.
     target: Option<Digest>,
     pages: BTreeSet<u32>,
     segments: BTreeSet<Digest>,
@@ -198,15 +199,15 @@ impl Regained {
         }
     }
 
-    /// Nobody has what was aimed at any more.
+    /// Notes that the snapshot is no longer available, so the newcomer may choose another.
     pub(crate) fn gone(&mut self) {
         self.target = None;
     }
 
-    /// What is asked for although the disk has it.
+    /// Describes what `ask` requests although the disk has it, if anything.
     pub(crate) fn judge_ask(&mut self, ask: &Ask, gathering: Option<&Assembler>) -> Option<String> {
         match ask {
-            // Behind the first, a member that parted from us is asked where.
+            // Later requests may go back, to find where another member's chain of views diverges.
             Ask::Steps(view, _) => {
                 let is_first = !std::mem::replace(&mut self.has_walked, true);
                 (is_first && *view < self.view).then(|| format!("steps behind {view}"))
@@ -230,7 +231,7 @@ impl Regained {
         }
     }
 
-    /// What is saved although the disk has it.
+    /// Describes what `record` saves although the disk has it, if anything.
     pub(crate) fn judge_record(&self, record: &Record) -> Option<String> {
         match record {
             Record::Step(bytes) => {

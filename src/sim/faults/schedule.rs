@@ -1,10 +1,8 @@
-//! What goes wrong in a world, and when.
+//! Injects faults at random times, and ends them when the calm phase begins.
 //!
-//! In: chance, options. Out: cuts, crashes, restarts, and calm at the end.
-//! Holds: each kind draws from a generator of its own, so that one more or less does not stir the
-//! others; what goes wrong ends, except for what calm leaves dead for good.
-//! Elsewhere: what weather does to single frames (`sim::links`), what a crash does to a log
-//! (`disks::log`).
+//! Each kind of fault has its own schedule and random stream. Every fault is temporary, except that
+//! the calm phase may leave the members outside a healthy quorum down or disconnected. Faults that
+//! affect single frames are in `links`, and the effects of a crash on a log are in `disks::log`.
 
 use super::{Fault, Faults};
 use crate::committee::MemberId;
@@ -16,9 +14,9 @@ use crate::sim::rng::Rng;
 use crate::sim::world::World;
 use crate::storage::simulated::Crash;
 
-/// How long a fault lasts, in microseconds, at most.
+/// The maximum duration of one fault.
 const FAULT_US_MAX: u64 = 8_000_000;
-/// Kinds that strike one time after another; the others are weather.
+/// The kinds of fault that are injected as separate events. The other kinds apply continuously.
 const STRIKES: &[Fault] = &[
     Fault::Partition,
     Fault::OneWay,
@@ -39,20 +37,20 @@ const STRIKES: &[Fault] = &[
     Fault::Rollback,
     Fault::Ambush,
 ];
-/// How often a link flaps, or a member crashes in a loop, at most.
+/// The maximum number of times that a link flaps, or that a member crashes in a loop.
 const REPEATS_MAX: u64 = 12;
-/// The longest jump of a clock.
+/// The largest jump of a wall clock.
 const JUMP_US_MAX: u64 = 600_000_000;
 
-/// One kind of trouble: chance of its own, and how often it strikes.
+/// The schedule of one kind of fault.
 pub(crate) struct FaultSchedule {
     rng: Rng,
-    /// The mean time between two; never where there is none.
+    /// The mean time between two faults, or `None` if this world never has them.
     every_us: Option<u64>,
 }
 
 impl FaultSchedule {
-    /// Every kind of the world of `seed`, at `strength` of a hundred.
+    /// Draws a schedule for each kind of fault. `strength` scales their frequency, in percent.
     pub(crate) fn draw(seed: u64, strength: u64) -> Vec<(Fault, Self)> {
         let of = |fault: Fault| {
             let mut rng = Rng::new(seed, 1_000 + fault as u64);
@@ -71,7 +69,7 @@ impl FaultSchedule {
 }
 
 impl World {
-    /// Every kind of trouble that this world has begins.
+    /// Schedules the first fault of each enabled kind.
     pub(crate) fn begin_faults(&mut self) {
         for index in 0..self.fault_schedules.len() {
             if self
@@ -93,14 +91,14 @@ impl World {
         }
     }
 
-    /// Something goes wrong, and again later.
+    /// Injects the fault of schedule `index`, and schedules the next one.
     pub(crate) fn fault_schedule(&mut self, index: usize) {
         if self.is_calm {
             return;
         }
         let (fault, fault_schedule) = &mut self.fault_schedules[index];
         let fault = *fault;
-        // The generator is lent to what strikes, and comes back.
+        // The generator is copied out and back, because `strike` borrows the whole world.
         let mut rng = fault_schedule.rng.clone();
         self.count(fault.name());
         self.strike(fault, &mut rng);
@@ -164,7 +162,7 @@ impl World {
         }
     }
 
-    /// Whom it strikes: the leader more often than others.
+    /// Chooses the member that a fault affects, with a bias towards the leader.
     fn victim(&self, rng: &mut Rng) -> usize {
         let anybody = rng.index(self.newcomer_group.present);
         let leads = rng.chance(300);
@@ -178,8 +176,8 @@ impl World {
         }
     }
 
-    /// Cuts the links between members on different sides, or mends them; one way only from true to
-    /// false.
+    /// Cuts or restores the links between the two sides. If `one_way` is set, only the direction
+    /// from `true` to `false` is cut.
     pub(crate) fn cut(&mut self, side: &[bool], one_way: bool, is_cut: bool) {
         for (from, to) in between(side) {
             self.cut_link(from, to, is_cut);
@@ -189,7 +187,7 @@ impl World {
         }
     }
 
-    /// Cuts one direction of a link, or mends both; both ends learn of it.
+    /// Cuts one direction of a link or restores both, and notifies both ends.
     pub(crate) fn cut_link(&mut self, from: usize, to: usize, is_cut: bool) {
         self.net.cut(from, to, is_cut);
         if !is_cut {
@@ -200,7 +198,7 @@ impl World {
         self.later(after, Happening::Link(to, from, !is_cut));
     }
 
-    /// Who leads the highest regency that any member knows.
+    /// Returns the leader of the highest regency that any running member knows.
     pub(crate) fn leader(&self) -> Option<usize> {
         let known = self.members.iter().filter_map(|member| {
             let at = member.running.as_ref()?.replica.overview();
@@ -210,7 +208,7 @@ impl World {
         self.ground.by_id.get(&leader).copied()
     }
 
-    /// A member ends in good order and starts again.
+    /// Shuts a member down cleanly, and starts it again `after` microseconds.
     pub(crate) fn restart(&mut self, index: usize, after: u64) {
         if self.take_down(index) {
             self.members[index].disk.close();
@@ -218,15 +216,15 @@ impl World {
         }
     }
 
-    /// A member loses power and starts again.
+    /// Cuts a member's power, and starts it again `after` microseconds.
     pub(crate) fn crash(&mut self, index: usize, after: u64, rng: &mut Rng) {
         if self.lose_power(index, rng) {
             self.later(after, Happening::Start(index));
         }
     }
 
-    /// A member loses power: what is not durable is gone, or torn where disks tear; whether it was
-    /// up.
+    /// Cuts a member's power, which loses or tears its unsynced writes. Returns whether it was
+    /// running.
     pub(crate) fn lose_power(&mut self, index: usize, rng: &mut Rng) -> bool {
         let was_up = self.take_down(index);
         if was_up {
@@ -240,7 +238,7 @@ impl World {
         was_up
     }
 
-    /// One more crash of a loop: soon after its start a member loses power again.
+    /// Crashes a member, and schedules the next of the `left` remaining crashes of a crash loop.
     pub(crate) fn crash_again(&mut self, index: usize, left: u64) {
         if self.is_calm {
             return;
@@ -254,7 +252,7 @@ impl World {
         self.rng = rng;
     }
 
-    /// A member stands still.
+    /// Suspends a member's process for `lasts` microseconds.
     pub(crate) fn pause(&mut self, index: usize, lasts: u64) {
         let member = &mut self.members[index];
         if member.running.is_some() && member.paused.is_none() {
@@ -263,8 +261,8 @@ impl World {
         }
     }
 
-    /// A bit flips on the disk of a member that is down, if it can be spared: it finds the damage
-    /// and never comes back.
+    /// Stops a member and flips a bit on its disk, if the committee can tolerate losing it. The
+    /// member must detect the damage, and then stays down.
     fn flip(&mut self, index: usize, lasts: u64, rng: &mut Rng) {
         if self.spare(index) && self.take_down(index) {
             let member = &mut self.members[index];
@@ -274,7 +272,7 @@ impl World {
         }
     }
 
-    /// A member is down from now on; whether it was up. Its peers learn of it.
+    /// Stops a member and notifies its peers. Returns whether it was running.
     fn take_down(&mut self, index: usize) -> bool {
         let member = &mut self.members[index];
         member.paused = None;
@@ -292,9 +290,11 @@ impl World {
         true
     }
 
-    /// The faults end. A healthy quorum stays for good: its links and clocks are mended, and who is
-    /// down comes back. In a part of the worlds that is everybody; in the others the rest is dead
-    /// or cut off.
+    /// Ends the faults and starts the calm phase.
+    ///
+    /// At least a quorum becomes permanently healthy: its links and clocks are repaired, and its
+    /// members are started. In half of the worlds this applies to all members. In the others, the
+    /// remaining members stay down or disconnected.
     pub(crate) fn calm(&mut self) {
         self.is_calm = true;
         self.come();
@@ -320,11 +320,12 @@ impl World {
         self.mend(is_cut_off);
     }
 
-    /// Mends every link, but for those between the healthy and the rest where it is cut off.
+    /// Restores all links. If `is_cut_off` is set, it cuts those between returning members and the
+    /// rest.
     fn mend(&mut self, is_cut_off: bool) {
         let count = self.members.len();
         let mut healthy: Vec<bool> = self.members.iter().map(Member::comes_back).collect();
-        healthy[self.newcomer_group.present..].fill(true); // Who comes last meets the healthy.
+        healthy[self.newcomer_group.present..].fill(true); // Late newcomers join the healthy side.
         for (from, to) in (0..count).flat_map(|from| (from + 1..count).map(move |to| (from, to))) {
             if is_cut_off && healthy[from] != healthy[to] {
                 self.cut_link(from, to, true);
@@ -335,7 +336,8 @@ impl World {
         }
     }
 
-    /// Healthy are q seats that can be, or everybody who can.
+    /// Chooses the healthy members: a quorum, or all that have lost nothing if `is_everybody` is
+    /// set.
     fn choose_healthy(&mut self, is_everybody: bool, rng: &mut Rng) {
         if self.has_membership_plan {
             return self.choose_bearable(is_everybody, rng);
@@ -367,8 +369,8 @@ impl World {
 }
 
 impl World {
-    /// Where members come and go everybody is healthy but those whose absence every committee
-    /// bears.
+    /// Chooses the healthy members if the membership changes. A member is left out only if every
+    /// possible committee tolerates that.
     fn choose_bearable(&mut self, is_everybody: bool, rng: &mut Rng) {
         let first = rng.index(self.newcomer_group.present);
         let mut dead = 0;
@@ -390,13 +392,13 @@ impl World {
     }
 }
 
-/// How long something lasts: mostly short, at times long.
+/// Draws the duration of a fault from one of three scales, so that short faults are common.
 fn duration(rng: &mut Rng) -> u64 {
     let most = [100_000, 1_000_000, FAULT_US_MAX][rng.index(3)];
     rng.within(most / 10, most)
 }
 
-/// Links from members on one side to those on the other.
+/// Returns the links from the members on side `true` to those on side `false`.
 fn between(side: &[bool]) -> Vec<(usize, usize)> {
     let pairs = (0..side.len()).flat_map(|from| (0..side.len()).map(move |to| (from, to)));
     pairs

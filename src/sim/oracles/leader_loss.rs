@@ -1,9 +1,8 @@
-//! How long a ledger is without commits after its leader died.
+//! Checks that commits resume quickly after a leader crashes.
 //!
-//! In: a world whose faults are over. Out: a violation where the next commit comes late.
-//! Holds: whatever happened before, a leader that has ordered a few blocks is waited for no longer
-//! than [`World::healing_us`] when it dies. Elsewhere: what the timers learn (`fsm`), deaths while
-//! other things go wrong (`faults::schedule`).
+//! Faults make the adaptive timeouts grow, and a bug could leave them long for ever. After the
+//! faults have ended and a leader has ordered a few blocks, its crash must therefore delay the next
+//! commit by no more than [`World::healing_us`].
 
 use super::ledger::faulty_max;
 use crate::consortium::Command;
@@ -12,22 +11,22 @@ use crate::sim::actors::member::Fate;
 use crate::sim::rng::Rng;
 use crate::sim::world::World;
 
-/// Leaders that die one after the other.
+/// The number of leaders that are crashed, one after another.
 const DEATHS: usize = 2;
-/// Blocks in which a leader earns its trust, and the rest after them.
+/// The number of blocks that a leader orders before it is crashed, and the idle time after them.
 const BLOCKS: usize = 4;
 const REST_US: u64 = 10_000_000;
-/// Messages that follow each other from a death to the next commit, at most.
+/// An upper bound on the message delays between a crash and the next commit.
 const DELAYS: u64 = 30;
-/// Syncs and executions that do.
+/// An upper bound on the syncs and executions between a crash and the next commit.
 const WRITES: u64 = 15;
-/// Times that something lost is said again before it is heard, at most.
+/// An upper bound on how often a lost message is sent again.
 const RESENDS: u64 = 4;
-/// So long a commit may take before the world is given up.
+/// How long to wait for a commit before giving up.
 const GIVEN_UP_US: u64 = 120_000_000;
 
 impl World {
-    /// On a quiet ledger one leader after the other dies: the next commit comes soon each time.
+    /// Crashes successive leaders of an idle ledger, and checks the time to the next commit.
     pub(crate) fn judge_healing(&mut self) {
         let mut rng = Rng::new(self.ground.options.seed, 21);
         for _ in 0..DEATHS {
@@ -57,7 +56,7 @@ impl World {
         }
     }
 
-    /// Whether every seat is healthy and up, and they are enough to miss one.
+    /// Returns whether the committee is fixed, fully healthy and large enough to tolerate a crash.
     fn bears_a_death(&self) -> bool {
         let seats = self.ground.options.members;
         let healthy = self.members.iter().take(seats);
@@ -68,10 +67,12 @@ impl World {
             && healthy.all(|h| h)
     }
 
-    /// The longest time from a leader's death to the next commit, where the `slowest` of its last
-    /// blocks took so long: two timeouts, and what messages, disks and execution take, all of it
-    /// twice, for a new leader that has to fetch what it orders. What only the dead one heard, as
-    /// while a view hands over, is said again after a while.
+    /// Returns the longest acceptable time from a leader's crash to the next commit, given the
+    /// duration of the `slowest` recent block.
+    ///
+    /// The bound allows two timeouts plus the time for messages, syncs and execution. It is doubled
+    /// because the new leader may first have to fetch what it orders. Messages that only the
+    /// crashed leader received, for example during a view change, add some retransmissions.
     fn healing_us(&self, slowest: u64) -> u64 {
         let setting = &self.ground.setting;
         let usual =
@@ -79,7 +80,7 @@ impl World {
         2 * (setting.pace().least.0.max(slowest * 3) * 2 + usual) + setting.resend_us * RESENDS
     }
 
-    /// Submits something new to `member`, and gives how long it took to commit.
+    /// Submits a new group to `member`, and returns how long it took to commit.
     fn commit_at(&mut self, member: usize) -> u64 {
         let probe = self.clients.probe(self.oracle.height());
         let names = probe.1.transactions.iter();

@@ -1,8 +1,8 @@
-//! What must hold in every simulated world, checked as things happen.
+//! The oracles for agreement, durability, certificates and exactly-once execution.
 //!
-//! Source: `ARCHITECTURE.md`, 'What must always hold'. In: events of every member.
-//! Out: violations. Holds: the model of exactly-once is naive on purpose: it remembers everything.
-//! Elsewhere: what is admitted and when it must have committed (`clients`, `world`).
+//! The first correct member that applies a block defines the reference chain, and every later event
+//! of every correct member is compared with it. The model of exactly-once execution remembers every
+//! transaction for ever, so that it shares no logic with the bounded memory that it checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,44 +13,44 @@ use crate::consortium::ledger::Effect;
 use crate::consortium::{Answer, Applied, Executed, Verdict};
 use crate::crypto::{Digest, PublicKey, Verifier};
 
-/// Violations that are kept; the first says most.
+/// The number of violations that are recorded. Later ones usually follow from the first.
 const VIOLATIONS_MAX: usize = 16;
 
-/// A transaction stands on the chain so often at most, for each group that it was signed in:
-/// members that are asked at once may each take it in before they hear of each other.
+/// How often a transaction may appear in the chain for each group that contains it. Members that
+/// receive it at the same time may each admit it before they hear from each other.
 const COPIES_MAX: usize = 4;
 
-/// Of so many heights the signatures of one certificate are checked again.
+/// The signatures of a certificate are verified again at one height in this many, to save time.
 const SAMPLE: u64 = 4;
 
-/// Seats that make a quorum of `n`.
+/// Returns the size of a quorum among `n` seats.
 pub(crate) fn quorum(n: usize) -> usize {
     (n + faulty_max(n)) / 2 + 1
 }
 
-/// Seats of `n` that may be faulty.
+/// Returns how many of `n` seats may be faulty.
 pub(crate) fn faulty_max(n: usize) -> usize {
     (n - 1) / 3
 }
 
-/// The name of a transaction.
+/// Identifies a transaction by its client and the client's sequence number.
 pub(crate) type Name = (PublicKey, u64);
 
-/// A rule that was broken.
+/// A violation, with the name of the oracle that found it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Broken {
     pub(crate) oracle: &'static str,
     pub(crate) what: String,
 }
 
-/// One block as the first member applied it.
+/// A block of the reference chain.
 #[derive(Debug)]
 struct Canonical {
     digest: Digest,
     names: Vec<Name>,
 }
 
-/// A committee that was named, and the list as it stood then.
+/// A committee that an assemble block announced, with the member list at that time.
 #[derive(Debug)]
 struct Named {
     at: (Height, Digest),
@@ -58,41 +58,42 @@ struct Named {
     listed: Vec<Listed>,
 }
 
-/// The judge of a world.
+/// The reference state of a world, and the violations found so far.
 pub(crate) struct Oracle {
-    /// Every view that somebody entered.
+    /// Every view that a member has entered.
     views: BTreeMap<ViewId, View>,
-    /// The newest committee that was named in each.
+    /// The latest committee that was announced in each view.
     named: BTreeMap<ViewId, Named>,
     verifier: Verifier,
     parameters: Parameters,
-    /// Which members are villains: of them nothing is believed and nothing expected.
+    /// Which members are Byzantine. Their events are ignored.
     faulty: Vec<bool>,
-    /// Members whose disk was damaged or rolled back; at most f.
+    /// The members whose disk was damaged, lost or rolled back. They count towards the f faults.
     rolled: BTreeSet<usize>,
-    /// Blocks from height 1 on.
+    /// The reference chain, starting at height 1.
     chain: Vec<Canonical>,
-    /// Everything that ever executed.
+    /// Every transaction that was ever executed.
     executed: BTreeMap<Name, Executed>,
-    /// Names that were answered in some block, whatever the verdict.
+    /// The transactions that received any verdict in a block, with its height.
     answered: BTreeMap<Name, Height>,
-    /// Names of which a member told from memory what became of them.
+    /// The transactions for which a member answered from its memory of earlier results.
     recalled: BTreeSet<Name>,
-    /// Names that were submitted, and when they expire: nobody gives one name two expiries.
+    /// The expiry of each submitted transaction. Simulated clients never change it.
     expiries: BTreeMap<Name, Height>,
-    /// The groups that hold each name, and how often it stands on the chain.
+    /// The groups that contain each transaction. `places` counts its appearances in the chain.
     groups: BTreeMap<Name, BTreeSet<Digest>>,
     places: BTreeMap<Name, usize>,
-    /// Groups of which something met a full memory: they are tried again, with all that they hold.
+    /// Groups with a transaction that got the verdict `Busy`. They are retried as a whole, so their
+    /// transactions may appear any number of times.
     tried_again: BTreeSet<Digest>,
     receipts: u64,
-    /// Where each member stands in this life.
+    /// The height that each member has applied since its last start.
     applied: Vec<Height>,
-    /// What each member said that it applied, in any life.
+    /// The greatest height that each member has ever reported as applied.
     kept: Vec<Height>,
-    /// What members were told is ordered before anybody applied it.
+    /// Blocks that a member has reported as ordered, but that no member has applied yet.
     ordered: BTreeMap<Height, Vec<Name>>,
-    /// The highest certificate that any member holds durably.
+    /// The greatest height for which any member has a durable certificate.
     pub(crate) certified: Height,
     pub(crate) broken: Vec<Broken>,
 }
@@ -129,7 +130,7 @@ impl Oracle {
         }
     }
 
-    /// A view was entered for the first time.
+    /// Records a view when the first member enters it.
     pub(crate) fn view(&mut self, view: View) {
         self.views.insert(view.id(), view);
     }
@@ -142,8 +143,8 @@ impl Oracle {
         self.views.values().next_back()
     }
 
-    /// Whether a reconfiguration answers the newest committee that was named in its view, with the
-    /// list as it stood then.
+    /// Checks that a reconfiguration seats the latest committee announced in `view`, with the
+    /// member list of that time.
     pub(crate) fn judge_answer(&self, view: ViewId, body: &Reconfiguration) -> Result<(), String> {
         let named = self.named.get(&view).ok_or("no committee was named")?;
         let seats = body.seats.iter().map(|seat| &seat.member);
@@ -156,7 +157,7 @@ impl Oracle {
         }
     }
 
-    /// A block that is new: it may name a committee.
+    /// Records the committee that a new block announces, if any.
     fn name(&mut self, applied: &Applied) {
         let is_named = applied.effect == Some(Effect::Assembled);
         let Body::Assemble(body) = &applied.block.body else {
@@ -177,7 +178,7 @@ impl Oracle {
         }
     }
 
-    /// Somebody submits a group.
+    /// Records a submitted group.
     pub(crate) fn submitted(&mut self, group: &Group) {
         let expiries = { group.transactions.iter() }
             .map(|transaction| ((group.client, transaction.sequence), transaction.expiry));
@@ -188,14 +189,16 @@ impl Oracle {
         }
     }
 
-    /// A member answers a submission without a block: as a repeat in one would be answered.
+    /// Checks the answers that a member gives from memory. They must be those that a repeat in a
+    /// block would get.
     pub(crate) fn recalled(&mut self, member: usize, answers: &[Answer]) {
         for answer in answers.iter().filter(|_| !self.faulty[member]) {
             let name = (answer.client, answer.sequence);
             self.recalled.insert(name);
             let first = self.executed.get(&name);
             let is_right = match &answer.verdict {
-                // What is not durable there yet is told later.
+                // The block is not durable at that member yet, so the reference chain does not have
+                // it.
                 Verdict::Repeated(executed) if executed.height > self.height() => true,
                 Verdict::Repeated(executed) => first.is_some_and(|first| is_same(first, executed)),
                 Verdict::Executed(_) | Verdict::Busy | Verdict::NotListed => false,
@@ -208,7 +211,7 @@ impl Oracle {
         }
     }
 
-    /// A transaction stands in one more block, or once more in one.
+    /// Counts another appearance of a transaction in the chain, and checks the limit.
     fn count_place(&mut self, name: Name) {
         let groups = self.groups.get(&name);
         if groups.is_some_and(|groups| !groups.is_disjoint(&self.tried_again)) {
@@ -223,7 +226,7 @@ impl Oracle {
         }
     }
 
-    /// Blocks that were applied by somebody.
+    /// Returns the height of the reference chain.
     pub(crate) fn height(&self) -> Height {
         Height(self.chain.len() as u64)
     }
@@ -232,18 +235,19 @@ impl Oracle {
         self.faulty[member]
     }
 
-    /// A member's disk is damaged, lost or rolled back: it may have lost blocks.
+    /// Records that a member's disk was damaged, lost or rolled back, so that it may have lost
+    /// blocks.
     pub(crate) fn spare(&mut self, member: usize) {
         self.rolled.insert(member);
         self.kept[member] = Height(0);
     }
 
-    /// A member whose disk was lost has a seat with a fresh key.
+    /// Counts a wiped member as correct again, because it has a seat with a new key.
     pub(crate) fn forgive(&mut self, member: usize) {
         self.rolled.remove(&member);
     }
 
-    /// Whether a member may find that its log was rolled back.
+    /// Returns whether a member may legitimately have forgotten something that it signed.
     pub(crate) fn may_lapse(&self, member: usize) -> bool {
         self.faulty[member] || self.rolled.contains(&member)
     }
@@ -252,7 +256,7 @@ impl Oracle {
         self.answered.contains_key(name)
     }
 
-    /// Whether `name` was answered, by a block or from memory, or will not be since it has expired.
+    /// Returns whether a transaction was answered or has expired.
     pub(crate) fn is_over(&self, name: &Name) -> bool {
         let is_told = self.is_answered(name) || self.recalled.contains(name);
         let expiry = self.expiries.get(name);
@@ -265,8 +269,8 @@ impl Oracle {
         }
     }
 
-    /// A member starts from tables at `from`, with the blocks of its log above that: some may be
-    /// news to all of us.
+    /// Records that a member started with its tables at height `from` and replayed `blocks`. Some
+    /// of these may be new to the reference chain, if the member crashed before it reported them.
     pub(crate) fn started(&mut self, member: usize, from: Height, blocks: &[Applied]) {
         if self.faulty[member] {
             return;
@@ -283,13 +287,13 @@ impl Oracle {
         self.chain.get(index)
     }
 
-    /// Whether the chain has this block.
+    /// Returns whether the reference chain contains this block.
     pub(crate) fn is_block(&self, height: Height, digest: &Digest) -> bool {
         self.block(height)
             .is_some_and(|block| block.digest == *digest)
     }
 
-    /// A member applied a block.
+    /// Checks a block that a member applied, and appends it to the reference chain if it is new.
     pub(crate) fn applied(&mut self, member: usize, applied: &Applied) {
         if self.faulty[member] {
             return;
@@ -336,7 +340,7 @@ impl Oracle {
         }
     }
 
-    /// The naive model of exactly-once over a block that is new to it.
+    /// Checks a new block against the model of exactly-once execution, and checks its receipts.
     fn judge(&mut self, applied: &Applied) {
         let height = applied.block.header.height;
         for answer in &applied.answers {
@@ -402,7 +406,7 @@ impl Oracle {
         }
     }
 
-    /// A member says that a height is ordered.
+    /// Checks a member's report that `height` is ordered with these transactions.
     pub(crate) fn ordered(&mut self, member: usize, height: Height, names: Vec<Name>) {
         if self.faulty[member] {
             return;
@@ -419,12 +423,12 @@ impl Oracle {
         }
     }
 
-    /// A height that was told ordered and that nobody has applied.
+    /// Returns the lowest height that was reported as ordered but has not been applied.
     pub(crate) fn open_promise(&self) -> Option<Height> {
         self.ordered.keys().next().copied()
     }
 
-    /// The world ends: whatever was told ordered was applied.
+    /// Checks at the end of a run that everything reported as ordered was applied.
     pub(crate) fn end(&mut self) {
         if let Some(height) = self.open_promise() {
             let last = self.height();
@@ -433,7 +437,7 @@ impl Oracle {
         }
     }
 
-    /// A member holds a block certificate.
+    /// Checks a block certificate that a member has stored.
     pub(crate) fn certified(&mut self, member: usize, certificate: &Certificate) {
         if self.faulty[member] {
             return;
@@ -445,7 +449,7 @@ impl Oracle {
             let what = format!("member {member}: {height} of a view that nobody entered");
             return self.breaks("certificate", what);
         };
-        // As the paper counts it: the code under test is not asked.
+        // The oracle computes the quorum itself, so that a bug in the code under test cannot hide.
         let quorum = quorum(view.seats().len());
         let is_good = |certificate: Certificate| certificate.verify(view, &self.verifier).is_ok();
         if is_sample && !is_good(certificate.clone()) {
@@ -465,7 +469,7 @@ impl Oracle {
     }
 }
 
-/// Whether a repeat's answer is the first one, as far as it is remembered.
+/// Returns whether a repeat got the first answer. Long results are compared by their digest.
 fn is_same(first: &Executed, repeat: &Executed) -> bool {
     first.sequence == repeat.sequence
         && first.height == repeat.height

@@ -1,4 +1,4 @@
-//! What must hold in every simulated world; each broken rule is reported by its name.
+//! The oracles, which check the properties that must hold in every simulated world.
 
 pub(super) mod leader_loss;
 pub(super) mod ledger;

@@ -1,11 +1,9 @@
-//! What must hold of views and of the members that vote in them.
+//! The oracles for view changes: `reconfiguration`, `quorums`, `ended` and `erasure`.
 //!
-//! Source: S3 in `ARCHITECTURE.md`; SmartChain (Bessani et al., 2020), forgotten keys.
-//! In: views that begin, votes that leave correct members.
-//! Out: violations of `reconfiguration`, `ended`, `erasure` and `quorums`.
-//! Holds: it counts by itself, as the paper does; the code under test is asked for signatures
-//! alone. Elsewhere: that there is one view of each number (`view_keys`), blocks and promises
-//! (`oracles::ledger`, `promises`).
+//! Each view must be opened by a block that the previous view certified, and enough of its keys
+//! must be new. A member must erase the key of a view that has ended and must never sign in it
+//! again, as in SmartChain (Bessani et al., 2020). These oracles count seats and keys themselves,
+//! and rely on the code under test only to verify signatures.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +19,8 @@ use crate::sim::actors::membership_plan::{Set, bit};
 use crate::sim::world::World;
 
 impl World {
-    /// A view is entered for the first time, by `index`, whose disk says how it came about.
+    /// Checks a view when member `index` is the first to enter it, using the blocks on that
+    /// member's disk.
     pub(crate) fn judge_view(&mut self, index: usize, view: &View) {
         let opening = view.opening();
         let disk = &self.members[index].disk;
@@ -66,7 +65,8 @@ impl World {
         self.judge_keys(view, before, &body)
     }
 
-    /// Every seat has a certified key, n − f are fresh, and few of the view before carry theirs.
+    /// Checks that every seat has a proved key, that all but f keys are new, and that at most f
+    /// members of the previous view carry their key over.
     fn judge_keys(&self, view: &View, before: &View, body: &Reconfiguration) -> Result<(), String> {
         let seats = body.seats.len();
         let identity = |member: &MemberId| -> Option<(PublicKey, KeyProof)> {
@@ -106,7 +106,7 @@ impl World {
         }
     }
 
-    /// Every two quorums of a view meet in a correct seat.
+    /// Checks that any two quorums of `view` share a correct seat.
     pub(crate) fn judge_quorums(&mut self, view: &View) {
         let members = view.seats().iter().map(|seat| &seat.member);
         let seats = members.filter_map(|member| self.membership_plan.index(member));
@@ -119,7 +119,8 @@ impl World {
         }
     }
 
-    /// What a correct member says, as far as views go.
+    /// Checks that a correct member signs only in a view that has not ended for it, and only after
+    /// it has erased its older keys.
     pub(crate) fn judge_voice(&mut self, index: usize, message: &Message) {
         let (view, seat) = match message {
             Message::Order(fsm::Message::Propose(vote, _) | fsm::Message::Vote(vote))
@@ -159,7 +160,7 @@ impl World {
             );
         };
         if known.member(seat) != Some(member.id) {
-            return; // It hands on what another signed.
+            return; // It forwards another member's vote.
         }
         if member.ended > view {
             let what = format!("member {index} signs in view {view}, whose end is durable there");

@@ -1,8 +1,6 @@
-//! Members and clients on links of one delay, under one queue of what happens next.
+//! The event loop of a scale experiment.
 //!
-//! In: an experiment. Out: latencies and counts, round by round.
-//! Holds: nothing is lost, nothing is drawn, and links keep their order.
-//! Elsewhere: what a member does (`server`), which rounds count (`scale`).
+//! All links have the same delay, lose nothing and preserve order, and nothing is random.
 
 use super::costs::{Costs, Counts, nanoseconds};
 use super::load::{Clients, Request};
@@ -15,12 +13,12 @@ use crate::sim::faults::Faults;
 use crate::sim::setting::Setting;
 use crate::sim::world::Ground;
 
-/// Clients begin when members have had so long to find each other.
+/// The time at which clients start, which lets the members connect first.
 const START_NS: u64 = 1_000_000_000;
-/// Simulated seconds that a round may take.
+/// The number of simulated seconds after which a round counts as stalled.
 pub(super) const ROUND_SECONDS_MAX: u64 = 30;
 
-/// A ledger under load.
+/// The members and clients of one experiment.
 pub(super) struct Cluster {
     pub(super) now_ns: u64,
     pub(super) around: Surroundings,
@@ -30,7 +28,7 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Members that start at once, and clients that follow.
+    /// Starts all members, and schedules the clients' first requests.
     pub(super) fn new(experiment: &Experiment) -> Self {
         let options = Options {
             members: experiment.members,
@@ -59,9 +57,11 @@ impl Cluster {
         cluster
     }
 
-    /// Runs until as many transactions more are answered as there are clients.
+    /// Runs one round, in which as many transactions are answered as there are clients.
     ///
-    /// Errors: [`Stalled`].
+    /// # Errors
+    ///
+    /// Returns [`Stalled`] if the round takes too long.
     pub(super) fn round(&mut self) -> Result<(), Stalled> {
         let goal = self.around.tally.latencies_ns.len() + self.groups;
         let deadline_ns = self.now_ns + ROUND_SECONDS_MAX * 1_000_000_000;
@@ -82,7 +82,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// What was counted so far; counting begins anew.
+    /// Returns the counts so far, and resets them.
     pub(super) fn take_tally(&mut self) -> Tally {
         std::mem::replace(&mut self.around.tally, Tally::new(self.servers.len()))
     }
@@ -106,44 +106,44 @@ impl Cluster {
     }
 }
 
-/// What all members share.
+/// The state that all members share.
 pub(super) struct Surroundings {
     pub(super) ground: Ground,
     pub(super) costs: Costs,
-    /// By nanoseconds since members started.
+    /// Future events, by nanoseconds since the members started.
     pub(super) queue: Queue<Happening>,
     pub(super) tally: Tally,
-    /// The highest regency that a member installed.
+    /// The highest regency that any member has installed.
     pub(super) regency: u64,
 }
 
 impl Surroundings {
-    /// Something that is sent at `sent_ns` happens at the other end of a link.
+    /// Schedules the arrival of something that is sent at `sent_ns`.
     pub(super) fn transmit(&mut self, sent_ns: u64, what: Happening) {
         let at = sent_ns + nanoseconds(self.costs.link_us);
         self.queue.push(at, what);
     }
 }
 
-/// What happens.
+/// An event of an experiment.
 pub(super) enum Happening {
-    /// Something arrives at a member.
+    /// A task arrives at a member.
     Task(usize, Task),
-    /// A member's processor is free for what waits.
+    /// A member's processor becomes free to run its waiting tasks.
     Turn(usize),
-    /// Clients hear that their group is durable.
+    /// A group's clients learn that it is durable.
     Answer(Box<Request>),
 }
 
-/// What happened in a stretch of time.
+/// The measurements of one period.
 #[derive(Default)]
 pub(super) struct Tally {
     pub(super) counts: Counts,
-    /// Processor time by member.
+    /// The processor time of each member.
     pub(super) busy_ns: Vec<u64>,
-    /// One for each group that was answered.
+    /// The latency of each group that was answered.
     pub(super) latencies_ns: Vec<u64>,
-    /// Blocks, each once for every member that applied it.
+    /// The number of applied blocks, summed over all members.
     pub(super) applied: u64,
     pub(super) refusals: u64,
 }

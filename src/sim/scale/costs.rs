@@ -1,34 +1,33 @@
-//! The cost model: what is counted at a member, and what each thing costs its processor.
+//! The cost model, which converts a member's counted work into processor time.
 //!
-//! Source: `docs/internals/simulator.md`. In: work. Out: nanoseconds.
-//! Holds: processor time is linear in the counts, and nothing else costs any.
-//! Elsewhere: when work is done (`server`).
+//! Time is linear in the counts, and work that is not counted is free.
+//! `docs/internals/simulator.md` lists the default costs.
 
 use serde::Serialize;
 
-/// Prices and delays, in microseconds.
+/// The costs of operations and the delays, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(crate) struct Costs {
-    /// Making a signature.
+    /// Creating a signature.
     pub(crate) sign_us: f64,
-    /// Checking a signature that the member has not seen yet.
+    /// Verifying a signature that the member has not seen before.
     pub(crate) check_us: f64,
-    /// Sending or receiving a frame, a client's request or its answer.
+    /// Sending or receiving a frame, a client's request or a response.
     pub(crate) frame_us: f64,
     /// Sending, receiving or logging 1,024 bytes.
     pub(crate) kib_us: f64,
-    /// Beginning a sync of the log.
+    /// Starting a sync of the log.
     pub(crate) sync_us: f64,
     /// Executing a transaction.
     pub(crate) transaction_us: f64,
-    /// Until a sync ends; the processor is free meanwhile.
+    /// Waiting for a sync to complete, during which the processor is free.
     pub(crate) sync_wait_us: f64,
-    /// One way between any two machines.
+    /// The one-way delay between any two machines.
     pub(crate) link_us: f64,
 }
 
 impl Costs {
-    /// The documented table.
+    /// The default costs.
     pub(crate) const STANDARD: Self = Self {
         sign_us: 15.0,
         check_us: 18.0,
@@ -40,7 +39,7 @@ impl Costs {
         link_us: 100.0,
     };
 
-    /// Nanoseconds of processor time that `work` takes.
+    /// Returns the processor time of `work`.
     pub(super) fn price_ns(&self, work: Work) -> u64 {
         let kib = |bytes: usize| self.kib_us * bytes as f64 / 1024.0;
         nanoseconds(match work {
@@ -54,12 +53,12 @@ impl Costs {
     }
 }
 
-/// The nearest whole number of nanoseconds.
+/// Converts microseconds to the nearest number of nanoseconds.
 pub(super) fn nanoseconds(us: f64) -> u64 {
     (us * 1e3).round() as u64
 }
 
-/// Something that keeps a member busy.
+/// A unit of work that occupies a member's processor.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Work {
     Sign,
@@ -71,25 +70,25 @@ pub(super) enum Work {
     Execute { transactions: usize },
 }
 
-/// What a frame between members is for.
+/// The purpose of a frame between members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
     Proposal,
-    /// WRITE, ACCEPT or PERSIST.
+    /// A WRITE, ACCEPT or PERSIST.
     Vote,
     Batch,
-    /// Its sender holds batches.
+    /// A confirmation that the sender has stored batches.
     Acknowledgement,
     Overlay,
-    /// Repair, catching up, changes of leader.
+    /// Repair, catching up and leader changes.
     Other,
 }
 
-/// What members did: in all, or for each block or transaction.
+/// Counts of the members' work: in total, per block or per transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub(crate) struct Counts {
     pub(crate) processor_us: f64,
-    /// Frames between members, one for each receiver: the sum of the next six.
+    /// Frames between members, counted once per receiver. This is the sum of the next six fields.
     pub(crate) frames: f64,
     pub(crate) proposals: f64,
     pub(crate) votes: f64,
@@ -105,7 +104,7 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
-    /// Counts `work`, which took `price_ns`.
+    /// Adds `work`, which took `price_ns`.
     pub(super) fn add(&mut self, work: Work, price_ns: u64) {
         self.processor_us += price_ns as f64 / 1e3;
         match work {
@@ -124,7 +123,7 @@ impl Counts {
         }
     }
 
-    /// The share of each of `count` things.
+    /// Returns these counts divided by `count`.
     pub(super) fn per(&self, count: f64) -> Self {
         Self {
             processor_us: self.processor_us / count,

@@ -1,8 +1,6 @@
-//! A frame between members, with what the cost model asks about it.
+//! A frame between members, with the properties that determine its cost.
 //!
-//! In: a message. Out: what is heard, its size, purpose and signatures.
-//! Holds: it is encoded, decoded and checked as in `node`, but once for all its receivers.
-//! Elsewhere: what each of them is charged (`server`).
+//! It is encoded, decoded and checked as in `node`, but only once for all receivers.
 
 use super::costs::Purpose;
 use crate::committee::MemberId;
@@ -10,13 +8,13 @@ use crate::consortium::{FrameChecker, Heard, Message};
 use crate::crypto::{Check, Digest};
 use crate::fsm;
 
-/// A frame on its way.
+/// A frame in transit.
 pub(super) struct Frame {
     pub(super) from: MemberId,
     pub(super) heard: Heard,
     pub(super) bytes: usize,
     pub(super) purpose: Purpose,
-    /// Names of its signatures. Those of the overlay are not among them: it checks them itself.
+    /// Identifies its signatures, except those that the overlay checks itself.
     pub(super) signatures: Vec<Digest>,
 }
 

@@ -1,8 +1,6 @@
-//! Clients in a closed loop: each sends its next transaction when the last one is durable.
+//! Closed-loop clients, each of which sends its next transaction when the previous one is durable.
 //!
-//! Source: `docs/reference/command-line.md`, bench. In: the time. Out: signed groups of puts.
-//! Holds: as in `bench`, a few keys submit for all clients, each key to one member.
-//! Elsewhere: when a member answers (`server`).
+//! As in the `bench` command, a few keys sign for all clients, and each key submits to one member.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -14,21 +12,21 @@ use crate::crypto::SecretKey;
 use crate::sim::actors::clients::{Submission, signed};
 use crate::sim::world::Ground;
 
-/// Bytes of each operation.
+/// The size of each operation.
 pub(crate) const OPERATION_BYTES: usize = 512;
-/// Keys that submit, at most.
+/// The maximum number of signing keys.
 const KEYS_MAX: usize = 8;
 
-/// How many clients there are, and how they sign.
+/// The number of clients, and how they share signatures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Load {
     pub(crate) clients: usize,
-    /// Transactions under one signature; it divides `clients`.
+    /// The number of transactions under one signature. It must divide `clients`.
     pub(crate) batch_signature: usize,
 }
 
 impl Load {
-    /// The loads under which ledgers are compared.
+    /// The standard loads for comparing ledgers.
     pub(crate) const ALL: [Self; 3] = [Self::of(1, 1), Self::of(32, 1), Self::of(1_024, 32)];
 
     const fn of(clients: usize, batch_signature: usize) -> Self {
@@ -38,26 +36,26 @@ impl Load {
         }
     }
 
-    /// Groups that are under way at any time.
+    /// Returns the number of groups in flight at any time.
     pub(super) fn groups(self) -> usize {
         self.clients / self.batch_signature
     }
 }
 
-/// A group from when it is signed until it is answered.
+/// A group that is waiting for its response.
 pub(super) struct Request {
-    /// Which key signed.
+    /// The index of the key that signed it.
     pub(super) signer: usize,
-    /// The member that is asked.
+    /// The member that it is submitted to.
     pub(super) member: usize,
     pub(super) sent_ns: u64,
     pub(super) submission: Submission,
 }
 
-/// All clients.
+/// The clients of an experiment.
 pub(super) struct Clients {
     load: Load,
-    /// Each key and its next sequence.
+    /// Each key with its next sequence number.
     signers: Vec<(SecretKey, u64)>,
 }
 
@@ -70,7 +68,7 @@ impl Clients {
         }
     }
 
-    /// The next group of key `signer`, counted round and round.
+    /// Returns the next group of key number `signer`, modulo the number of keys.
     pub(super) fn request(&mut self, signer: usize, sent_ns: u64, ground: &Ground) -> Request {
         let signer = signer % KEYS_MAX;
         let (secret, next) = &mut self.signers[signer];
@@ -83,7 +81,8 @@ impl Clients {
         });
         Request {
             signer,
-            // The leader is asked last, so that a lone client meets a follower, as most do.
+            // The leader is used last, so that a single client talks to a follower, as most clients
+            // do.
             member: ground.view.leader(Regency(signer as u64 + 1)).index(),
             sent_ns,
             submission: signed(ground.view.chain(), secret, transactions.collect()),
@@ -91,7 +90,8 @@ impl Clients {
     }
 }
 
-/// Each signer overwrites one entry: execution has a fixed price, and all states share one process.
+/// Returns a `put` that overwrites the signer's one entry. Execution has a fixed cost in the model,
+/// and small states let all members fit into one process.
 fn put(signer: usize) -> Bytes {
     let key = &(signer as u64).to_le_bytes();
     let encode = |value: &[u8]| {

@@ -1,8 +1,9 @@
-//! What a ledger of any size would do under load: real replicas, counted and priced by a model.
+//! Predicts the throughput and latency of ledgers that are too large to run on one machine.
 //!
-//! Source: `docs/internals/simulator.md`. In: an [`Experiment`]. Out: [`Figures`].
-//! Holds: counts are what the replicas did, and only times come from the model; the same experiment
-//! gives the same figures. Elsewhere: prices (`costs`), worlds with faults and rules (`world`).
+//! Real replicas run without faults in virtual time. Their work is counted, and a cost model
+//! converts it into processor time. The counts are therefore those of the real code, and only the
+//! times are estimates. The same [`Experiment`] always gives the same [`Figures`]. See
+//! `docs/internals/simulator.md`.
 
 mod cluster;
 mod costs;
@@ -18,21 +19,21 @@ pub(crate) use self::load::{Load, OPERATION_BYTES};
 use crate::fsm::PaceOptions;
 use crate::machine::Span;
 
-/// Rounds that are measured at least, however slow the ledger is.
+/// The minimum number of measured rounds, however slow the ledger is.
 const ROUNDS_MIN: u64 = 10;
-/// Rounds that are measured at most: members keep their whole logs in memory.
+/// The maximum number of measured rounds, because members keep their whole logs in memory.
 const ROUNDS_MAX: u64 = 1_000;
-/// The measurement is so many times as long as the warm-up before it.
+/// The measurement is this many times as long as the warm-up.
 const WARM_UP_DIVISOR: u64 = 5;
 
-/// One ledger under one load.
+/// The parameters of one measurement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Experiment {
-    /// Each has a seat.
+    /// The number of members, all of which have a seat.
     pub(crate) members: usize,
     pub(crate) load: Load,
     pub(crate) costs: Costs,
-    /// Simulated time that is measured.
+    /// The simulated time to measure.
     pub(crate) length: Span,
     /// See [`crate::consortium::Options::pace`].
     pub(crate) pace: PaceOptions,
@@ -41,9 +42,11 @@ pub(crate) struct Experiment {
 }
 
 impl Experiment {
-    /// Warms the ledger up and measures it; `progress` hears the share that is measured, 0 to 1.
+    /// Warms the ledger up and measures it. Calls `progress` with the completed share, from 0 to 1.
     ///
-    /// Errors: [`Stalled`].
+    /// # Errors
+    ///
+    /// Returns [`Stalled`] if the ledger stops answering.
     pub(crate) fn run(&self, progress: impl FnMut(f64)) -> Result<Figures, Stalled> {
         let mut cluster = Cluster::new(self);
         self.run_rounds(&mut cluster, WARM_UP_DIVISOR, |_| {})?;
@@ -63,7 +66,7 @@ impl Experiment {
             committed_per_second: committed as f64 * 1e9 / length_ns,
             p50_ms: tally.latencies_ns[groups / 2] as f64 / 1e6,
             tx_per_block: committed as f64 / blocks,
-            // A turn is charged when it begins, so the last one may reach beyond the end.
+            // A turn is charged when it starts, so the last one may extend beyond the end.
             busiest_percent: (busiest_ns as f64 * 100.0 / length_ns).min(100.0),
             refusals: tally.refusals,
             leader_changes: cluster.around.regency,
@@ -72,9 +75,11 @@ impl Experiment {
         })
     }
 
-    /// Runs for the experiment's length by `divisor`, and gives the nanoseconds that it became.
+    /// Runs for the experiment's length divided by `divisor`, and returns the nanoseconds that
+    /// passed.
     ///
-    /// Answers come in bursts, so a stretch of anything but whole rounds would bend the rate.
+    /// It runs whole rounds, because responses come in bursts and a partial round would distort the
+    /// rate.
     fn run_rounds(
         &self,
         cluster: &mut Cluster,
@@ -95,7 +100,7 @@ impl Experiment {
     }
 }
 
-/// What an experiment shows.
+/// The results of an experiment.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct Figures {
     pub(crate) members: usize,
@@ -104,21 +109,22 @@ pub(crate) struct Figures {
     pub(crate) simulated_seconds: f64,
     pub(crate) committed: usize,
     pub(crate) committed_per_second: f64,
-    /// From sending a transaction until its client hears that it is durable.
+    /// The median time from sending a transaction until its client learns that it is durable.
     pub(crate) p50_ms: f64,
     pub(crate) tx_per_block: f64,
-    /// How much of the time the busiest member's processor was taken.
+    /// The processor utilisation of the busiest member.
     pub(crate) busiest_percent: f64,
     pub(crate) refusals: u64,
-    /// Since members started.
+    /// The number of leader changes, including those during the warm-up.
     pub(crate) leader_changes: u64,
-    /// Of all members together.
+    /// The work of all members together, per transaction.
     pub(crate) per_tx: Counts,
-    /// Of all members together.
+    /// The work of all members together, per block.
     pub(crate) per_block: Counts,
 }
 
-/// The ledger does not order: the costs are beyond its timeouts, or it has a bug.
+/// The error for a ledger that stops ordering, because the costs exceed its timeouts or because of
+/// a bug.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "clients waited for {ROUND_SECONDS_MAX} simulated seconds (changes of leader: {leader_changes})"

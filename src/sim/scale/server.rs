@@ -1,9 +1,8 @@
-//! One member on a machine of its own, with one processor and one disk.
+//! One member of a scale experiment, on its own machine with one processor and one disk.
 //!
-//! Source: `src/node/replica/driver.rs`. In: what arrived while it was busy.
-//! Out: frames, answers, timers, syncs. Holds: it does one thing at a time, and nothing leaves
-//! before the work that precedes it is paid for; one sync serves all that a turn saved.
-//! Elsewhere: the barrier (`actors::member`), prices (`costs`), who runs next (`cluster`).
+//! It follows the driver in `node::replica::driver`. The member does one thing at a time, and an
+//! output is sent only after the work before it has been charged. One sync covers everything that a
+//! turn saved.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -26,38 +25,38 @@ use crate::sim::actors::member::{Leaving, Member, Running};
 use crate::sim::disks::log::{self, Disk};
 use crate::sim::world::{BEGINNING_US, Ground};
 
-/// When a client asks again that was refused and not told how long to wait.
+/// How long a client waits after a rejection that does not say when to retry.
 const RETRY_MS: u64 = 50;
 
-/// Something that waits for a member's processor.
+/// A task that waits for a member's processor.
 pub(super) enum Task {
     Frame(Rc<Frame>),
     Request(Box<Request>),
     Command(Box<Command>),
-    /// A timer ran out, if the number is still its own.
+    /// A timer expired. The number identifies the arming, so that a stale expiry is ignored.
     Timer(Timer, u64),
-    /// A sync that covers so many records ended.
+    /// A sync completed, which made this many records durable.
     Synced(usize),
-    /// Records that nothing waits for may have lingered long enough.
+    /// The delay for records that nothing waits for may have ended.
     Lingered,
 }
 
-/// A member and its machine.
+/// A member together with its processor and disk.
 pub(super) struct Server {
     index: usize,
     id: MemberId,
     running: Running,
     disk: Disk,
-    /// Until when its processor is taken.
+    /// The time until which its processor is busy.
     clock_ns: u64,
-    /// Where something waits here, a turn is in the queue.
+    /// The waiting tasks. If there are any, a turn has been scheduled.
     inbox: Vec<Task>,
-    /// Signatures that it made or checked, by name; nobody goes through them.
+    /// The signatures that it has created or verified. The set is never iterated.
     known: HashSet<Digest>,
-    /// What its overlay signed last.
+    /// The latest message that its overlay signed.
     envelope: Bytes,
     lingers_until_ns: Option<u64>,
-    /// Requests without an answer, and the block of those that executed.
+    /// The unanswered requests, each with its block's height once it has executed.
     open: Vec<(Option<Height>, Box<Request>)>,
 }
 
@@ -79,7 +78,7 @@ impl Server {
         }
     }
 
-    /// A task arrives, and waits for the next turn.
+    /// Queues a task for the member's next turn.
     pub(super) fn enqueue(&mut self, now_ns: u64, task: Task, around: &mut Surroundings) {
         if self.inbox.is_empty() {
             self.clock_ns = self.clock_ns.max(now_ns);
@@ -90,7 +89,7 @@ impl Server {
         self.inbox.push(task);
     }
 
-    /// Does all that waits in the driver's order: news of its own machine first, timers last.
+    /// Runs all waiting tasks in the driver's order: local completions, then messages, then timers.
     pub(super) fn turn(&mut self, around: &mut Surroundings) {
         let mut tasks = std::mem::take(&mut self.inbox);
         tasks.sort_by_key(|task| match task {
@@ -141,7 +140,8 @@ impl Server {
         self.carry_out(leaving, around);
     }
 
-    /// Begins a sync where none is under way, and records are awaited or have lingered.
+    /// Starts a sync if none is running, and if an output waits for it or the records have waited
+    /// too long.
     fn sync(&mut self, around: &mut Surroundings) {
         if self.running.syncs || self.disk.unsynced().is_empty() {
             return;
@@ -191,14 +191,15 @@ impl Server {
         let count = ground.by_id.len();
         let receivers: Vec<usize> = match to {
             To::One(member) => vec![ground.by_id[&member]],
-            // Each begins with its neighbour, so that no member is always the last to hear.
+            // Start with the next member, so that no member is always the last to receive.
             To::Committee | To::Members => (1..count).map(|n| (self.index + n) % count).collect(),
         };
-        // A signature that leaves and never came was made here.
+        // An outgoing signature that the member has not seen before must be its own.
         for _ in 0..self.learn(&frame.signatures) {
             self.charge(Work::Sign, around);
         }
-        // Copies of a broadcast share their bytes; offers are signed one by one, equal or not.
+        // The copies of a broadcast share their bytes and one signature. Other messages are signed
+        // separately.
         if let Message::Overlay(envelope) = message
             && envelope.as_ptr() != self.envelope.as_ptr()
         {
@@ -236,13 +237,14 @@ impl Server {
                 around.regency = around.regency.max(regency);
             }
             Event::Submitted(_, Ok(())) | Event::Ordered(..) | Event::Changed(_) => {}
-            // The view never ends, nothing is pruned, and no newcomer comes.
+            // In an experiment the view never ends, nothing is pruned and no newcomer arrives.
             Event::MakeKey(_) | Event::View(_) | Event::Snapshot(_) | Event::Resaved(..) => {}
             Event::Settled(_) | Event::Anchored(..) | Event::TooFar | Event::Shorter => {}
         }
     }
 
-    /// A group stands whole in one block, so its first transaction tells of all.
+    /// Marks the requests that `applied` executed. A group is never split, so its first transaction
+    /// suffices.
     fn note_executed(&mut self, applied: &Applied) {
         for (height, request) in self.open.iter_mut().filter(|(height, _)| height.is_none()) {
             let group = &request.submission.1;
@@ -264,7 +266,8 @@ impl Server {
         }
     }
 
-    /// The client comes again with the same group, and its latency runs on.
+    /// Rejects a request. The client retries with the same group, and its latency keeps
+    /// accumulating.
     fn refuse(&mut self, group: &Digest, denied: Denied, around: &mut Surroundings) {
         let mut open = self.open.iter();
         let place = open.position(|(_, request)| request.submission.1.digest == *group);
@@ -279,7 +282,7 @@ impl Server {
         self.later(after_ns, Task::Request(request), around);
     }
 
-    /// Notes signatures, and gives how many are new here.
+    /// Records `signatures` as known, and returns how many were new.
     fn learn(&mut self, signatures: &[Digest]) -> usize {
         let before = self.known.len();
         self.known.extend(signatures);

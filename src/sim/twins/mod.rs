@@ -1,15 +1,14 @@
-//! Twins: one seat doubled, every way to part the members, round by round, up to a few rounds.
+//! Tests the ordering protocol exhaustively with Twins (Bano et al., OPODIS 2021).
 //!
-//! Source: Bano et al., Twins (OPODIS 2021). In: rounds. Out: a [`TwinsReport`] over all scenarios.
-//! Holds: both twins are complete correct machines with one key, so together they equivocate, vote
-//! twice and forget, and never do what a machine cannot; scenarios that differ only in which twin
-//! is which count once; the same scenario is the same history.
-//! Elsewhere: the small world of one scenario (`stage`), whole members that do wrong (`villain`).
+//! One seat of four is run by two correct machines with the same key. Together these twins
+//! equivocate, vote twice and forget their locks, without any code for Byzantine behaviour. A
+//! scenario chooses the doubled seat and one network partition for each round. All scenarios are
+//! run, except those that only swap the twins.
 //!
-//! A round is one timeout: what was accepted arrives, every timer that runs runs out, and all
-//! that follows is delivered inside the groups, up to the ACCEPTs, which the groups of the next
-//! round may tear apart. So a round ends with locks and without decisions, which is where
-//! regency changes go wrong.
+//! A round is one timeout. The ACCEPTs of the previous round are delivered, the progress timers
+//! expire, and the resulting messages are delivered within each group. New ACCEPTs are held back
+//! for the next round's partition. A round therefore ends with locks but without decisions, which
+//! is the hard case for a regency change.
 
 mod stage;
 
@@ -23,39 +22,39 @@ use serde::Serialize;
 use self::stage::Stage;
 use crate::mutants::{self, Mutant};
 
-/// Machines: four seats, one of them doubled.
+/// The number of machines: four seats and one twin.
 const NODES: usize = 5;
-/// Groups that a round parts them into, at most.
+/// The maximum number of groups in a partition.
 const GROUPS_MAX: u8 = 3;
-/// Scenarios that a thread takes at once.
+/// The number of scenarios that a thread takes at a time.
 const CHUNK: u64 = 1_024;
-/// Violations that are kept; the first says most.
+/// The number of violations that are recorded.
 const VIOLATIONS_MAX: usize = 16;
-/// Rounds, at most: 41 partitions to the power of more are not gone through in a day.
+/// The maximum number of rounds. Each round multiplies the number of scenarios by 41.
 pub const TWINS_ROUNDS_MAX: u32 = 4;
 
-/// What came of all scenarios.
+/// The result of running all scenarios.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct TwinsReport {
-    /// How many were run.
+    /// The number of scenarios that were run.
     pub scenarios: u64,
-    /// Rounds before the network heals.
+    /// The number of rounds before the network heals.
     pub rounds: u32,
-    /// What was broken, each with its scenario.
+    /// The violations, each with a description of its scenario.
     pub violations: Vec<String>,
-    /// Time that passed here.
+    /// The real time that the run took.
     pub wall_seconds: f64,
 }
 
-/// Which group each machine is in; machine 4 is the twin. Groups are numbered in the order of
-/// their first machines, so that one partition has one form.
+/// The group of each machine, of which machine 4 is the twin. Groups are numbered in the order of
+/// their first machines, so that each partition has one representation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Partition([u8; NODES]);
 
 impl Partition {
     const WHOLE: Self = Self([0; NODES]);
 
-    /// Every partition into at most [`GROUPS_MAX`] groups, in order.
+    /// Returns all partitions into at most [`GROUPS_MAX`] groups, sorted.
     fn all() -> Vec<Self> {
         let mut grown: Vec<Vec<u8>> = vec![Vec::new()];
         for _ in 0..NODES {
@@ -74,7 +73,7 @@ impl Partition {
         self.0[one] == self.0[other]
     }
 
-    /// The same with the twins in each other's places.
+    /// Returns this partition with the twins swapped.
     fn swapped(self, doubled: usize) -> Self {
         let mut groups = self.0;
         groups.swap(doubled, NODES - 1);
@@ -91,22 +90,22 @@ impl Partition {
     }
 }
 
-/// One history: whose seat is doubled, and how the machines are parted in each round.
+/// The choice of the doubled seat and of one partition for each round.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Scenario {
-    /// The seat that leads this regency has a twin.
+    /// The twin belongs to the seat that leads the regency with this number.
     doubled: usize,
     rounds: Vec<Partition>,
 }
 
 impl Scenario {
-    /// Whether it comes before itself with the twins swapped, or is the same.
+    /// Returns whether this scenario sorts no later than the one with the twins swapped.
     fn is_canonical(&self) -> bool {
         let swapped = self.rounds.iter().map(|round| round.swapped(self.doubled));
         self.rounds.iter().copied().le(swapped)
     }
 
-    /// What it breaks.
+    /// Runs the scenario, and returns the first violation as an error.
     fn run(&self) -> Result<(), String> {
         let mut stage = Stage::new(self.doubled);
         let outcome = self
@@ -133,7 +132,7 @@ impl fmt::Display for Scenario {
     }
 }
 
-/// All scenarios of so many rounds, by number.
+/// A numbering of all scenarios with a given number of rounds.
 struct Space {
     partitions: Vec<Partition>,
     rounds: u32,
@@ -145,7 +144,7 @@ impl Space {
         Self { partitions, rounds }
     }
 
-    /// Numbers, canonical or not.
+    /// Returns the number of scenarios, including those that only swap the twins.
     fn len(&self) -> u64 {
         stage::SEATS as u64 * (self.partitions.len() as u64).pow(self.rounds)
     }
@@ -165,8 +164,8 @@ impl Space {
     }
 }
 
-/// Runs every scenario of `rounds` rounds, at most [`TWINS_ROUNDS_MAX`], on `threads` threads; the
-/// machines have the bug `planted`.
+/// Runs every scenario with `rounds` rounds (at most [`TWINS_ROUNDS_MAX`]) on `threads` threads.
+/// `planted` injects a bug into the machines.
 pub fn run_twins(rounds: u32, threads: usize, planted: Option<Mutant>) -> TwinsReport {
     let start = Instant::now();
     let space = Space::new(rounds.min(TWINS_ROUNDS_MAX));

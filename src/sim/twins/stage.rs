@@ -1,9 +1,7 @@
-//! The small world of one scenario: five ordering machines, messages, timers, no clock.
+//! Runs one Twins scenario on five ordering machines, without blocks, clients or disks.
 //!
-//! Source: `src/machine.rs`. In: rounds of a scenario. Out: what was broken.
-//! Holds: every message is delivered at most once and in the order in which it was sent; all that
-//! a machine asks to be saved is saved at once. Elsewhere: which scenarios there are (`twins`),
-//! members with disks, blocks and clients (`world`).
+//! Messages are delivered at most once and in the order in which they were sent. Saves complete
+//! immediately.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,24 +15,24 @@ use crate::fsm::{
 };
 use crate::machine::{Input, Machine, Outbox, Output, Span, Time, To};
 
-/// Seats; one has two machines.
+/// The number of seats, one of which is run by two machines.
 pub(super) const SEATS: usize = 4;
-/// Heights that are ordered, both open at once.
+/// The number of heights to decide. Both are open at the same time.
 const HEIGHTS: Height = Height(2);
-/// After the network healed everything is decided before so many regencies more have begun: those
-/// of three correct leaders and of the doubled seat.
+/// After the network heals, both heights must be decided within this many regencies: one for each
+/// correct leader and one for the doubled seat.
 const REGENCIES_MAX: u64 = 4;
-/// Deliveries and timers after the network healed, at most.
+/// The maximum number of deliveries and timeouts after the network heals.
 const STEPS_MAX: usize = 20_000;
 
-/// A message between two machines.
+/// A message in transit between two machines.
 struct Wire {
     from: usize,
     to: usize,
     message: Message,
 }
 
-/// One machine.
+/// One machine with its timers and decisions.
 struct Node {
     seat: Seat,
     machine: Ordering,
@@ -42,13 +40,13 @@ struct Node {
     decided: BTreeMap<Height, Digest>,
 }
 
-/// The world.
+/// The state of one scenario.
 pub(super) struct Stage {
     nodes: Vec<Node>,
-    /// The machines of this seat and of its twin are one faulty seat.
+    /// The faulty seat, which two machines run.
     doubled: Seat,
     wires: VecDeque<Wire>,
-    /// ACCEPTs that the next round delivers.
+    /// The ACCEPTs that are held back for the next round.
     accepts: VecDeque<Wire>,
     now: Time,
     may_lead: bool,
@@ -56,12 +54,12 @@ pub(super) struct Stage {
 }
 
 impl Stage {
-    /// Machines that know of each other and have proposed nothing; the seat that leads the regency
-    /// `doubled` has a twin.
+    /// Starts the machines without letting them propose. The seat that leads regency `doubled` gets
+    /// the twin.
     pub(super) fn new(doubled: usize) -> Self {
         let view = view();
         let leader = |regency: usize| view.leader(Regency(regency as u64));
-        // Machines stand in the order in which they lead.
+        // The machines are numbered in the order in which their seats lead.
         let seats = (0..SEATS).chain([doubled]).map(leader);
         let node = |seat: Seat| Node {
             machine: machine(&view, seat),
@@ -87,12 +85,13 @@ impl Stage {
         stage
     }
 
-    /// One round under `groups`.
+    /// Runs one round with the network partitioned into `groups`.
     pub(super) fn round(&mut self, round: usize, groups: &Partition) -> Result<(), String> {
         self.wires.append(&mut self.accepts);
         self.deliver(groups, false);
         for node in 0..NODES {
-            // Both halves of the progress timer: the first only asks where the others stand.
+            // The progress timer has two halves, and the first only asks the others for their
+            // status.
             for _half in 0..2 {
                 let timers = self.nodes[node].timers.keys();
                 let progress = timers.copied().find(|t| matches!(t, Timer::Progress(_)));
@@ -106,7 +105,7 @@ impl Stage {
         self.verdict()
     }
 
-    /// The network is whole again and stays so: everything must be decided soon.
+    /// Heals the network, and checks that both heights are decided soon.
     pub(super) fn heal(&mut self) -> Result<(), String> {
         self.wires.append(&mut self.accepts);
         let regency = |node: &Node| node.machine.regency().0;
@@ -133,13 +132,14 @@ impl Stage {
         self.broken.take().map_or(Ok(()), Err)
     }
 
-    /// Whether every correct seat decided every height.
+    /// Returns whether every correct seat has decided every height.
     fn is_done(&self) -> bool {
         let mut correct = self.nodes.iter().filter(|node| node.seat != self.doubled);
         correct.all(|node| node.machine.decided() >= HEIGHTS)
     }
 
-    /// Delivers all that is under way inside the groups, ACCEPTs only unless they are kept.
+    /// Delivers the messages in transit within each group. If `keeps_accepts` is set, ACCEPTs are
+    /// held back.
     fn deliver(&mut self, groups: &Partition, keeps_accepts: bool) {
         while let Some(wire) = self.wires.pop_front() {
             let is_accept = matches!(&wire.message, Message::Vote(vote)
@@ -154,7 +154,7 @@ impl Stage {
 
     fn arrive(&mut self, wire: Wire) {
         let from = self.nodes[wire.from].seat;
-        let message = Verified::vouch(wire.message); // Both twins sign what they say.
+        let message = Verified::vouch(wire.message); // Twins sign validly.
         self.input(wire.to, Input::Message { from, message });
     }
 
@@ -176,7 +176,7 @@ impl Stage {
         self.input(node, Input::Timer(timer));
     }
 
-    /// Hands a machine one input, and whatever its host would answer.
+    /// Gives a machine one input, followed by the inputs with which its host would reply.
     fn input(&mut self, node: usize, input: Input<Ordering>) {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
@@ -198,7 +198,7 @@ impl Stage {
         self.lead(node);
     }
 
-    /// A machine that leads proposes what no other would.
+    /// Lets a machine propose if it leads. Its payload differs from that of every other machine.
     fn lead(&mut self, node: usize) {
         let next = self.nodes[node].machine.next_height();
         let Some((height, _)) = next.filter(|(height, _)| *height <= HEIGHTS && self.may_lead)
@@ -259,7 +259,7 @@ impl Stage {
     }
 }
 
-/// What waits after every height up to `ordered` was decided.
+/// Returns the pending work after every height up to `ordered` has been decided.
 fn work(ordered: Height) -> Work {
     Work {
         is_due: ordered < HEIGHTS,

@@ -1,9 +1,7 @@
-//! Villains of the regency change: false claims, hidden SYNCs, SYNCs with two faces.
+//! Byzantine members that attack the regency change (the synchronization phase of Mod-SMaRt).
 //!
-//! Source: Mod-SMaRt (Sousa and Bessani, 2012), synchronisation phase.
-//! In: their member's STOP-DATA and SYNC. Out: others that they could have signed.
-//! Holds: the claims of others are theirs, signatures and all.
-//! Elsewhere: what a receiver makes of them (`fsm::sync`).
+//! They send false STOP-DATA, withhold the SYNC, or send different SYNCs to different members. They
+//! cannot alter the signed STOP-DATA of other members.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +12,8 @@ use crate::fsm;
 use crate::sim::actors::member::Leaving;
 use crate::sim::rng::Rng;
 
-/// Claims whatever suits it: nothing, locks that nobody gave it, bases that do not exist, timeouts
-/// of nothing or of ages; something else to everybody.
+/// Sends each member a different false STOP-DATA, with omitted or invented locks, a nonexistent
+/// base or an extreme timeout.
 pub(super) struct StopLiar;
 
 impl StopLiar {
@@ -67,13 +65,13 @@ impl Misbehaviour for StopLiar {
             proofs.clone()
         };
         let lied = Message::Order(fsm::Message::StopData(lied, proofs));
-        // Those who do not lead hear it too.
+        // Also send it to a member that may not be the leader.
         let stray = tools.other();
         vec![say(to, lied.clone()), say(stray, lied)]
     }
 }
 
-/// Collects claims and keeps the SYNC to itself, or shows it to half of the others.
+/// As the leader, sends its SYNC to no member or to only half of them.
 pub(super) struct SyncHider {
     shows: Option<Half>,
 }
@@ -95,11 +93,11 @@ impl Misbehaviour for SyncHider {
     }
 }
 
-/// Makes a second valid SYNC for half of the others: another n − f of the claims that it has, its
-/// own claims forgotten, or one without its proofs.
+/// As the leader, sends half of the members a second SYNC. That one uses a different set of n − f
+/// claims, omits the Byzantine member's own locks and sometimes lacks its proofs.
 pub(super) struct TwoFacedSync {
     half: Half,
-    /// What others claimed, by seat.
+    /// The latest STOP-DATA of each other seat.
     claims: BTreeMap<Seat, (StopData, Vec<Certificate>)>,
 }
 
@@ -114,7 +112,7 @@ impl TwoFacedSync {
     fn second(&self, tools: &mut Toolbox<'_>, sync: &fsm::Sync) -> fsm::Sync {
         let mut set: BTreeMap<Seat, StopData> = BTreeMap::new();
         let mut proofs = sync.proofs.clone();
-        // The highest seats first, where the member took the lowest.
+        // Prefer the highest seats, because the correct SYNC uses the lowest.
         for (seat, (data, proved)) in self.claims.iter().rev() {
             if data.regency == sync.regency && set.len() + 1 < sync.set.len() {
                 set.insert(*seat, data.clone());

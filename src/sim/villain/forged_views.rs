@@ -1,10 +1,9 @@
-//! Forged steps of the view chain: a committee of the adversary's own, signed by whatever secrets
-//! it has.
+//! Forges a view change that installs the adversary's own committee.
 //!
-//! Source: SmartChain (Bessani et al., 2020), forgotten keys. In: a true header, secrets.
-//! Out: a step that is right but for its signers. Holds: with the secrets of a quorum the step
-//! would hold, so that what judges it can fail. Elsewhere: who sends it (`sync_liars`), that no
-//! secrets which are left suffice (`tests::forgotten`).
+//! This is the attack that erasing old keys prevents (SmartChain, Bessani et al., 2020). A forged
+//! step is correct except for its signers, so it would be accepted if the adversary had the keys of
+//! a quorum. `sync_liars` sends such steps, and `tests::forgotten` checks that the remaining keys
+//! never suffice.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +15,12 @@ use crate::committee::{
 use crate::crypto::{Digest, SecretKey, Signature};
 use crate::sim::setting::Setting;
 
-/// What fills the seats whose secret is gone.
+/// How to fill in the signatures of seats whose key the adversary lacks.
 pub(crate) enum Pads<'a> {
     Nothing,
-    /// The signatures of another certificate.
+    /// Copy the signatures of another certificate.
     Stored(&'a Certificate),
-    /// One signature again and again.
+    /// Repeat one valid signature.
     Repeated,
 }
 
@@ -41,7 +40,7 @@ impl Pads<'_> {
     }
 }
 
-/// The adversary's own committee in place of the one that follows `view`.
+/// Returns a reconfiguration that replaces `view` with a committee of the adversary's keys.
 pub(crate) fn usurpers(setting: &Setting, view: &View) -> Reconfiguration {
     let chain = *view.chain();
     let assemble = (view.opening().height.next(), Digest([9; 32]));
@@ -70,8 +69,7 @@ pub(crate) fn usurpers(setting: &Setting, view: &View) -> Reconfiguration {
     }
 }
 
-/// The certificate over `header` that these secrets make; signatures of seats whose secret is gone
-/// are as `pads` says.
+/// Returns a certificate for `header` that is signed with `secrets` and padded as `pads` specifies.
 pub(crate) fn certify(
     view: &View,
     header: &Header,

@@ -1,10 +1,8 @@
-//! Villains of the hand-over: keys that never come, come late, or differ; votes of other views and
-//! chains; control bodies that nobody asked for.
+//! Byzantine members that attack view changes.
 //!
-//! Source: SmartChain (Bessani et al., 2020), forgotten keys.
-//! In: their member's keys, votes and proposals. Out: others that they could have signed, or none.
-//! Holds: keys are the member's own and proved; a body passes every check of its bytes.
-//! Elsewhere: which keys count (`fsm::view`), which bodies have an effect (`consortium::ledger`).
+//! They withhold, delay or equivocate on their keys for the next view, replay votes from other
+//! views and chains, and propose control bodies that are not due. Their keys have valid proofs and
+//! their bodies are well formed, so only the ledger's state shows that they are wrong.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,24 +17,23 @@ use crate::machine::{Span, To};
 use crate::sim::actors::member::Leaving;
 use crate::sim::rng::Rng;
 
-/// Messages of earlier views that are remembered, at most.
+/// The maximum number of messages that an [`Exhumer`] remembers.
 const REMEMBERED_MAX: usize = 128;
-/// Proposals that are remembered, at most.
+/// The maximum number of proposals, and of calls for keys, that a [`Usurper`] remembers.
 const PROPOSALS_MAX: usize = 64;
 
-/// What a member does with its key for the next view.
+/// What a Byzantine member does with its key for the next view.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Trick {
-    /// It gives none.
+    /// It sends no key.
     Mute,
-    /// It gives two, another one to every second member.
+    /// It sends different keys to different members.
     Two,
-    /// It gives it late, mostly when the countdown is over or another assemble block took its
-    /// place.
+    /// It sends its key late, usually after the deadline or after another assemble block.
     Late,
 }
 
-/// Does wrong with keys alone, with a seat and without.
+/// Misbehaves only with its key for the next view, whether or not it has a seat.
 pub(super) struct KeyHolder {
     trick: Trick,
     rng: Rng,
@@ -47,7 +44,7 @@ impl KeyHolder {
         Self { trick, rng }
     }
 
-    /// Another key for the same call, with proofs that hold.
+    /// Returns another key for the same call, with valid proofs.
     fn second(stage: &Stage<'_>, key: &NextKey) -> NextKey {
         let chain = stage.ground.genesis.chain();
         let Call { next, assemble } = key.call;
@@ -101,7 +98,8 @@ impl Villain for KeyHolder {
     }
 }
 
-/// Orders everything but control bodies, and gives no key: its member does not know of them.
+/// Never orders a control body and never sends a key. Its replica is configured to ignore both, so
+/// no output needs to be changed.
 pub(super) struct Dodger;
 
 impl Villain for Dodger {
@@ -110,8 +108,8 @@ impl Villain for Dodger {
     }
 }
 
-/// Says again what was said in earlier views, as it was or under the present view's name, and votes
-/// under another chain's name.
+/// Replays messages of earlier views, unchanged or relabelled with the current view, and sends
+/// votes that are signed for another chain.
 #[derive(Default)]
 pub(super) struct Exhumer {
     remembered: VecDeque<(ViewId, Message)>,
@@ -152,7 +150,7 @@ impl Exhumer {
         }
     }
 
-    /// A vote of ours for the same in another chain.
+    /// Returns the same PERSIST vote, signed for a different chain.
     fn foreign(tools: &mut Toolbox<'_>, message: &Message) -> Option<Message> {
         let vote = vote_of(message).filter(|vote| vote.ballot.kind == Kind::Persist)?;
         let (view, digest) = (tools.view, tools.digest());
@@ -183,20 +181,20 @@ impl Misbehaviour for Exhumer {
     }
 }
 
-/// Orders control bodies that have no effect: committees that nobody called, reconfigurations with
-/// another list, or with keys for an earlier call.
+/// Proposes control bodies that must have no effect: committees that are not due, and
+/// reconfigurations with a changed member list or with the keys of an earlier call.
 #[derive(Default)]
 pub(super) struct Usurper {
-    /// What was made of each proposal, so that everybody is told the same.
+    /// The replacement for each proposal, so that all members receive the same one.
     made: BTreeMap<(ViewId, Height, Regency), Option<Message>>,
-    /// Keys that were heard, by call and member.
+    /// The keys that it has received, by call and member.
     keys: BTreeMap<Call, BTreeMap<MemberId, KeyProof>>,
-    /// The last true reconfiguration.
+    /// The latest genuine reconfiguration.
     last: Option<Reconfiguration>,
 }
 
 impl Usurper {
-    /// A reconfiguration that answers an earlier call of this view, where enough keys are known.
+    /// Returns `body` with the keys of an earlier call for the same view, if there was one.
     fn stale(&self, body: &Reconfiguration) -> Option<Reconfiguration> {
         let earlier = self
             .keys
@@ -220,14 +218,14 @@ impl Usurper {
                 return Some(Body::Reconfiguration(stale));
             }
             if tools.rng.chance(700) {
-                // Until another call takes the place of this one.
+                // Stall until another call replaces this one.
                 return Some(Body::Transactions(Vec::new()));
             }
         }
         let last = self.last.clone();
         let last = last.filter(|last| last.next == tools.view.id().next());
         if let Some(mut other) = last.filter(|_| tools.rng.chance(500)) {
-            // As if it had been heavier, or elsewhere, when the list was fixed.
+            // Change a weight in the list that the assemble block fixed.
             let index = tools.rng.index(other.members.len());
             other.members[index].weight += 1;
             return Some(Body::Reconfiguration(other));

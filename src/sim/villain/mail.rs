@@ -1,7 +1,5 @@
-//! Villains that sign nothing wrong: what they say is true, but not to all, not now, or again.
-//!
-//! In: their member's words. Out: fewer, later or older ones. Holds: no signature here is new.
-//! Elsewhere: false votes (`votes`), false claims (`change`).
+//! Byzantine members that drop, delay or replay messages, or withhold the batches that they
+//! propose.
 
 use std::collections::VecDeque;
 
@@ -14,10 +12,10 @@ use crate::machine::Span;
 use crate::sim::actors::member::Leaving;
 use crate::sim::rng::Rng;
 
-/// Messages that a replayer remembers.
+/// The number of messages that a [`Replayer`] remembers.
 const REMEMBERED_MAX: usize = 256;
 
-/// Says nothing.
+/// Sends nothing.
 pub(super) struct Silent;
 
 impl Misbehaviour for Silent {
@@ -26,7 +24,7 @@ impl Misbehaviour for Silent {
     }
 }
 
-/// Talks to half of the others.
+/// Sends to only half of the other members.
 pub(super) struct Selective(Half);
 
 impl Selective {
@@ -42,7 +40,7 @@ impl Misbehaviour for Selective {
     }
 }
 
-/// Says everything late, mostly just before it would be replaced for it.
+/// Delays every message by up to a limit that is drawn once.
 pub(super) struct Delayer {
     most_us: u64,
 }
@@ -61,7 +59,7 @@ impl Misbehaviour for Delayer {
     }
 }
 
-/// Says again what it or others said long ago.
+/// Replays old messages, both its own and those of other members.
 #[derive(Default)]
 pub(super) struct Replayer {
     past: VecDeque<Message>,
@@ -97,7 +95,7 @@ impl Misbehaviour for Replayer {
     }
 }
 
-/// Leads with batches that nobody will ever see, and gives no bytes to anybody.
+/// Proposes batches that do not exist, and never sends batches or blocks.
 pub(super) struct Withholder;
 
 impl Misbehaviour for Withholder {
@@ -109,7 +107,7 @@ impl Misbehaviour for Withholder {
                     return vec![say(to, message.clone())];
                 };
                 if let Body::Transactions(batches) = &mut proposal.body {
-                    // Named after the height, so that everybody hears of the same one.
+                    // Derive the name from the proposal, so that all members receive the same one.
                     let name = payload.digest;
                     batches.push(BatchRef::Named(name));
                 }
@@ -123,7 +121,7 @@ impl Misbehaviour for Withholder {
                     Message::Order(fsm::Message::Propose(vote, payload)),
                 )]
             }
-            // Its own WRITE and ACCEPT are for what it proposed in truth: they stay unsaid.
+            // Its own WRITE is for the unaltered proposal, so it is suppressed.
             Message::Order(fsm::Message::Vote(vote))
                 if matches!(vote.ballot.kind, Kind::Write)
                     && tools.view.leader(vote.ballot.regency) == tools.seat() =>

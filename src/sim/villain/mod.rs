@@ -1,10 +1,12 @@
-//! Villains: members that do wrong, as wrappers around a correct one.
+//! Byzantine members.
 //!
-//! Source: crate commonware-consensus, its mocks. In: what a correct member hears and what would
-//! leave it. Out: what leaves instead. Holds: a villain has the keys of its own member and no
-//! others, and draws from a generator of its own; of n seats at most f are villains.
-//! Elsewhere: where it is put between member and world (`actors::lifecycle`), that correct members
-//! are accused of nothing (`oracles`).
+//! A [`Villain`] makes a member Byzantine by wrapping its correct replica. It sees the replica's
+//! inputs, and drops, changes or adds to its outputs. Each [`VillainKind`] is one strategy.
+//!
+//! Invariants:
+//! - A Byzantine member signs only with its own keys.
+//! - Each strategy has its own random stream.
+//! - At most f seats of a committee are Byzantine.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -41,59 +43,59 @@ use crate::consortium::{Command, Consortium, Heard, Message};
 use crate::crypto::SecretKey;
 use crate::machine::{Input, Time};
 
-/// Worlds of a thousand that have a villain where there may be one.
+/// How many of a thousand worlds have Byzantine members, if that fault is enabled.
 const VILLAINS_PER_MILLE: u64 = 650;
 
-/// What a villain has at hand.
+/// What a strategy knows about its member and the world.
 pub(crate) struct Stage<'a> {
-    /// Its clock.
+    /// The time on its member's clock.
     pub(crate) now: Time,
-    /// Its member.
+    /// The member that it controls.
     pub(crate) me: MemberId,
-    /// What the world is made of.
+    /// The world's configuration.
     pub(crate) ground: &'a Ground,
-    /// Its identity key.
+    /// Its member's identity key.
     pub(crate) identity: &'a SecretKey,
-    /// Its consensus keys that are not erased.
+    /// Its member's consensus keys that have not been erased.
     pub(crate) keys: &'a Keyring,
-    /// The view that it stands in; none while it is down.
+    /// Its member's current view, or `None` while the member is down.
     pub(crate) view: Option<&'a View>,
 }
 
 impl<'a> Stage<'a> {
-    /// Its view and its key there; nothing without a seat.
+    /// Returns its view and its key in that view, or `None` if it has no seat.
     fn seat(&self) -> Option<(&'a View, &'a SecretKey)> {
         let view = self.view?;
         Some((view, self.keys.secret(view, &self.me)?))
     }
 
-    /// The member as another disk makes it.
+    /// Starts another instance of its member from `disk`.
     fn boot(&self, disk: &mut Disk) -> Running {
         let keys = (self.identity, self.keys);
         self.ground.boot(self.me, keys, disk, self.now).running
     }
 }
 
-/// A way to do wrong.
+/// A Byzantine strategy.
 pub(crate) trait Villain {
-    /// Hears what the correct member is about to hear; what it gives leaves at once.
+    /// Observes an input before the replica receives it, and returns additional outputs.
     fn hear(&mut self, _: &Stage<'_>, _: &Input<Consortium>) -> Vec<Leaving> {
         Vec::new()
     }
 
-    /// What leaves instead of `leaving`.
+    /// Returns the outputs to carry out instead of the replica's outputs `leaving`.
     fn twist(&mut self, stage: &Stage<'_>, leaving: Vec<Leaving>) -> Vec<Leaving>;
 
-    /// It asked to be woken with `number`; what it gives leaves at once.
+    /// Handles a timer that it set with [`Leaving::Wake`], and returns outputs.
     fn wake(&mut self, _: &Stage<'_>, _number: u64) -> Vec<Leaving> {
         Vec::new()
     }
 }
 
-/// One kind: its name, and how one is made.
+/// The name and the constructor of a Byzantine strategy.
 type Kind = (&'static str, fn(Rng) -> Box<dyn Villain>);
 
-/// Every kind of villain.
+/// The kinds that any world may draw.
 const KINDS: &[Kind] = &[
     ("silent", |rng| cloak(rng, |_| mail::Silent)),
     ("selective", |rng| cloak(rng, mail::Selective::new)),
@@ -117,7 +119,7 @@ const KINDS: &[Kind] = &[
     ("schemer", |rng| cloak(rng, |_| schemer::Schemer::default())),
 ];
 
-/// Kinds that matter where views change: drawn there alone.
+/// The kinds that only worlds with view changes draw.
 const VIEW_KINDS: &[Kind] = &[
     ("mute", |rng| Box::new(KeyHolder::new(Trick::Mute, rng))),
     ("two-keyed", |rng| Box::new(KeyHolder::new(Trick::Two, rng))),
@@ -129,18 +131,19 @@ const VIEW_KINDS: &[Kind] = &[
     ("usurper", |rng| cloak(rng, |_| keys::Usurper::default())),
 ];
 
-/// Knows of no control body that would be due, whoever is to be excluded.
+/// The kind that ignores all control bodies, including the one that would exclude it.
 const DODGER: &str = "dodger";
 
-/// Villains of a thousand that are of these kinds where views change.
+/// How many of a thousand Byzantine members are drawn from [`VIEW_KINDS`] in a world with view
+/// changes.
 const VIEW_KINDS_PER_MILLE: u64 = 400;
 
-/// The name of a kind of villain.
+/// A Byzantine strategy, identified by the name that `simulate --villain` accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VillainKind(&'static str);
 
 impl VillainKind {
-    /// Every kind.
+    /// Iterates over every kind.
     pub fn all() -> impl Iterator<Item = Self> {
         let every = KINDS.iter().chain(VIEW_KINDS);
         every.map(|(name, _)| Self(name))
@@ -148,7 +151,7 @@ impl VillainKind {
 }
 
 impl VillainKind {
-    /// Whether it orders no control body.
+    /// Returns whether this kind ignores control bodies.
     pub(crate) fn dodges(self) -> bool {
         self.0 == DODGER
     }
@@ -160,7 +163,7 @@ impl fmt::Display for VillainKind {
     }
 }
 
-/// Why a text names no villain. The caller's input is at fault.
+/// The error for an unknown name of a Byzantine strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no villain has that name; there are {}", names())]
 pub struct UnknownVillain;
@@ -179,8 +182,7 @@ impl FromStr for VillainKind {
     }
 }
 
-/// Which members of a world are villains, and of what kind: none where `villains` is no fault of
-/// it, and at most f.
+/// Chooses which founders are Byzantine, at most f, and their kinds.
 pub(crate) fn draw(options: &Options) -> BTreeMap<usize, VillainKind> {
     let f = options.bearable();
     let mut rng = Rng::new(options.seed, 6);
@@ -214,7 +216,7 @@ pub(crate) fn draw(options: &Options) -> BTreeMap<usize, VillainKind> {
     drawn
 }
 
-/// Which newcomers of a world are villains, and of what kind.
+/// Chooses which of the `count` potential newcomers are Byzantine, and their kinds.
 pub(crate) fn draw_newcomers(options: &Options, count: usize) -> BTreeMap<usize, VillainKind> {
     let mut rng = Rng::new(options.seed, 15);
     let mut drawn = BTreeMap::new();
@@ -227,7 +229,7 @@ pub(crate) fn draw_newcomers(options: &Options, count: usize) -> BTreeMap<usize,
     drawn
 }
 
-/// The villain of `kind` that member `n` of the world of `seed` is.
+/// Creates the strategy of `kind` for member `n`.
 pub(crate) fn cast(kind: VillainKind, seed: u64, n: usize) -> Box<dyn Villain> {
     let mut every = KINDS.iter().chain(VIEW_KINDS);
     let made = every.find(|(name, _)| *name == kind.0);
@@ -243,7 +245,8 @@ fn cloak<V: Misbehaviour + 'static>(
     Box::new(Cloak { misbehaviour, rng })
 }
 
-/// Wears the member's name and hands a misbehaviour one message to one other member at a time.
+/// Adapts a [`Misbehaviour`] to [`Villain`], by splitting each broadcast into one message per
+/// receiver.
 struct Cloak {
     misbehaviour: Box<dyn Misbehaviour>,
     rng: Rng,
@@ -292,7 +295,7 @@ impl Villain for Cloak {
     }
 }
 
-/// What was heard as the message that it came in.
+/// Converts a checked message back into the message that was sent.
 fn as_message(heard: &Heard) -> Message {
     match heard.clone() {
         Heard::Order(order) => Message::Order(order.into_inner()),

@@ -1,8 +1,7 @@
-//! Villains that make noise: odd things rightly signed, floods from far ahead, mutated messages.
+//! Byzantine members that send nonsensical, far-future or mutated messages.
 //!
-//! In: their member's words. Out: these and others around them.
-//! Holds: a receiver can tell none of it from its signature.
-//! Elsewhere: bytes that are no message at all (`message_tests`).
+//! They sign these messages validly where they can, so that the signature check does not protect
+//! the code behind it.
 
 use super::toolbox::{Misbehaviour, Toolbox, as_message, say, vote_of};
 use crate::blocks::body::BLOCK_BATCHES_MAX;
@@ -14,12 +13,12 @@ use crate::fsm;
 use crate::machine::{Span, To};
 use crate::sim::actors::member::Leaving;
 
-/// How far ahead a flood lies.
+/// The maximum distance by which a flooded height or regency lies ahead.
 const FAR: u64 = 1_000_000_000;
-/// How often a flooder floods, whatever its member does.
+/// The interval between floods.
 const EVERY: Span = Span::from_ms(50);
 
-/// Says odd things with valid signatures.
+/// Accompanies each vote with a message that has extreme or invalid fields.
 pub(super) struct Garbler;
 
 impl Garbler {
@@ -96,11 +95,11 @@ impl Misbehaviour for Garbler {
     }
 }
 
-/// Votes for heights and regencies far ahead, asks for what is not there, claims to hold what is
-/// not: everything that a receiver might keep.
+/// Sends everything that a receiver might be tempted to store: votes for distant heights and
+/// regencies, and requests and acknowledgements for data that does not exist.
 #[derive(Default)]
 pub(super) struct Flooder {
-    /// The regency and the height at which its member voted last.
+    /// The regency and height of its replica's latest vote.
     place: (Regency, Height),
 }
 
@@ -166,14 +165,14 @@ impl Misbehaviour for Flooder {
     }
 }
 
-/// Changes a few bytes of what its member says and signs it again where it may.
+/// Changes a few bytes of its messages, and signs them again if the signature is its own.
 pub(super) struct Mutator;
 
 impl Mutator {
     fn mutated(tools: &mut Toolbox<'_>, message: &Message) -> Vec<u8> {
         let mut bytes = message.to_bytes().to_vec();
         for _ in 0..tools.rng.within(1, 3) {
-            // Mostly near the front, where the numbers are.
+            // Prefer the start of the message, which contains the numbers.
             let reach = if tools.rng.chance(700) {
                 bytes.len().min(120)
             } else {

@@ -1,11 +1,10 @@
-//! The schemer: lies that fit what the network does for it.
+//! A Byzantine strategy that combines several lies in order to exploit an ambush (see
+//! `faults::ambush`).
 //!
-//! In: votes, proposals and SYNCs of others. Out: a vote for whatever anybody votes for, locks on
-//! proposals that nobody made, an old SYNC under a new number.
-//! Holds: its lies are those of the shortest runs by which a model broke the ordering rules, each
-//! of which needs more than one; in half of the regencies it tells the truth, or no committee
-//! without one of the others would ever order. Elsewhere: which member is cut off meanwhile
-//! (`faults::ambush`), the single kinds of misbehaviour (`votes`, `change`).
+//! The shortest counterexamples that the model checker found for faulty ordering rules each need
+//! more than one lie. This strategy supports every proposal that another member votes for, claims
+//! locks that do not exist, and leads with an old SYNC. It behaves correctly in half of the
+//! regencies, because a committee with one isolated member could otherwise never make progress.
 
 use std::collections::BTreeMap;
 
@@ -18,30 +17,30 @@ use crate::consortium::Message;
 use crate::fsm;
 use crate::sim::actors::member::Leaving;
 
-/// Second proposals that it remembers.
+/// The number of alternative proposals that it remembers.
 const SECONDS_MAX: usize = 64;
 
-/// What it does in one regency.
+/// Its strategy for one regency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Plan {
-    /// What its member does.
+    /// It behaves correctly.
     Truth,
-    /// Claims locks that nobody has, or leads with an old SYNC.
+    /// It claims locks that do not exist, or leads with an old SYNC.
     Invent,
-    /// Claims nothing, or leads with those who claim least.
+    /// It claims no locks, or leads with the STOP-DATA that contain the fewest claims.
     Forget,
 }
 
-/// Votes for whatever anybody votes for, and claims what nobody wrote.
+/// The state of this strategy.
 #[derive(Default)]
 pub(super) struct Schemer {
-    /// By height: a valid proposal that is not the one which was heard first.
+    /// For each height, a valid proposal that differs from the first one that it saw.
     seconds: BTreeMap<Height, fsm::Payload>,
-    /// The first SYNC that was heard: its claims know of no later lock.
+    /// The first SYNC that it received, whose claims predate all later locks.
     sync: Option<fsm::Sync>,
-    /// What others claimed last, by seat.
+    /// The latest STOP-DATA of each other seat.
     claims: BTreeMap<Seat, (StopData, Vec<Certificate>)>,
-    /// For the last regency that it was asked about.
+    /// Its strategy for the most recent regency that it considered.
     plan: Option<(Regency, Plan)>,
 }
 
@@ -58,7 +57,7 @@ impl Schemer {
         self.plan(tools, regency) != Plan::Truth
     }
 
-    /// Another proposal for that height, always the same.
+    /// Returns an alternative proposal for `height`, which is the same on every call.
     fn second(&mut self, height: Height, payload: &fsm::Payload) -> Option<fsm::Payload> {
         if let Some(known) = self.seconds.get(&height) {
             return Some(known.clone());
@@ -76,7 +75,8 @@ impl Schemer {
         Some(second)
     }
 
-    /// Claims a lock of the last regency on every second proposal, or nothing.
+    /// Returns a STOP-DATA that claims either nothing, or a lock from the previous regency on each
+    /// alternative proposal.
     fn lie(&self, tools: &Toolbox<'_>, plan: Plan, data: &StopData) -> Option<StopData> {
         let regency = Regency(data.regency.0.checked_sub(1)?);
         let above = self.seconds.range(data.base.next()..);
@@ -96,7 +96,7 @@ impl Schemer {
         tools.stop_data(data.regency, base, data.timeout_us, claims)
     }
 
-    /// A SYNC of those who claim least, itself among them with nothing.
+    /// Returns a SYNC made of an empty STOP-DATA of its own and the others' shortest ones.
     fn least(&self, tools: &Toolbox<'_>, sync: &fsm::Sync) -> Option<fsm::Sync> {
         let own = sync.set.iter().find(|data| data.seat == tools.seat())?;
         let own = self.lie(tools, Plan::Forget, own)?;
@@ -117,7 +117,7 @@ impl Schemer {
         })
     }
 
-    /// What it leads with.
+    /// Returns the SYNC to send instead of `sync`, if any.
     fn lead(&self, tools: &Toolbox<'_>, plan: Plan, sync: &fsm::Sync) -> Option<fsm::Sync> {
         match plan {
             Plan::Truth => None,
@@ -129,7 +129,7 @@ impl Schemer {
         }
     }
 
-    /// What it says in `message`'s place, where that is its own and it lies in its regency.
+    /// Returns a false replacement for one of its own messages, if it lies in that regency.
     fn falsify(&mut self, tools: &mut Toolbox<'_>, message: &Message) -> Option<fsm::Message> {
         let Message::Order(order) = message else {
             return None;
@@ -155,7 +155,7 @@ impl Schemer {
         }
     }
 
-    /// WRITE and ACCEPT for what `vote` is for, to its signer.
+    /// Sends the signer of `vote` a WRITE and an ACCEPT for the same proposal.
     fn back(tools: &Toolbox<'_>, vote: &Vote) -> Vec<Leaving> {
         let ballot = vote.ballot;
         let Some(seat) = tools.view.seats().get(vote.seat.index()) else {
@@ -173,7 +173,7 @@ impl Misbehaviour for Schemer {
         if let Message::Order(fsm::Message::Vote(vote)) = message
             && self.lies(tools, vote.ballot.regency)
         {
-            return Vec::new(); // It has a vote for everybody who votes.
+            return Vec::new(); // `overhear` sends its votes instead.
         }
         let falsified = self.falsify(tools, message).map(Message::Order);
         vec![say(to, falsified.unwrap_or_else(|| message.clone()))]

@@ -1,9 +1,8 @@
-//! Villains that lie to newcomers: what they make of true answers.
+//! Makes Byzantine members lie to newcomers that are fetching a checkpoint.
 //!
-//! In: true answers, chance. Out: others, or none, or late ones; each lie is counted by its name.
-//! Holds: one kind of lie per villain, newcomer and life, so that one that is never found out goes
-//! on; villains sign with what they have or had, and nobody else's.
-//! Elsewhere: true answers (`bootstrap::snapshot_source`), what must come of them (`state_sync`).
+//! A Byzantine member tells each newcomer one kind of lie for as long as that newcomer's process
+//! runs, so a lie that goes undetected is repeated. Each lie is counted in the report under its
+//! name. The oracles are in `actors::state_sync`.
 
 use std::collections::BTreeMap;
 
@@ -23,10 +22,10 @@ use crate::sim::disks::snapshot_store::SnapshotStore;
 use crate::sim::rng::Rng;
 use crate::sim::world::World;
 
-/// How late a villain answers that answers slowly, in microseconds.
+/// The range of delays of a slow response, in microseconds.
 const DRIP_US: (u64, u64) = (500_000, 20_000_000);
 
-/// How a villain lies to one newcomer: with every answer, or with those of one kind.
+/// The kind of lie that a Byzantine member tells one newcomer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Habit {
     Answer(Manner),
@@ -38,7 +37,7 @@ enum Habit {
     Steps(Chain),
 }
 
-/// When answers come.
+/// Lies in the timing or number of responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Manner {
     Silent,
@@ -46,7 +45,7 @@ enum Manner {
     Drip,
 }
 
-/// What a segment is.
+/// Lies about a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Piece {
     Wrong,
@@ -57,28 +56,28 @@ enum Piece {
     Mixed,
 }
 
-/// What a page is.
+/// Lies about a page of the manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Leaves {
     Wrong,
     Mixed,
 }
 
-/// What is said to be held.
+/// Lies about which segments the Byzantine member has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Claim {
     Everything,
     Bitmap,
 }
 
-/// What a checkpoint block is.
+/// Lies about the checkpoint block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Block {
     Old,
     Wrong,
 }
 
-/// Where a seat says that it stands.
+/// Lies about the Byzantine member's latest certified block (its anchor).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stand {
     OtherHeader,
@@ -88,14 +87,14 @@ enum Stand {
     Low,
 }
 
-/// What steps are.
+/// Lies about the chain of views.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Chain {
     Forged,
     Reversed,
 }
 
-/// Every habit, and what is counted when a villain follows it.
+/// Every kind of lie, with its counter in the report.
 const HABITS: &[(Habit, &str)] = &[
     (Habit::Answer(Manner::Silent), "lies: no answer"),
     (Habit::Answer(Manner::Thrice), "lies: answers thrice"),
@@ -142,12 +141,13 @@ const HABITS: &[(Habit, &str)] = &[
     (Habit::Steps(Chain::Reversed), "lies: reversed steps"),
 ];
 
-/// What villains remember of newcomers.
+/// The Byzantine members' state for lying to newcomers.
 pub(crate) struct Liars {
     rng: Rng,
-    /// By villain and newcomer: in which life of the newcomer it began, and how it lies.
+    /// For each Byzantine member and newcomer, the newcomer's life and the chosen index into
+    /// [`HABITS`].
     habits: BTreeMap<(usize, MemberId), (u64, usize)>,
-    /// The first word of each villain on where it stands.
+    /// The first anchor that each Byzantine member sent, for replaying it later.
     anchors: BTreeMap<usize, Anchor>,
 }
 
@@ -160,7 +160,7 @@ impl Liars {
         }
     }
 
-    /// How `liar` lies to a newcomer in this life.
+    /// Returns how `liar` lies to newcomer `who` during that newcomer's `life`.
     fn habit(&mut self, liar: usize, who: MemberId, life: u64) -> (Habit, &'static str) {
         let drawn = self.rng.index(HABITS.len());
         let held = self.habits.entry((liar, who)).or_insert((life, drawn));
@@ -172,7 +172,7 @@ impl Liars {
 }
 
 impl World {
-    /// What a villain makes of its answers to a newcomer.
+    /// Turns a Byzantine member's correct responses to a newcomer into what it actually sends.
     pub(crate) fn lie(&mut self, index: usize, who: MemberId, answers: Vec<Word>) -> Vec<Leaving> {
         let newcomer = self.ground.by_id.get(&who).copied();
         let life = newcomer.map_or(0, |newcomer| self.members[newcomer].life);
@@ -214,7 +214,7 @@ impl World {
         leaving
     }
 
-    /// Another answer in place of a true one; nothing where the habit has none for it.
+    /// Returns a false replacement for `answer`, or `None` if `habit` does not apply to it.
     fn twist(&self, index: usize, habit: Habit, answer: &Answer) -> Option<Answer> {
         let snapshot_store = self.members[index].disk.snapshot_store();
         match (habit, answer) {
@@ -278,7 +278,7 @@ impl World {
                 let is_old = |first: &&Anchor| first.vote.nonce != anchor.vote.nonce;
                 return first.filter(is_old).cloned();
             }
-            // Signed for this very newcomer, and far below what the villain knows.
+            // Validly signed for this request, but far below the Byzantine member's real height.
             Stand::Low => {
                 let Member { id, disk, keys, .. } = &self.members[index];
                 let view = self.oracle.view_of(anchor.vote.view)?;
@@ -295,8 +295,9 @@ impl World {
         Some(twisted)
     }
 
-    /// The first of these steps, or one behind the newest view, to a committee of the villains'
-    /// own: signed by every secret that villains have or had, and padded.
+    /// Forges a step to the Byzantine members' own committee, in place of the first of `steps` or
+    /// after the newest view. It is signed with every key that any Byzantine member has or has
+    /// erased.
     fn forge(&self, index: usize, steps: &[Bytes]) -> Option<Step> {
         let member = &self.members[index];
         let step = steps.first().and_then(|step| Step::from_bytes(step).ok());
@@ -331,7 +332,7 @@ impl World {
     }
 }
 
-/// Another number or other bytes.
+/// Returns a segment with a wrong number or wrong contents.
 fn twist_segment(
     snapshot_store: &SnapshotStore,
     how: Piece,

@@ -1,8 +1,7 @@
-//! The tools of villains: signatures of their own seat over anything, and others to talk to.
+//! Lets a Byzantine member sign arbitrary votes and claims with its own key.
 //!
-//! In: what a villain wants to say. Out: votes and claims whose signatures hold.
-//! Holds: everything is signed by a voter that has forgotten its promises; the keys of others are
-//! not at hand. Elsewhere: the only code that signs votes (`committee::voter`).
+//! Only `committee::voter` may sign votes, and a voter refuses to contradict itself. Every
+//! signature here is therefore made by a new voter that has no earlier promises.
 
 use super::Stage;
 use crate::committee::{
@@ -16,7 +15,7 @@ use crate::machine::To;
 use crate::sim::actors::member::Leaving;
 use crate::sim::rng::Rng;
 
-/// Who is meant by `to` of what `me` says: a villain talks to seats and to those who ask it.
+/// Expands `to` into receivers. A Byzantine member's broadcasts go only to the other seats.
 pub(super) fn receivers(view: &View, me: MemberId, to: To<MemberId>) -> Vec<MemberId> {
     let seats = view.seats().iter().map(|seat| seat.member);
     match to {
@@ -25,28 +24,28 @@ pub(super) fn receivers(view: &View, me: MemberId, to: To<MemberId>) -> Vec<Memb
     }
 }
 
-/// `message` to one other, at once.
+/// Returns the output that sends `message` to one member.
 pub(super) fn say(to: MemberId, message: Message) -> Leaving {
     Leaving::Send(To::One(to), message)
 }
 
-/// What one kind of villain does with its member's words.
+/// A Byzantine strategy that handles one message to one receiver at a time.
 pub(super) trait Misbehaviour {
-    /// The member says `message` to `to`; what is said instead.
+    /// Returns what to send when the replica sends `message` to `to`.
     fn twist(&mut self, tools: &mut Toolbox<'_>, to: MemberId, message: &Message) -> Vec<Leaving>;
 
-    /// The member hears `message`; what it says to that at once.
+    /// Returns what to send when the replica receives a message.
     fn overhear(&mut self, _: &mut Toolbox<'_>, _: &Message) -> Vec<Leaving> {
         Vec::new()
     }
 
-    /// Its member starts, or it asked to be woken; what it says then.
+    /// Returns what to send when the member starts or the strategy's timer fires.
     fn wake(&mut self, _: &mut Toolbox<'_>) -> Vec<Leaving> {
         Vec::new()
     }
 }
 
-/// What a villain works with.
+/// A Byzantine member's view, key and random stream.
 pub(super) struct Toolbox<'a> {
     pub(super) view: &'a View,
     pub(super) me: MemberId,
@@ -68,7 +67,7 @@ impl<'a> Toolbox<'a> {
         }
     }
 
-    /// Every other seat's member.
+    /// Returns the members of all other seats.
     pub(super) fn others(&self) -> Vec<MemberId> {
         receivers(self.view, self.me, To::Committee)
     }
@@ -90,7 +89,7 @@ impl<'a> Toolbox<'a> {
         digest
     }
 
-    /// The secret of our seat.
+    /// Returns the Byzantine member's consensus key.
     pub(super) fn secret(&self) -> &SecretKey {
         self.secret
     }
@@ -100,7 +99,7 @@ impl<'a> Toolbox<'a> {
         voter.expect("only members with a key of the view are villains")
     }
 
-    /// A vote of ours for anything at all.
+    /// Signs a vote with any contents.
     pub(super) fn vote(&self, of: Kind, regency: Regency, height: Height, digest: Digest) -> Vote {
         let mut voter = self.voter();
         let signed = match of {
@@ -113,7 +112,7 @@ impl<'a> Toolbox<'a> {
         vote.into_inner()
     }
 
-    /// Our vote for another digest in `vote`'s place.
+    /// Signs a vote like `vote`, but for `digest`.
     pub(super) fn revote(&self, vote: &Vote, digest: Digest) -> Vote {
         let Ballot {
             kind,
@@ -124,7 +123,8 @@ impl<'a> Toolbox<'a> {
         self.vote(kind, regency, height, digest)
     }
 
-    /// A WRITE certificate that nobody signed: a voter believes its caller.
+    /// Returns a WRITE certificate without signatures. A voter does not check the one that it is
+    /// given.
     pub(super) fn writes(&self, regency: Regency, height: Height, digest: Digest) -> Certificate {
         let ballot = Ballot {
             kind: Kind::Write,
@@ -140,7 +140,8 @@ impl<'a> Toolbox<'a> {
         }
     }
 
-    /// Claims of ours; none where they are not canonical, which no voter signs.
+    /// Signs a STOP-DATA. Returns `None` if the claims are not canonical, because no voter signs
+    /// those.
     pub(super) fn stop_data(
         &self,
         regency: Regency,
@@ -154,7 +155,7 @@ impl<'a> Toolbox<'a> {
         signed.ok().map(|(_, data)| data)
     }
 
-    /// `message` with our own signature made anew wherever it is ours to make.
+    /// Signs `message` again if it carries the Byzantine member's own signature.
     pub(super) fn resigned(&self, message: Message) -> Message {
         let own = self.seat();
         let anew = |vote: Vote| {
@@ -183,7 +184,7 @@ impl<'a> Toolbox<'a> {
     }
 }
 
-/// The vote that a message carries, where it carries one of its sender's.
+/// Returns the vote in `message`, if it contains one.
 pub(super) fn vote_of(message: &Message) -> Option<&Vote> {
     match message {
         Message::Order(fsm::Message::Propose(vote, _) | fsm::Message::Vote(vote)) => Some(vote),
@@ -192,7 +193,7 @@ pub(super) fn vote_of(message: &Message) -> Option<&Vote> {
     }
 }
 
-/// `vote` in a message of its own; nothing for a PROPOSE, which brings a payload.
+/// Wraps `vote` in a message. Returns `None` for a PROPOSE, which needs a payload.
 pub(super) fn as_message(vote: Vote) -> Option<Message> {
     match vote.ballot.kind {
         Kind::Propose => None,
@@ -201,7 +202,7 @@ pub(super) fn as_message(vote: Vote) -> Option<Message> {
     }
 }
 
-/// Half of the others, the same for as long as the villain lives.
+/// A fixed half of the seats: those with an even index, or those with an odd one.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Half(usize);
 

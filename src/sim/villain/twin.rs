@@ -1,9 +1,8 @@
-//! The twin: a second complete and correct member with the same keys.
+//! A Byzantine strategy that runs a second correct replica with the same keys (Twins, Bano et al.,
+//! OPODIS 2021).
 //!
-//! Source: Bano et al., Twins (OPODIS 2021). In: what half of the others say.
-//! Out: what is said to that half. Holds: it is also what an operator makes that starts a copy of
-//! a member; it promises and remembers as a correct member does, on a disk of its own; the member
-//! itself talks to the other half. Elsewhere: every scenario of the first rounds (`twins`).
+//! The original talks to one half of the other members, and the twin, which has its own disk, to
+//! the other half. This is also what happens if an operator starts a copy of a member by mistake.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,7 +15,7 @@ use crate::sim::actors::member::{Leaving, Running};
 use crate::sim::disks::log::{self, Disk};
 use crate::sim::rng::Rng;
 
-/// The second member.
+/// The second replica.
 pub(super) struct Twin {
     half: Half,
     rng: Rng,
@@ -36,7 +35,7 @@ impl Twin {
         }
     }
 
-    /// Hands the twin one input; its disk and its application answer at once.
+    /// Gives the twin one input. Its disk and application respond immediately.
     fn input(&mut self, stage: &Stage<'_>, input: Input<Consortium>) -> Vec<Leaving> {
         let mut inputs = VecDeque::from([input]);
         let mut said = Vec::new();

@@ -1,7 +1,5 @@
-//! Villains that vote for what they should not: twice, wrongly, too late, in another's name.
-//!
-//! In: their member's votes. Out: others. Holds: what is signed is signed by the villain's own key.
-//! Elsewhere: claims at a regency change (`change`).
+//! Byzantine members that vote twice, for wrong digests, in old regencies or in other members'
+//! names.
 
 use std::collections::BTreeMap;
 
@@ -14,14 +12,14 @@ use crate::fsm;
 use crate::sim::actors::member::Leaving;
 use crate::sim::rng::Rng;
 
-/// Second proposals that an equivocator remembers.
+/// The number of alternative proposals that an [`Equivocator`] remembers.
 const SECONDS_MAX: usize = 64;
 
-/// Proposes one thing to one half and another to the other half, and votes with either as if it
-/// were the only one.
+/// Sends different proposals to the two halves of the committee, and votes accordingly in each
+/// half.
 pub(super) struct Equivocator {
     half: Half,
-    /// Whether some hear both, which proves it.
+    /// Whether some members receive both proposals, which gives them proof of the equivocation.
     is_open: bool,
     seconds: BTreeMap<(Regency, Height), Digest>,
 }
@@ -35,7 +33,7 @@ impl Equivocator {
         }
     }
 
-    /// One that some hear both proposals of.
+    /// Returns an equivocator that lets some members receive both proposals.
     #[cfg(test)]
     pub(super) fn telling_both() -> Self {
         Self {
@@ -65,7 +63,7 @@ impl Equivocator {
         Some(Message::Order(fsm::Message::Propose(vote, payload)))
     }
 
-    /// The same for the other half.
+    /// Returns the version of `message` for the other half.
     fn other_face(&mut self, tools: &Toolbox<'_>, message: &Message) -> Option<Message> {
         match message {
             Message::Order(fsm::Message::Propose(vote, payload)) if vote.seat == tools.seat() => {
@@ -92,7 +90,7 @@ impl Misbehaviour for Equivocator {
     }
 }
 
-/// WRITE, ACCEPT and PERSIST for one digest to some and for another to the rest, or both to all.
+/// Signs each WRITE, ACCEPT and PERSIST for two digests. It sends one to each half, or both to all.
 pub(super) struct DoubleVoter {
     half: Half,
     tells_both: bool,
@@ -110,7 +108,7 @@ impl DoubleVoter {
 impl Misbehaviour for DoubleVoter {
     fn twist(&mut self, tools: &mut Toolbox<'_>, to: MemberId, message: &Message) -> Vec<Leaving> {
         let vote = vote_of(message).filter(|vote| vote.seat == tools.seat());
-        // What is made of the true digest is the same for everybody.
+        // Derive the second digest from the first, so that it is the same for all receivers.
         let another = |vote: &Vote| Digest::of(crate::crypto::Domain::Audit, &vote.ballot.digest.0);
         let second = vote.and_then(|vote| as_message(tools.revote(vote, another(vote))));
         let Some(second) = second else {
@@ -126,7 +124,7 @@ impl Misbehaviour for DoubleVoter {
     }
 }
 
-/// Votes for digests that stand for nothing.
+/// Votes for random digests.
 pub(super) struct WrongDigest;
 
 impl Misbehaviour for WrongDigest {
@@ -139,7 +137,7 @@ impl Misbehaviour for WrongDigest {
     }
 }
 
-/// Lives in regencies that are over: votes, STOPs, claims and statuses of the past.
+/// Relabels its votes, STOPs, STOP-DATA and statuses with earlier regencies.
 pub(super) struct Stale;
 
 impl Misbehaviour for Stale {
@@ -184,10 +182,10 @@ impl Misbehaviour for Stale {
     }
 }
 
-/// Speaks in the names of other seats, with signatures that it took from elsewhere.
+/// Sends messages in the names of other seats, with signatures copied from other messages.
 #[derive(Default)]
 pub(super) struct Forger {
-    /// The last vote that somebody else was heard to sign.
+    /// The latest vote that it received from another seat.
     heard: Option<Vote>,
 }
 
@@ -196,7 +194,7 @@ impl Forger {
         let seats = u64::try_from(tools.view.seats().len()).expect("few seats");
         let seat = Seat(u16::try_from(tools.rng.below(seats)).expect("few seats"));
         let in_name = Vote { seat, ..*vote };
-        // Another's signature under our ballot, and another's ballot under ours.
+        // Combine another seat's signature with our ballot, and ours with that seat's ballot.
         let borrowed = self.heard.map(|heard| Vote {
             ballot: vote.ballot,
             ..heard
@@ -208,7 +206,7 @@ impl Forger {
         let votes = [Some(in_name), borrowed, stolen, self.heard];
         let messages = votes.into_iter().flatten().filter_map(as_message);
         let mut messages: Vec<Message> = messages.collect();
-        // A quorum of one: ourselves under every seat.
+        // Forge a certificate that repeats our signature for every signer.
         let mut certificate =
             tools.writes(vote.ballot.regency, vote.ballot.height, vote.ballot.digest);
         certificate.ballot.kind = Kind::Persist;
