@@ -141,13 +141,13 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
     let observers = args.observers.unwrap_or_default() as usize;
     if observers > 0 && options.members + observers > MACHINES_MAX {
         return Err(Failure::usage(
-            format!("a world has {MACHINES_MAX} members and observers at most"),
+            format!("--members and --observers must add up to at most {MACHINES_MAX}"),
             "simulate --members 4 --observers 60",
         ));
     }
     if options.members == 0 || options.members > 100 {
         return Err(Failure::usage(
-            "a world has 1 to 100 members",
+            "--members must be between 1 and 100",
             "simulate --members 4",
         ));
     }
@@ -159,7 +159,7 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
     }
     if options.sample && !(5..10).contains(&options.members) {
         return Err(Failure::usage(
-            "a sample is drawn of 5 to 9 members",
+            "--sample needs --members between 5 and 9",
             "simulate --sample --members 7",
         ));
     }
@@ -198,7 +198,7 @@ fn plant(args: &SimulateArgs) -> Result<Option<Mutant>, Failure> {
 #[cfg(not(feature = "plants"))]
 #[expect(
     clippy::unnecessary_wraps,
-    reason = "the feature `plants` has a way to fail"
+    reason = "it can fail with the feature `plants`"
 )]
 fn plant(_: &SimulateArgs) -> Result<Option<Mutant>, Failure> {
     Ok(None)

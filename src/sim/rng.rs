@@ -28,7 +28,7 @@ impl Rng {
 
     /// Returns a number below `n`, which must not be 0.
     pub(crate) fn below(&mut self, n: u64) -> u64 {
-        assert!(n > 0, "there is a number below n");
+        assert!(n > 0, "the bound must be positive");
         self.next() % n
     }
 

@@ -1,6 +1,6 @@
 //! Derives the parameters, keys and network conditions of a world from its seed.
 //!
-//! Each seed chooses its own intensity for every fault and switches some faults off, because a bug
+//! Each seed chooses its own intensity forevery fault and switches some faults off, because a bug
 //! that one fault hides can show up without it (swarm testing, Groce et al., 2012). One seed in ten
 //! uses real signatures, encoded frames and the real log. The other seeds use cheaper substitutes.
 

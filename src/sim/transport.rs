@@ -74,7 +74,7 @@ impl Frame {
                 let heard = frame_checkers
                     .judge(vec![opened])
                     .pop()
-                    .expect("one goes in, one comes out");
+                    .expect("each frame gets one verdict");
                 if heard.is_ok() {
                     known.extend(fresh);
                 }
@@ -121,7 +121,10 @@ impl World {
             && !self.oracle.is_faulty(from)
             && !self.members[from].disk.holds(ballot.height, &ballot.digest)
         {
-            let what = format!("member {from} signs PERSIST of {} too early", ballot.height);
+            let what = format!(
+                "member {from} signed PERSIST before block {} was durable",
+                ballot.height
+            );
             self.oracle.breaks("durability", what);
         }
         if let Message::Order(fsm::Message::Vote(Vote { ballot, .. })) = &message
@@ -234,7 +237,7 @@ impl World {
                 }
             }
             Err(error) => {
-                let what = format!("member {sender} says: {error}");
+                let what = format!("correct member {sender} sent an invalid frame: {error}");
                 self.oracle.breaks("faultless", what);
             }
         }

@@ -255,7 +255,7 @@ impl World {
             .max()
             .unwrap_or_default();
         if changes > bound {
-            let what = format!("{changes} regencies after the last fault, more than {bound}");
+            let what = format!("{changes} regency changes after the last fault (limit {bound})");
             self.oracle.breaks("regencies", what);
         }
     }
@@ -397,10 +397,12 @@ impl World {
     pub(crate) fn unsettled(&self) -> Option<String> {
         let height = self.oracle.height();
         if self.has_membership_plan && !self.membership_plan.is_settled() {
-            return Some(self.describe("a view is due and does not begin".into()));
+            return Some(self.describe("a view change is due but does not complete".into()));
         }
         if let Some(ordered) = self.oracle.open_promise() {
-            return Some(format!("{ordered} was told ordered and is not applied"));
+            return Some(format!(
+                "block {ordered} was reported as ordered but is not applied"
+            ));
         }
         let all = self
             .members
@@ -424,7 +426,7 @@ impl World {
         });
         open.map(|admitted| {
             let by = admitted.member;
-            self.describe(format!("what member {by} admitted never commits"))
+            self.describe(format!("a group that member {by} admitted never commits"))
         })
     }
 

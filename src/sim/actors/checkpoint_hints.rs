@@ -205,11 +205,12 @@ impl World {
         };
         let at = running
             .hinted_at
-            .expect("a replica finds it before it tells");
+            .expect("the height is recorded when the event is emitted");
         let heard = self.hints.heard.get(&index);
         let is_true = heard.is_some_and(|(life, height)| *life == member.life && *height > at);
         if !is_true && !self.oracle.is_faulty(index) {
-            let what = format!("member {index} at {at} takes a way that only villains showed");
+            let what =
+                format!("member {index} at height {at} followed a hint from no correct member");
             return self.oracle.breaks("hint", what);
         }
         let retention = member.disk.retention();

@@ -132,7 +132,7 @@ impl World {
         member.forgot += 1;
         if !is_whole && !self.oracle.may_lapse(index) {
             let what = format!(
-                "member {index} has lost the secret of its seat in {}",
+                "member {index} lost the key of its seat in view {}",
                 view.id()
             );
             self.oracle.breaks("keys", what);
@@ -224,7 +224,7 @@ impl World {
         running.handle(now, input, &mut member.disk, &mut leaving);
         let most = MemoryUse::most(&self.ground.genesis.parameters);
         if let Some(part) = running.replica.memory_use().excess(&most) {
-            let what = format!("member {index} keeps too many {part}");
+            let what = format!("member {index} retains too many {part}");
             self.oracle.breaks("bound", what);
         }
         self.sync(index);
@@ -313,8 +313,10 @@ impl World {
             running.syncs = false;
             running.release(&member.disk, &mut leaving);
             if running.waits() > WAITING_MAX {
-                self.oracle
-                    .breaks("bound", format!("member {index} holds too much back"));
+                self.oracle.breaks(
+                    "bound",
+                    format!("too many outputs of member {index} wait for a sync"),
+                );
             }
         }
         self.sync(index);
@@ -423,18 +425,21 @@ impl World {
             Change::Fault(fault) => match self.ground.by_id.get(&fault.who) {
                 Some(who) if self.oracle.is_faulty(*who) => self.count("accusations"),
                 who => {
-                    let what = format!("member {index} accuses {who:?} of {:?}", fault.kind);
+                    let what = format!(
+                        "member {index} accused correct member {who:?} of {:?}",
+                        fault.kind
+                    );
                     self.oracle.breaks("faultless", what);
                 }
             },
             Change::Lapsed(..) if self.oracle.may_lapse(index) => self.count("lapses"),
             Change::Lapsed(_, promise) => {
-                let what = format!("member {index} lost nothing and does not know {promise}");
+                let what = format!("member {index} has an intact disk, but forgot {promise}");
                 self.oracle.breaks("memory", what);
             }
             Change::Halted { .. } | Change::Diverged { .. } if self.oracle.is_faulty(index) => {}
             Change::Forked { height, .. } => {
-                let what = format!("member {index} holds two certified blocks at {height}");
+                let what = format!("member {index} has two certified blocks at height {height}");
                 self.oracle.breaks("agreement", what);
             }
             Change::EngineRefused(why) => {
@@ -442,12 +447,12 @@ impl World {
                     .breaks("engine", format!("member {index}: {why}"));
             }
             Change::Diverged { ours, .. } => {
-                let what = format!("member {index} took another snapshot at {}", ours.height);
+                let what = format!("the snapshot of member {index} differs at {}", ours.height);
                 self.oracle.breaks("agreement", what);
             }
             Change::Halted { height, .. } => {
                 self.oracle
-                    .breaks("agreement", format!("member {index} halts at {height}"));
+                    .breaks("agreement", format!("member {index} halted at {height}"));
             }
         }
     }
@@ -463,7 +468,7 @@ impl World {
         }
         let highest = self.counts.regencies;
         if regency > highest + 1 {
-            let what = format!("member {index} enters {regency}, and nobody was beyond {highest}");
+            let what = format!("member {index} skipped from regency {highest} to {regency}");
             self.oracle.breaks("regencies", what);
         }
         if regency > highest {

@@ -110,7 +110,8 @@ impl World {
         let bound = ANCHOR_US_MAX + delays;
         self.run_until(self.now + bound, |world| world.newcomer_group.is_anchored);
         if !self.newcomer_group.is_anchored && self.goes_on() {
-            let what = format!("an idle chain offers no fresh block within {bound} us");
+            let what =
+                format!("a newcomer got no recent block from an idle ledger within {bound} us");
             self.oracle.breaks("anchor", what);
         }
     }
@@ -124,7 +125,8 @@ impl World {
     /// Checks that the block that the last machine accepted as recent is not below `least`.
     pub(crate) fn judge_idle_anchor(&mut self, index: usize, height: Height, least: Height) {
         if height < least {
-            let what = format!("newcomer {index} takes {height} for fresh, not {least}");
+            let what =
+                format!("newcomer {index} accepted block {height} as recent, but {least} exists");
             self.oracle.breaks("anchor", what);
         }
         if !std::mem::replace(&mut self.newcomer_group.is_anchored, true) {

@@ -31,7 +31,7 @@ impl Ground {
         for other in self.by_id.keys() {
             replica.set_shares_overlay(now, *other, self.share(&me, other), &mut out);
         }
-        assert!(out.is_empty(), "nothing leaves before the start");
+        assert!(out.is_empty(), "a machine has no outputs before it starts");
     }
 
     /// Creates the overlay of a machine that is about to fetch a checkpoint, with the same
@@ -46,7 +46,7 @@ impl Ground {
         for command in commands.chain([Command::Notice(self.observers_of(me))]) {
             overlay.handle(now, Input::Command(command), &mut out);
         }
-        assert!(out.is_empty(), "nothing leaves before the start");
+        assert!(out.is_empty(), "a machine has no outputs before it starts");
         Some(overlay)
     }
 

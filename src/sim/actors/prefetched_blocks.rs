@@ -58,7 +58,7 @@ impl World {
         };
         let heard = deferred.hear(now, from, message);
         if deferred.bytes() > PREFETCHED_BYTES_MAX {
-            let what = format!("newcomer {index} keeps too many blocks");
+            let what = format!("newcomer {index} prefetched too many blocks");
             self.oracle.breaks("bound", what);
         }
         if let Err(error) = heard {
@@ -67,7 +67,7 @@ impl World {
             match sender.is_some_and(|sender| self.oracle.is_faulty(*sender)) {
                 true => self.count("invented blocks refused"),
                 false => {
-                    let what = format!("newcomer {index} hears of {from}: {error}");
+                    let what = format!("newcomer {index} rejected blocks from {from}: {error}");
                     self.oracle.breaks("faultless", what);
                 }
             }

@@ -104,7 +104,8 @@ impl Spaces {
                 Act::ListClient(name.into(), consent).to_bytes()
             }
             6 => Act::StrikeClient(name.into()).to_bytes(),
-            7 => register::Operation::Reject(loosening.ballot().expect("it is moved")).to_bytes(),
+            7 => register::Operation::Reject(loosening.ballot().expect("a motion has a ballot"))
+                .to_bytes(),
             _ => loosening.to_bytes(),
         };
         own.into()

@@ -307,7 +307,7 @@ impl World {
         }
         let held = member.disk.snapshot_store().to_go_on();
         let regained = Regained::of(&held);
-        let machine = Bootstrap::new(options, held).expect("what was proved holds again");
+        let machine = Bootstrap::new(options, held).expect("saved steps and pages verify again");
         let overlay = self
             .ground
             .newcomer_overlay(index, member.clock.read(self.now));
@@ -420,7 +420,7 @@ impl World {
         let mut out = Outbox::new();
         act(&mut state_sync.machine, now, &mut out);
         if state_sync.machine.kept() > 2 * PEERS_MAX + MEMBERS_MAX {
-            let what = format!("newcomer {index} keeps too much");
+            let what = format!("the state of newcomer {index} exceeds its bound");
             self.oracle.breaks("bound", what);
         }
         for output in out.drain() {
@@ -460,7 +460,7 @@ impl World {
             Output::Emit(_) | Output::Arm { .. } | Output::Cancel(_) => None,
         };
         if let Some(what) = again {
-            let what = format!("newcomer {index} has {what}, and fetches it again");
+            let what = format!("newcomer {index} fetched {what} again, although its disk had it");
             self.oracle.breaks("resumption", what);
         }
     }
@@ -469,7 +469,7 @@ impl World {
         let member = &mut self.members[index];
         match output {
             Output::Save(Record::Step(bytes)) => {
-                let step = Step::from_bytes(&bytes).expect("what is saved decodes");
+                let step = Step::from_bytes(&bytes).expect("a saved step decodes");
                 member.disk.snapshot_store_mut().add_step(step);
             }
             Output::Save(Record::Target(target)) => {
@@ -511,14 +511,14 @@ impl World {
             Event::Segment(_, leaf, bytes) => {
                 let snapshot_store = self.members[index].disk.snapshot_store_mut();
                 if !leaf.is_of(&bytes) || !snapshot_store.add_segment(&leaf.digest, &bytes) {
-                    let what = format!("newcomer {index} takes a segment that is none, or twice");
+                    let what = format!("newcomer {index} accepted an invalid or duplicate segment");
                     self.oracle.breaks("segments", what);
                 }
             }
             Event::Banned(who, misdeed) => match self.ground.by_id.get(&who) {
                 Some(who) if self.oracle.is_faulty(*who) => self.count("banned servers"),
                 who => {
-                    let what = format!("newcomer {index} bans {who:?}: {misdeed}");
+                    let what = format!("newcomer {index} banned correct member {who:?}: {misdeed}");
                     self.oracle.breaks("faultless", what);
                 }
             },
@@ -526,10 +526,14 @@ impl World {
             Event::NotFresh { .. } => self.count("anchors that were not fresh"),
             Event::Gone(_) => self.count("snapshots that were gone"),
             Event::Forked { view, .. } => {
-                self.oracle.breaks("views", format!("a fork at {view}"));
+                self.oracle
+                    .breaks("views", format!("a newcomer found a fork at view {view}"));
             }
             Event::Void(taken, error) => {
-                let what = format!("the checkpoint of {}: {error}", taken.height);
+                let what = format!(
+                    "the checkpoint at height {} is invalid: {error}",
+                    taken.height
+                );
                 self.oracle.breaks("agreement", what);
             }
             Event::Replay(fresh) => {
@@ -545,7 +549,7 @@ impl World {
     fn judge_fresh(&mut self, index: usize, fresh: &Fresh) {
         let (height, digest) = (fresh.header.height, fresh.header.digest());
         if height > Height(0) && !self.oracle.is_block(height, &digest) {
-            let what = format!("newcomer {index} believes in another block at {height}");
+            let what = format!("newcomer {index} accepted a wrong block at height {height}");
             self.oracle.breaks("bootstrap", what);
         }
         let state_sync = self.members[index].state_sync.as_ref();
@@ -564,7 +568,7 @@ impl World {
                 .is_block(checkpoint.height, &checkpoint.digest());
         if !is_ours {
             let what = format!(
-                "newcomer {index} takes another snapshot of {}",
+                "newcomer {index} accepted a wrong snapshot at height {}",
                 taken.height
             );
             self.oracle.breaks("bootstrap", what);
@@ -575,7 +579,7 @@ impl World {
         let newcomer_crash = state_sync.and_then(|state_sync| state_sync.newcomer_crash);
         let disk = &mut self.members[index].disk;
         if let Some(digest) = disk.snapshot_store_mut().sync(&manifest) {
-            let what = format!("newcomer {index} lists a snapshot and may lose {digest}");
+            let what = format!("newcomer {index} used a snapshot before {digest} was durable");
             self.oracle.breaks("durability", what);
         }
         let records = disk.written();

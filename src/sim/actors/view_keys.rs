@@ -72,7 +72,7 @@ impl World {
             .map(|frame_checkers| &frame_checkers.view);
         match known {
             Some(known) if known == view => {}
-            Some(_) => self.breaks("views", format!("two views {}", view.id())),
+            Some(_) => self.breaks("views", format!("two views have the number {}", view.id())),
             None => {
                 let frame_checkers = FrameChecker {
                     view: view.clone(),

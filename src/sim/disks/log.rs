@@ -96,7 +96,7 @@ impl Tables {
             if let Some(root) = self.ledger.tip().state {
                 assert!(
                     app.retain(height.0, &root),
-                    "the state is that of its header"
+                    "the loaded state matches its header's root"
                 );
             }
         }
@@ -280,7 +280,8 @@ impl Disk {
     pub(crate) fn open(&mut self) -> Result<(), Unreadable> {
         let flipped = self.flipped.take();
         let Some(stored) = &mut self.stored else {
-            let damage = |index| Unreadable::Damaged(format!("record {index}: checksum"));
+            let damage =
+                |index| Unreadable::Damaged(format!("record {index} has a wrong checksum"));
             return flipped.map_or(Ok(()), |index| Err(damage(index)));
         };
         let read = match stored.open() {
@@ -290,7 +291,10 @@ impl Disk {
         };
         let durable = self.durable;
         if read.get(..durable) != Some(&self.records[..durable]) {
-            let what = format!("{} records instead of {durable} or more", read.len());
+            let what = format!(
+                "read {} records, which do not match the {durable} synced ones",
+                read.len()
+            );
             return Err(Unreadable::Deceived(what));
         }
         self.records = read;
@@ -393,7 +397,7 @@ impl Disk {
         let name = root.me;
         assert_eq!(
             applied.block, *block,
-            "member {name} replays its own blocks"
+            "member {name} got a different block when it replayed its log"
         );
         applied
     }

@@ -68,7 +68,7 @@ impl RealLog {
         let medium = Arc::new(self.disk.clone());
         let (log, _) = Log::open_on(medium, self.store, options, |record| {
             let record = log_records::decode(record.kind, record.payload);
-            read.push(record.expect("what passes the checksum was written by us"));
+            read.push(record.expect("a record with a valid checksum decodes"));
         })?;
         self.log = Some(log);
         self.appended = read.len();

@@ -47,7 +47,9 @@ impl RealPacks {
         for digest in &self.durable {
             let read = packs.read(digest).map_err(|error| error.to_string())?;
             if read.is_none_or(|bytes| Leaf::digest_of(&bytes) != *digest) {
-                return Err(format!("segment {digest} was durable"));
+                return Err(format!(
+                    "durable segment {digest} is missing or has changed"
+                ));
             }
         }
         if std::mem::take(&mut self.is_shaken) {

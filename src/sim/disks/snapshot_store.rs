@@ -115,7 +115,7 @@ impl Snapshot {
         }
         let register = Some(content.register);
         let ledger = Ledger::restore(root.genesis, content.parts, register, content.memory);
-        (ledger.expect("it was one when it was cut"), app)
+        (ledger.expect("a snapshot of a valid ledger restores"), app)
     }
 }
 
@@ -246,7 +246,10 @@ impl SnapshotStore {
                 self.floor = self.kept.first().map_or(height, |oldest| *oldest);
             }
         }
-        assert!(self.floor <= self.base, "a start has the blocks above it");
+        assert!(
+            self.floor <= self.base,
+            "the blocks above the base snapshot are retained"
+        );
     }
 
     /// Returns the newest snapshot that has a certified checkpoint.
@@ -353,7 +356,7 @@ impl SnapshotStore {
     pub(crate) fn assemble(&mut self, target: &Target, manifest: &Manifest, records: usize) {
         let segments = manifest.leaves().iter().map(|leaf| {
             let segment = self.find(&leaf.digest);
-            segment.expect("every segment was told of or held")
+            segment.expect("every segment was fetched or already present")
         });
         let snapshot = Snapshot {
             taken: target.taken(),

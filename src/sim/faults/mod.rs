@@ -128,7 +128,10 @@ impl Faults {
 
 /// The error for a list of faults that contains an unknown name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("'{name}' is no fault; there are none, all, {}", names(Faults::all()))]
+#[error(
+    "unknown fault '{name}' (possible values: none, all, {})",
+    names(Faults::all())
+)]
 pub struct ParseFaultsError {
     /// The unknown name.
     name: String,

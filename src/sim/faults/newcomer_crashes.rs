@@ -210,9 +210,9 @@ impl Regained {
             // Later requests may go back, to find where another member's chain of views diverges.
             Ask::Steps(view, _) => {
                 let is_first = !std::mem::replace(&mut self.has_walked, true);
-                (is_first && *view < self.view).then(|| format!("steps behind {view}"))
+                (is_first && *view < self.view).then(|| format!("the steps after view {view}"))
             }
-            Ask::Anchor(..) => self.target.map(|_| "a fresh block".into()),
+            Ask::Anchor(..) => self.target.map(|_| "a recent block".into()),
             Ask::Checkpoint(link) => self.target.map(|_| format!("checkpoint {}", link.height)),
             Ask::Holding(_) | Ask::Blocks(_) | Ask::Batches(_) => None,
             Ask::Page(manifest, page) => {

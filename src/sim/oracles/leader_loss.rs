@@ -1,6 +1,6 @@
 //! Checks that commits resume quickly after a leader crashes.
 //!
-//! Faults make the adaptive timeouts grow, and a bug could leave them long for ever. After the
+//! Faults make the adaptive timeouts grow, and a bug could leave them long forever. After the
 //! faults have ended and a leader has ordered a few blocks, its crash must therefore delay the next
 //! commit by no more than [`World::healing_us`].
 
@@ -41,13 +41,12 @@ impl World {
             let Some(leader) = self.leader().filter(|_| self.goes_on()) else {
                 return;
             };
-            let life = self.members[leader].life;
             self.lose_power(leader, &mut rng);
             let took = self.commit_at((leader + 1 + rng.index(seats - 1)) % seats);
             let most = self.healing_us(slowest);
             if took > most && self.goes_on() {
                 let what =
-                    format!("member {leader} died in its life {life}: {took} us, not {most}");
+                    format!("no commit for {took} us (limit {most}) after leader {leader} crashed");
                 self.oracle.breaks("healing", what);
             }
             self.count("leaders that died in calm");

@@ -2,7 +2,7 @@
 //!
 //! The first correct member that applies a block defines the reference chain, and every later event
 //! of every correct member is compared with it. The model of exactly-once execution remembers every
-//! transaction for ever, so that it shares no logic with the bounded memory that it checks.
+//! transaction forever, so that it shares no logic with the bounded memory that it checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -146,14 +146,17 @@ impl Oracle {
     /// Checks that a reconfiguration seats the latest committee announced in `view`, with the
     /// member list of that time.
     pub(crate) fn judge_answer(&self, view: ViewId, body: &Reconfiguration) -> Result<(), String> {
-        let named = self.named.get(&view).ok_or("no committee was named")?;
+        let named = self.named.get(&view).ok_or("no committee was announced")?;
         let seats = body.seats.iter().map(|seat| &seat.member);
         if body.assemble != named.at || !seats.eq(&named.committee) {
-            return Err(format!("it does not answer the newest, {:?}", named.at));
+            return Err(format!(
+                "it does not match the latest assemble block {:?}",
+                named.at
+            ));
         }
         match body.members == named.listed {
             true => Ok(()),
-            false => Err("it lists others than were listed".into()),
+            false => Err("its member list differs from the announced one".into()),
         }
     }
 
@@ -205,7 +208,7 @@ impl Oracle {
                 Verdict::Conflict | Verdict::Expired => true,
             };
             if !is_right {
-                let what = format!("member {member} recalls {answer:?}, and it was {first:?}");
+                let what = format!("member {member} remembers {answer:?} instead of {first:?}");
                 return self.breaks("exactly-once", what);
             }
         }
@@ -221,7 +224,10 @@ impl Oracle {
         *places += 1;
         let groups = groups.map_or(1, BTreeSet::len);
         if *places > COPIES_MAX * groups {
-            let what = format!("{places} times sequence {} of {groups} groups", name.1);
+            let what = format!(
+                "sequence {} of {groups} groups was ordered {places} times",
+                name.1
+            );
             self.breaks("copies", what);
         }
     }
@@ -303,7 +309,7 @@ impl Oracle {
             let last = self.applied[member];
             self.breaks(
                 "order",
-                format!("member {member} applies {height} after {last}"),
+                format!("member {member} applied block {height} after block {last}"),
             );
         }
         self.applied[member] = height;
@@ -319,7 +325,10 @@ impl Oracle {
         };
         match self.block(height) {
             Some(first) if first.digest == canonical.digest => {}
-            Some(_) => self.breaks("agreement", format!("member {member} differs at {height}")),
+            Some(_) => self.breaks(
+                "agreement",
+                format!("member {member} has a different block at height {height}"),
+            ),
             None if height == self.height().next() => {
                 self.judge(applied);
                 self.name(applied);
@@ -328,14 +337,14 @@ impl Oracle {
                 {
                     self.breaks(
                         "promise",
-                        format!("{height} holds other names than ordered"),
+                        format!("block {height} differs from what was reported as ordered"),
                     );
                 }
                 self.chain.push(canonical);
             }
             None => self.breaks(
                 "order",
-                format!("member {member} applies {height} too early"),
+                format!("member {member} applied block {height} before its parent"),
             ),
         }
     }
@@ -348,7 +357,7 @@ impl Oracle {
                 let Answer { sequence, .. } = answer;
                 self.breaks(
                     "exactly-once",
-                    format!("{height}, sequence {sequence}: {why}"),
+                    format!("block {height}, sequence {sequence}: {why}"),
                 );
             }
             let name = (answer.client, answer.sequence);
@@ -368,7 +377,10 @@ impl Oracle {
             self.receipts = receipt.sequence + 1;
         }
         if applied.block.header.receipts.size != self.receipts {
-            self.breaks("receipts", format!("the header of {height} counts others"));
+            self.breaks(
+                "receipts",
+                format!("header {height} has a wrong number of receipts"),
+            );
         }
     }
 
@@ -385,23 +397,25 @@ impl Oracle {
                     return Err("it executed outside its expiry");
                 }
                 if executed.height != height {
-                    return Err("it executed elsewhere");
+                    return Err("its result names a different block");
                 }
                 self.executed.insert(name, executed.clone());
                 Ok(())
             }
             Verdict::Repeated(executed) => match before {
                 Some(first) if is_same(first, executed) => Ok(()),
-                Some(_) => Err("a repeat got another answer"),
-                None => Err("a repeat of what never executed"),
+                Some(_) => Err("a repeat got a different result"),
+                None => Err("it counts as a repeat but never executed"),
             },
-            Verdict::Conflict if before.is_none() => Err("a conflict with nothing"),
+            Verdict::Conflict if before.is_none() => {
+                Err("it conflicts, but nothing executed under its number")
+            }
             Verdict::Expired => match self.expiries.get(&name) {
                 Some(expiry) if (height..=most).contains(expiry) => Err("it expired too early"),
                 Some(_) => Ok(()),
-                None => Err("nobody submitted what expired"),
+                None => Err("it expired but was never submitted"),
             },
-            Verdict::NotListed => Err("anybody may submit"),
+            Verdict::NotListed => Err("it was rejected as not listed on an open ledger"),
             Verdict::Conflict | Verdict::Busy => Ok(()),
         }
     }
@@ -417,7 +431,7 @@ impl Oracle {
             Some(told) if *told == names => {}
             Some(_) => self.breaks(
                 "promise",
-                format!("member {member} orders another {height}"),
+                format!("member {member} reported a different block {height} as ordered"),
             ),
             None => drop(self.ordered.insert(height, names)),
         }
@@ -432,7 +446,7 @@ impl Oracle {
     pub(crate) fn end(&mut self) {
         if let Some(height) = self.open_promise() {
             let last = self.height();
-            let what = format!("{height} was told ordered, and the chain ends at {last}");
+            let what = format!("block {height} was reported as ordered, but the last is {last}");
             self.breaks("promise", what);
         }
     }
@@ -446,7 +460,7 @@ impl Oracle {
         let height = ballot.height;
         let is_sample = height.0.is_multiple_of(SAMPLE);
         let Some(view) = self.views.get(&ballot.view) else {
-            let what = format!("member {member}: {height} of a view that nobody entered");
+            let what = format!("member {member} has a certificate of an unknown view at {height}");
             return self.breaks("certificate", what);
         };
         // The oracle computes the quorum itself, so that a bug in the code under test cannot hide.
@@ -455,15 +469,21 @@ impl Oracle {
         if is_sample && !is_good(certificate.clone()) {
             self.breaks(
                 "certificate",
-                format!("member {member} holds a bad one of {height}"),
+                format!("member {member} has an invalid certificate for block {height}"),
             );
         }
         if certificate.signers.iter().count() < quorum {
-            self.breaks("certificate", format!("too few signed {height}"));
+            self.breaks(
+                "certificate",
+                format!("the certificate of block {height} lacks a quorum"),
+            );
         }
         match self.block(height) {
             Some(block) if block.digest == ballot.digest => {}
-            _ => self.breaks("certificate", format!("member {member}: another {height}")),
+            _ => self.breaks(
+                "certificate",
+                format!("member {member} certified a wrong block at {height}"),
+            ),
         }
         self.certified = self.certified.max(height);
     }

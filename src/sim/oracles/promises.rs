@@ -59,7 +59,7 @@ impl Promises {
                 // the view after one was sent cannot remind a member whose disk forgot it.
                 let is_forgotten = speaker.is_rolled && speaker.others_forgot > forgot;
                 (earlier != digest && !is_forgotten).then(|| {
-                    format!("member {member} signs two digests: {kind:?} of {height} in {regency}")
+                    format!("member {member} signed two {kind:?} at {height} in {regency}")
                 })
             }
             Entry::Vacant(place) => {

@@ -39,27 +39,29 @@ impl World {
         certificate: Option<Certificate>,
     ) -> Result<(), String> {
         let opening = view.opening();
-        let block = block.ok_or("nobody holds the block that opened it")?;
+        let block = block.ok_or("the block that opened it is missing")?;
         let (header, Body::Reconfiguration(body)) = (block.header, block.body) else {
-            return Err("another body opened it".into());
+            return Err("the block that opened it is not a reconfiguration".into());
         };
         let before = view.id().0.checked_sub(1).map(ViewId);
         let before = before.and_then(|id| self.oracle.view_of(id));
-        let before = before.ok_or("nobody was in the view before")?;
+        let before = before.ok_or("no member entered the previous view")?;
         let names = (header.height, header.digest(), header.view, body.next);
         if names != (opening.height, opening.digest, before.id(), view.id()) {
-            return Err(format!("its block says otherwise: {names:?}"));
+            return Err(format!("it does not match its opening block {names:?}"));
         }
-        let certificate = certificate.ok_or("nobody holds its certificate")?;
+        let certificate = certificate.ok_or("its certificate is missing")?;
         let ballot = (certificate.ballot.height, certificate.ballot.digest);
         if ballot != (opening.height, opening.digest) {
-            return Err("its certificate is of another block".into());
+            return Err("its certificate is for a different block".into());
         }
         let signers: BTreeSet<_> = certificate.signers.iter().collect();
         let needed = quorum(before.seats().len());
         let verifier = &self.ground.verifier;
         if signers.len() < needed || certificate.verify(before, verifier).is_err() {
-            return Err(format!("not certified by the view before: {signers:?}"));
+            return Err(format!(
+                "the previous view did not certify it (signers: {signers:?})"
+            ));
         }
         self.oracle.judge_answer(before.id(), &body)?;
         self.judge_keys(view, before, &body)
@@ -79,7 +81,7 @@ impl World {
             let (identity, admitted) = identity(&seat.member).ok_or("a seat is not listed")?;
             let key = seat.fresh.unwrap_or(admitted).key;
             if made.member != seat.member || made.key != Some(key) {
-                return Err(format!("the seat of {} has another key", seat.member));
+                return Err(format!("the seat of {} has a wrong key", seat.member));
             }
             let Some(proof) = seat.fresh else {
                 carried += usize::from(before.seat_of(&seat.member).is_some());
@@ -94,14 +96,14 @@ impl World {
             };
             let checks = next.checks(&self.ground.genesis.chain());
             if !self.ground.verifier.all_valid(&checks) {
-                return Err(format!("the key of {} is not proved", seat.member));
+                return Err(format!("the key of {} has no valid proof", seat.member));
             }
         }
         let most = faulty_max(seats).min(faulty_max(before.seats().len()));
         match fresh + faulty_max(seats) >= seats && carried <= most {
             true => Ok(()),
             false => Err(format!(
-                "{fresh} of {seats} are fresh, {carried} are carried"
+                "only {fresh} of {seats} keys are new, and {carried} are carried over"
             )),
         }
     }
@@ -163,10 +165,10 @@ impl World {
             return; // It forwards another member's vote.
         }
         if member.ended > view {
-            let what = format!("member {index} signs in view {view}, whose end is durable there");
+            let what = format!("member {index} signed in view {view} after storing its end");
             self.breaks("ended", what);
         } else if !member.keys.is_clean(known, &member.id) {
-            let what = format!("member {index} signs in view {view} and has an older secret");
+            let what = format!("member {index} signed in view {view} before erasing an older key");
             self.breaks("erasure", what);
         }
     }

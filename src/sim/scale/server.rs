@@ -178,7 +178,7 @@ impl Server {
                     self.later(after.0 * 1_000, Task::Timer(timer, number), around);
                 }
                 Leaving::Bytes(..) | Leaving::Later(..) | Leaving::Wake(..) => {
-                    unreachable!("nobody is a villain here")
+                    unreachable!("an experiment has no Byzantine members")
                 }
             }
         }

@@ -165,7 +165,7 @@ impl Stage {
         });
         let (at, node, timer) = timers
             .min()
-            .ok_or("nothing is under way and no timer runs")?;
+            .ok_or("no message is in transit and no timer is armed")?;
         self.now = self.now.max(at);
         self.run_out(node, timer);
         Ok(())
@@ -243,12 +243,14 @@ impl Stage {
                 return Some(Input::Command(Command::Work(work(height))));
             }
             Event::Lapsed(_) if self.nodes[node].seat == self.doubled => {}
-            Event::Lapsed(_) => self.breaks("a log lacks what others hold from it".into()),
+            Event::Lapsed(_) => self.breaks("a correct seat reported a rolled-back log".into()),
             Event::Fault(seat, _) if seat == self.doubled => {}
             Event::Fault(seat, _) => {
-                self.breaks(format!("seat {seat} is accused and did nothing"));
+                self.breaks(format!("correct seat {seat} was accused"));
             }
-            Event::Split(height) => self.breaks(format!("height {height} is split")),
+            Event::Split(height) => {
+                self.breaks(format!("conflicting decisions at height {height}"))
+            }
             Event::Regency(..) | Event::Behind(_) => {}
         }
         None

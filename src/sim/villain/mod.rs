@@ -10,7 +10,7 @@
 
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "a villain twists a few messages and lets all others pass, whichever there will be"
+    reason = "a strategy changes a few kinds of message and passes on all others"
 )]
 
 mod change;
@@ -165,7 +165,7 @@ impl fmt::Display for VillainKind {
 
 /// The error for an unknown name of a Byzantine strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no villain has that name; there are {}", names())]
+#[error("unknown Byzantine strategy (possible values: {})", names())]
 pub struct UnknownVillain;
 
 fn names() -> String {
@@ -233,7 +233,7 @@ pub(crate) fn draw_newcomers(options: &Options, count: usize) -> BTreeMap<usize,
 pub(crate) fn cast(kind: VillainKind, seed: u64, n: usize) -> Box<dyn Villain> {
     let mut every = KINDS.iter().chain(VIEW_KINDS);
     let made = every.find(|(name, _)| *name == kind.0);
-    let (_, make) = made.expect("a kind is made of a name of the table");
+    let (_, make) = made.expect("every kind comes from one of the tables");
     make(Rng::new(seed, 100 + n as u64))
 }
 

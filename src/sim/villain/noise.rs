@@ -76,7 +76,7 @@ impl Garbler {
                 let next = regency.next();
                 let none = (Height(0), digest);
                 let data = tools.stop_data(next, none, u64::MAX, claims.collect());
-                let data = data.expect("claims by height of a regency below");
+                let data = data.expect("the claims are sorted and from an earlier regency");
                 Message::Order(fsm::Message::StopData(data, Vec::new()))
             }
         }
@@ -133,7 +133,7 @@ impl Flooder {
         };
         let none = (Height(0), digest);
         let data = tools.stop_data(later, none, u64::MAX, Vec::new());
-        let data = data.expect("no claims are canonical");
+        let data = data.expect("an empty list of claims is canonical");
         flood.extend([
             Message::Order(fsm::Message::Stop(stop)),
             Message::Order(fsm::Message::Status(status)),

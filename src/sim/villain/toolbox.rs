@@ -79,7 +79,7 @@ impl<'a> Toolbox<'a> {
 
     pub(super) fn seat(&self) -> Seat {
         let seat = self.view.seat_of(&self.me);
-        seat.expect("only members with a key of the view are villains")
+        seat.expect("a toolbox is only made for a member with a seat")
     }
 
     pub(super) fn digest(&mut self) -> Digest {
@@ -96,7 +96,7 @@ impl<'a> Toolbox<'a> {
 
     fn voter(&self) -> Voter {
         let voter = Voter::new(self.view, self.secret.clone());
-        voter.expect("only members with a key of the view are villains")
+        voter.expect("a toolbox is only made for a member with a seat")
     }
 
     /// Signs a vote with any contents.

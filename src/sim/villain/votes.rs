@@ -206,7 +206,7 @@ impl Forger {
         let votes = [Some(in_name), borrowed, stolen, self.heard];
         let messages = votes.into_iter().flatten().filter_map(as_message);
         let mut messages: Vec<Message> = messages.collect();
-        // Forge a certificate that repeats our signature for every signer.
+        // Forge a certificate that repeats our signature forevery signer.
         let mut certificate =
             tools.writes(vote.ballot.regency, vote.ballot.height, vote.ballot.digest);
         certificate.ballot.kind = Kind::Persist;
