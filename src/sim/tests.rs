@@ -9,6 +9,7 @@ mod leaderless;
 mod load;
 mod overlays;
 mod records;
+mod rollbacks;
 
 use super::event_queue::Happening;
 use super::links::Spread;

@@ -12,7 +12,6 @@ use bytes::Bytes;
 
 use super::audit::brief;
 use super::event_queue::Happening;
-use super::oracles::promises::Speaker;
 use super::world::World;
 use crate::blocks::codec;
 use crate::committee::{Kind, MemberId, ViewId, Vote};
@@ -105,17 +104,7 @@ impl World {
     pub(crate) fn send(&mut self, from: usize, to: To<MemberId>, message: Message) {
         if !self.oracle.is_faulty(from) {
             self.judge_voice(from, &message);
-            let members = self.members.iter().enumerate();
-            let others = members.filter(|(member, _)| *member != from);
-            let speaker = Speaker {
-                member: from,
-                seat: self.view_at(from).seat_of(&self.members[from].id),
-                is_rolled: self.oracle.may_lapse(from),
-                others_forgot: others.map(|(_, member)| member.forgot).sum(),
-            };
-            if let Some(what) = self.promises.note(&speaker, &message) {
-                self.oracle.breaks("contradiction", what);
-            }
+            self.judge_promise(from, &message);
         }
         if let Message::Persist(Vote { ballot, .. }) = &message
             && !self.oracle.is_faulty(from)
@@ -219,6 +208,7 @@ impl World {
             Ok(message) if self.is_ambushed(sender, to, &message) => self.net.lost += 1,
             Ok(message) => {
                 self.note(4, to, [sender as u64, frame.length as u64]);
+                self.witness(sender, to, &message);
                 self.count_pulls(sender, to, &message);
                 if let Heard::Shorter(height) = message {
                     self.hear_hint(sender, to, height);

@@ -424,6 +424,12 @@ impl World {
             Change::Fault(_) if self.oracle.is_faulty(index) => {}
             Change::Fault(fault) => match self.ground.by_id.get(&fault.who) {
                 Some(who) if self.oracle.is_faulty(*who) => self.count("accusations"),
+                Some(who)
+                    if (fault.evidence.as_ref())
+                        .is_some_and(|evidence| self.rollback_explains(*who, evidence)) =>
+                {
+                    self.count("accusations after a rollback");
+                }
                 who => {
                     let what = format!(
                         "member {index} accused correct member {who:?} of {:?}",

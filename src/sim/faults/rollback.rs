@@ -1,18 +1,15 @@
-//! Rollbacks: a member comes back with an older state of its own disk.
+//! Restarts a member from an older copy of its own disk.
 //!
-//! In: a victim. Out: its log cut to a durable prefix, and its start.
-//! Holds: at most f members of a world are rolled back; one that signed what its log lacks is found
-//! out before it contradicts itself, or the oracles `faultless` and `agreement` break.
-//! Elsewhere: how it is found out (`fsm::rollback_check`), crashes that lose nothing durable
-//! (`faults::schedule`).
+//! A rolled-back member counts as one of the f faulty members. `fsm::rollback_check` usually
+//! detects this before the member signs again, and `oracles::promises` describes when it cannot.
 
 use crate::sim::event_queue::Happening;
 use crate::sim::rng::Rng;
 use crate::sim::world::World;
 
 impl World {
-    /// Stops `victim` and starts it again from a prefix of what it held durably; whether there was
-    /// one more to roll back.
+    /// Stops `victim`, and restarts it from a random prefix of its durable log. Returns `false` if
+    /// the ledger cannot tolerate another faulty member.
     pub(crate) fn roll_back(&mut self, victim: usize, rng: &mut Rng) -> bool {
         if !self.spare(victim) {
             return false;

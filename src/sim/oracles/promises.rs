@@ -1,71 +1,187 @@
-//! Checks that no member contradicts what it signed, over all its lives.
+//! Checks that a correct member never contradicts its own votes, even across restarts.
 //!
-//! In: votes that leave correct members. Out: the first contradiction.
-//! Holds: one digest per member, kind, regency and height, whatever power loss lay between.
-//! Elsewhere: the code that keeps it (`committee::voter`), what others make of a contradiction
-//! (`fsm`).
+//! A member whose disk was rolled back counts as one of the f faulty members. It normally detects
+//! the rollback before it signs again, because it asks the other seats which of its votes they have
+//! (see `fsm::rollback_check`). That check is not a guarantee: the member continues as soon as a
+//! quorum has responded, and the others remember its votes only in memory. A contradiction, or an
+//! accusation that proves one, is therefore excused exactly for a rolled-back member whose earlier
+//! vote the responders may never have received or may have forgotten.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use crate::committee::{Ballot, Height, Kind, Regency, Seat, ViewId};
-use crate::consortium::Message;
+use super::ledger::quorum;
+use crate::blocks::evidence::Evidence;
+use crate::committee::{Height, Kind, Regency, Seat, ViewId, Vote};
+use crate::consortium::{Heard, Message};
 use crate::crypto::Digest;
 use crate::fsm;
+use crate::sim::actors::membership_plan::{Set, bit};
+use crate::sim::world::World;
 
-/// Where one digest may be signed, and by which member.
+/// A slot in which a member, given by its index, may sign only one digest.
 type Place = (ViewId, Height, Regency, Kind, usize);
 
-/// What was signed, and how often the others had started by then.
+/// The first vote of each correct member in each slot.
 #[derive(Default)]
 pub(crate) struct Promises {
-    signed: BTreeMap<Place, (Digest, u64)>,
+    signed: BTreeMap<Place, Promise>,
 }
 
-/// A correct member that sends.
-pub(crate) struct Speaker {
-    pub(crate) member: usize,
-    pub(crate) seat: Option<Seat>,
-    /// Whether its disk was rolled back, so that it is one of the f.
-    pub(crate) is_rolled: bool,
-    /// How often the others forgot what they held of its votes.
-    pub(crate) others_forgot: u64,
+struct Promise {
+    digest: Digest,
+    /// The signer as it was when it sent the vote.
+    signer: Speaker,
+    /// The correct seats that received the vote before the signer restarted.
+    witnesses: Set,
 }
 
-impl Promises {
-    /// A member sends `message`; how that contradicts what it sent before. What others signed it
-    /// may hand on.
-    pub(crate) fn note(&mut self, speaker: &Speaker, message: &Message) -> Option<String> {
+/// What the oracle needs to know about a correct member at one moment.
+#[derive(Clone, Copy)]
+struct Speaker {
+    life: u64,
+    /// The size of its committee.
+    seats: usize,
+    is_rolled_back: bool,
+    /// How often the other members together have lost their memory of its votes.
+    others_forgot: u64,
+}
+
+impl Promise {
+    /// Returns whether the signer, as it is `now`, can have passed the rollback check without
+    /// learning of this vote.
+    fn may_be_forgotten(&self, now: &Speaker) -> bool {
+        let seats = self.signer.seats;
+        // The signer counts towards the quorum of its own check.
+        let unaware = seats - self.witnesses.count_ones() as usize;
+        let have_others_forgotten = now.others_forgot > self.signer.others_forgot;
+        now.is_rolled_back && (have_others_forgotten || unaware >= quorum(seats))
+    }
+}
+
+fn place(vote: &Vote, member: usize) -> Place {
+    let ballot = &vote.ballot;
+    (
+        ballot.view,
+        ballot.height,
+        ballot.regency,
+        ballot.kind,
+        member,
+    )
+}
+
+impl World {
+    /// Checks a message that the correct `member` sends against the votes that it sent before.
+    pub(crate) fn judge_promise(&mut self, member: usize, message: &Message) {
         let (Message::Order(fsm::Message::Propose(vote, _) | fsm::Message::Vote(vote))
         | Message::Persist(vote)) = message
         else {
-            return None;
+            return;
         };
-        let member = speaker.member;
-        if Some(vote.seat) != speaker.seat {
-            return None;
+        if self.seat_of(member) != Some(vote.seat) {
+            return; // It forwards another member's vote.
         }
-        let Ballot {
-            kind,
-            view,
-            regency,
-            height,
-            digest,
-        } = vote.ballot;
-        match self.signed.entry((view, height, regency, kind, member)) {
-            Entry::Occupied(before) => {
-                let (earlier, forgot) = *before.get();
-                // Votes of others are held in memory alone, and for one view: who starts or enters
-                // the view after one was sent cannot remind a member whose disk forgot it.
-                let is_forgotten = speaker.is_rolled && speaker.others_forgot > forgot;
-                (earlier != digest && !is_forgotten).then(|| {
-                    format!("member {member} signed two {kind:?} at {height} in {regency}")
-                })
+        let (signer, ballot) = (self.speaker(member), vote.ballot);
+        match self.promises.signed.entry(place(vote, member)) {
+            Entry::Vacant(slot) => {
+                slot.insert(Promise {
+                    digest: ballot.digest,
+                    signer,
+                    witnesses: 0,
+                });
             }
-            Entry::Vacant(place) => {
-                place.insert((digest, speaker.others_forgot));
-                None
+            Entry::Occupied(slot) => {
+                let earlier = slot.get();
+                if earlier.digest != ballot.digest && !earlier.may_be_forgotten(&signer) {
+                    let what = format!("member {member} contradicted itself with {ballot:?}");
+                    self.oracle.breaks("contradiction", what);
+                }
             }
+        }
+    }
+
+    /// Records that member `to` has received a message from `sender`, if it is a vote.
+    pub(crate) fn witness(&mut self, sender: usize, to: usize, message: &Heard) {
+        let vote = if let Heard::Persist(vote) = message {
+            &**vote
+        } else if let Heard::Order(order) = message
+            && let fsm::Message::Propose(vote, _) | fsm::Message::Vote(vote) = &**order
+        {
+            vote
+        } else {
+            return;
+        };
+        let is_own = self.view_at(to).member(vote.seat) == Some(self.members[sender].id);
+        if is_own
+            && self.seat_of(to).is_some()
+            && !self.oracle.is_faulty(to)
+            && let Some(promise) = self.promises.signed.get_mut(&place(vote, sender))
+            && promise.signer.life == self.members[sender].life
+        {
+            promise.witnesses |= bit(to);
+        }
+    }
+
+    /// Returns whether a rollback of `member` that it could not detect explains `evidence`.
+    pub(crate) fn rollback_explains(&self, member: usize, evidence: &Evidence) -> bool {
+        let now = self.speaker(member);
+        match evidence {
+            Evidence::Votes(earlier, _) | Evidence::Amnesia(earlier, _) => {
+                let promise = self.promises.signed.get(&place(earlier, member));
+                promise.is_some_and(|promise| promise.may_be_forgotten(&now))
+            }
+            // A STOP-DATA is sent to the next leader only, so a quorum can always be unaware of it.
+            Evidence::Claims(..) => now.is_rolled_back,
+            Evidence::Proposal(..) | Evidence::Header(..) => false,
+        }
+    }
+
+    fn seat_of(&self, member: usize) -> Option<Seat> {
+        self.view_at(member).seat_of(&self.members[member].id)
+    }
+
+    fn speaker(&self, member: usize) -> Speaker {
+        let forgotten: u64 = self.members.iter().map(|member| member.forgot).sum();
+        Speaker {
+            life: self.members[member].life,
+            seats: self.view_at(member).seats().len(),
+            is_rolled_back: self.oracle.may_lapse(member),
+            others_forgot: forgotten - self.members[member].forgot,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_vote_may_be_forgotten_only_after_a_rollback_that_a_quorum_cannot_reveal() {
+        let signer = Speaker {
+            life: 1,
+            seats: 4,
+            is_rolled_back: false,
+            others_forgot: 3,
+        };
+        for (is_rolled_back, witnesses, others_forgot, expected) in [
+            (false, 0b0000, 4, false),
+            (true, 0b1110, 3, false),
+            (true, 0b0110, 3, false),
+            (true, 0b0010, 3, true),
+            (true, 0b1110, 4, true),
+        ] {
+            let promise = Promise {
+                digest: Digest::ZERO,
+                signer,
+                witnesses,
+            };
+            let now = Speaker {
+                is_rolled_back,
+                others_forgot,
+                ..signer
+            };
+            let case = (is_rolled_back, witnesses, others_forgot);
+            assert_eq!(promise.may_be_forgotten(&now), expected, "{case:?}");
         }
     }
 }
