@@ -6,7 +6,7 @@
 //! is told with its height. Elsewhere: where an extent ends (`cut`), what proves it (`proof`),
 //! names (`names`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
@@ -212,11 +212,12 @@ impl Extent {
             return Err("its body is not what its header binds".into());
         }
         let mut fresh: Vec<Digest> = Vec::new();
+        let mut seen = BTreeSet::new();
         for batch in body.batches() {
             let BatchRef::Named(digest) = batch else {
                 return Err("a batch rides in its body".into());
             };
-            if !self.batches.contains_key(digest) && !fresh.contains(digest) {
+            if !self.batches.contains_key(digest) && seen.insert(digest) {
                 fresh.push(*digest);
             }
         }

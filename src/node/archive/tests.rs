@@ -105,6 +105,30 @@ fn written() -> Bytes {
     writer.finish()
 }
 
+/// Comparing each of these names with all earlier ones would take minutes.
+#[test]
+fn a_block_that_names_a_hundred_thousand_missing_batches_is_rejected() {
+    let name = |number: u32| {
+        let mut digest = Digest::ZERO;
+        digest.0[28..].copy_from_slice(&number.to_be_bytes());
+        BatchRef::Named(digest)
+    };
+    let body = Body::Transactions((0..100_000).chain([0]).map(name).collect());
+    let header = header(8, Digest::ZERO, &body);
+    let opening = Opening {
+        chain: header.chain,
+        view: header.view,
+        first: header.height,
+        last: header.height,
+        previous: header.previous,
+    };
+    let mut writer = Writer::new(&opening, 0);
+    writer.block(&codec::encode(&header), &codec::encode(&body), 0);
+    let error = Extent::decode(&writer.finish()).expect_err("its batches are missing");
+    assert_eq!(error.height, Some(Height(8)));
+    assert!(error.what.contains("100000"), "{error}");
+}
+
 fn proof() -> Proof {
     let last = sample().0[1].0.clone();
     let next = Header {
