@@ -5,7 +5,7 @@
 //! Elsewhere: which text stands for a value (`postgres::connect`).
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Serialize, Serializer};
 
@@ -39,7 +39,7 @@ impl<'a> Row<'a> {
     pub fn read(schema: &'a Schema, json: &[u8]) -> Option<Self> {
         let mut read: BTreeMap<String, serde_json::Value> = serde_json::from_slice(json).ok()?;
         let names = read.remove(LEFT_OUT).map(serde_json::from_value);
-        let names: Vec<String> = names.transpose().ok()?.unwrap_or_default();
+        let names: BTreeSet<String> = names.transpose().ok()?.unwrap_or_default();
         let mut row = Self::new(schema, []);
         for (place, column) in schema.columns.iter().enumerate() {
             let value = read.remove(&column.name).map(serde_json::from_value);

@@ -75,6 +75,19 @@ fn a_schema_of_which_no_table_can_be_made_is_refused() {
     }
 }
 
+/// Searching the list of omitted columns once for each column would take seconds for each row.
+#[test]
+fn a_wide_row_with_a_long_list_of_omitted_columns_is_read() {
+    let names: Vec<String> = (0..1_600).map(|number| format!("{number:04}")).collect();
+    let columns: Vec<_> = names.iter().map(|name| (name.as_str(), "text")).collect();
+    let schema = schema(&columns, &["0000"]).expect("a schema");
+    let mut omitted = vec!["none"; 18_000];
+    omitted.push("1599");
+    let json = json!({ "": omitted }).to_string();
+    let row = Row::read(&schema, json.as_bytes()).expect("a row");
+    assert_eq!(row.left_out, [1_599]);
+}
+
 #[test]
 fn a_row_has_no_nulls_and_names_what_is_left_out() {
     let columns = [("id", "text"), ("note", "text"), ("body", "text")];
