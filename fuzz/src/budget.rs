@@ -58,7 +58,7 @@ impl Budget {
         per_byte: Cost {
             peak_bytes: 256,
             allocated_bytes: 1024,
-            time_ns: 10_000,
+            time_ns: 4_000,
         },
     };
 
