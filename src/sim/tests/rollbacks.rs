@@ -2,65 +2,67 @@
 
 use super::*;
 
-/// Returns a world in which `victim` is down and only the leader still remembers its votes, if the
-/// other two seats are restarted. The leader is then cut off, so these two wait for a third STOP.
-fn without_the_witness(seed: u64, others_restart: bool) -> Option<(World, usize, Vec<bool>)> {
-    let mut world = warmed(seed);
-    let leader = world.leader()?;
+/// Rolls a member back to an empty log while the leader is cut off, and then reconnects the leader.
+///
+/// If `others_restart` is set, the other two seats have forgotten the victim's votes by then. They
+/// also need the victim to replace the leader, so it signs a STOP-DATA as soon as they clear it.
+fn roll_back_without_the_leader(others_restart: bool) -> World {
+    let mut world = warmed(0);
+    let leader = world.leader().expect("somebody leads");
     let victim = (leader + 1) % 4;
-    world.lose_power(victim, &mut Rng::new(seed, 0));
-    // The victim's votes must also disappear from the certificates that the others retain.
-    let beyond = world.oracle.height().plus(4);
-    world.run_until(world.now + 60_000_000, |world| {
-        world.oracle.certified > beyond
-    });
-    let side: Vec<bool> = (0..world.members.len()).map(|m| m == leader).collect();
-    world.cut(&side, false, true);
+    world.lose_power(victim, &mut Rng::new(0, 0));
+    // Later blocks displace the certificates and locks that contain the victim's votes.
+    order_some_blocks(&mut world);
     if others_restart {
         world.restart((leader + 2) % 4, 10_000);
         world.restart((leader + 3) % 4, 10_000);
     }
+    order_some_blocks(&mut world);
+    let side: Vec<bool> = (0..world.members.len()).map(|m| m == leader).collect();
+    world.cut(&side, false, true);
     world.run_for(10_000_000);
-    Some((world, victim, side))
-}
 
-/// Starts the victim from an empty log, reconnects the leader, and returns what was counted.
-fn roll_back_and_reconnect(seed: u64, others_restart: bool) -> BTreeMap<&'static str, u64> {
-    let (mut world, victim, side) = without_the_witness(seed, others_restart).expect("a leader");
     assert!(world.spare(victim));
     world.members[victim].disk.roll_back(0);
     world.start(victim);
+    // Slow execution keeps the victim from catching up before it signs.
+    let execute_us = std::mem::replace(&mut world.ground.setting.execute_us, 2_000_000);
     world.run_for(5_000_000);
+    world.ground.setting.execute_us = execute_us;
     world.cut(&side, false, false);
     world.run_for(3_000_000);
-    assert_settles(&mut world);
-    world.counts.faults
+    world
+}
+
+fn order_some_blocks(world: &mut World) {
+    let beyond = world.oracle.height().plus(4);
+    let deadline = world.now + 120_000_000;
+    world.run_until(deadline, |world| world.oracle.certified > beyond);
 }
 
 #[test]
 fn a_rollback_that_only_an_absent_member_could_reveal_is_accused_and_breaks_no_rule() {
-    let is_accused = |seed| {
-        let counted = roll_back_and_reconnect(seed, true);
-        counted.contains_key("accusations after a rollback")
-    };
-    // The victim is accused only if it joins the regency change before it has fetched the blocks.
-    assert!((0..9).any(is_accused));
+    let mut world = roll_back_without_the_leader(true);
+    assert_settles(&mut world);
+    let counted = &world.counts.faults;
+    let is_accused = counted.contains_key("accusations after a rollback");
+    assert!(is_accused, "{counted:?}");
 }
 
 #[test]
 fn the_same_rollback_is_detected_if_the_responders_remember_the_votes() {
-    let counted = roll_back_and_reconnect(0, false);
+    let mut world = roll_back_without_the_leader(false);
+    assert_settles(&mut world);
+    let counted = &world.counts.faults;
     assert!(counted.contains_key("lapses"), "{counted:?}");
     assert!(!counted.contains_key("accusations after a rollback"));
 }
 
 #[test]
-fn a_member_that_skips_the_rollback_check_is_still_found() {
-    let options = Options {
-        steps: 20_000,
-        ..world(0, "rollback")
-    };
-    let hunt = hunt(&options, &[Mutant::NoQuestion], 40, 1, &|_| {});
-    assert!(hunt.plants[0].found, "{hunt:?}");
-    println!("{hunt:?}");
+fn the_accusation_breaks_a_rule_if_the_member_skipped_a_check_that_would_have_worked() {
+    mutants::plant(Some(Mutant::NoQuestion));
+    let world = roll_back_without_the_leader(false);
+    mutants::plant(None);
+    let broken = world.oracle.broken.iter().map(|broken| broken.oracle);
+    assert_eq!(broken.take(1).collect::<Vec<_>>(), ["faultless"]);
 }
