@@ -64,6 +64,8 @@ pub(crate) enum Happening {
     NewcomerCrash(usize, u64, Step),
     /// The group of newcomers starts.
     NewcomerGroup,
+    /// The member that abuses the application sends a batch.
+    Abuse,
 }
 
 impl Happening {
@@ -82,6 +84,7 @@ impl Happening {
             Self::StateSyncTimer(member, ..) | Self::Taken(member, ..) => Some(*member),
             Self::Start(_)
             | Self::Client
+            | Self::Abuse
             | Self::MembershipPlan
             | Self::FaultSchedule(_)
             | Self::Cut(..) => None,

@@ -157,6 +157,17 @@ impl Setting {
         self.villains.get(&n).is_some_and(|kind| kind.dodges())
     }
 
+    /// Returns the first member that is Byzantine with the strategy `kind`.
+    pub(crate) fn member_with(&self, kind: VillainKind) -> Option<usize> {
+        let found = self.villains.iter().find(|(_, other)| **other == kind);
+        found.map(|(member, _)| *member)
+    }
+
+    /// Returns the client key of the member that abuses the application.
+    pub(crate) fn abuser_secret(&self) -> SecretKey {
+        self.secret_of(&format!("{} abuser", self.seed))
+    }
+
     /// Derives secret key number `n` of `kind` (0 is identity, 1 is consensus and 2 is client).
     fn secret(&self, kind: u8, n: usize) -> SecretKey {
         self.secret_of(&format!("{} {kind} {n}", self.seed))

@@ -1,5 +1,6 @@
 //! Whole worlds, small and large.
 
+mod abuse;
 mod checkpoints;
 mod engines;
 mod forgotten;

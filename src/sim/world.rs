@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use super::actors::abuser::Abuser;
 use super::actors::checkpoint_hints::Hints;
 use super::actors::clients::{Clients, Submission};
 use super::actors::member::{Fate, Member, Running};
@@ -26,6 +27,7 @@ use super::oracles::ledger::{Oracle, faulty_max};
 use super::oracles::promises::Promises;
 use super::rng::Rng;
 use super::setting::Setting;
+use super::villain::VillainKind;
 use super::villain::sync_liars::Liars;
 use super::{Options, Report, Violation};
 use crate::blocks::Genesis;
@@ -108,6 +110,7 @@ pub(crate) struct World {
     pub(crate) liars: Liars,
     pub(crate) newcomer_group: NewcomerGroup,
     pub(crate) hints: Hints,
+    pub(crate) abuser: Option<Abuser>,
     /// Whether the membership changes in this world.
     pub(crate) has_membership_plan: bool,
     pub(crate) membership_plan: MembershipPlan,
@@ -159,6 +162,8 @@ impl World {
             liars: Liars::new(rng(18)),
             newcomer_group: NewcomerGroup::new(options, members.len()),
             hints: Hints::new(rng(20)),
+            abuser: (setting.member_with(VillainKind::ABUSER))
+                .map(|member| Abuser::new(member, setting.abuser_secret(), rng(22))),
             has_membership_plan: setting.newcomers > 0,
             membership_plan: MembershipPlan::new(options, genesis, ground.by_id.clone()),
             next_act: 0,
@@ -202,6 +207,7 @@ impl World {
         if self.has_membership_plan {
             self.later(2_000_000, Happening::MembershipPlan);
         }
+        self.abuse();
         self.begin_faults();
     }
 
@@ -346,6 +352,7 @@ impl World {
                 self.late_newcomer_crash(member, life, step)
             }
             Happening::NewcomerGroup => self.come(),
+            Happening::Abuse => self.abuse(),
         }
         true
     }

@@ -381,6 +381,7 @@ impl World {
                     .came_to(height);
                 self.forget_deferred(index, height);
                 self.whisper(index);
+                self.count_abuse(&applied);
                 if self.has_membership_plan {
                     self.follow(index, &applied);
                 }
@@ -494,6 +495,7 @@ impl World {
         if let Some(outcome) = execution.outcomes.first_mut().filter(|_| planted) {
             outcome.code ^= 1;
         }
+        self.judge_results(index, block, &execution);
         let each = self.ground.setting.execute_each_us * block.operations.len() as u64;
         let after = self.rng.delay(self.ground.setting.execute_us) + each;
         self.later(after, Happening::Executed(index, life, execution));

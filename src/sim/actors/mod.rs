@@ -1,5 +1,6 @@
 //! The participants of a simulated world: members, clients, operators and newcomers.
 
+pub(super) mod abuser;
 pub(super) mod caught_up;
 pub(super) mod checkpoint_hints;
 pub(super) mod clients;

@@ -98,16 +98,6 @@ impl Villain for KeyHolder {
     }
 }
 
-/// Never orders a control body and never sends a key. Its replica is configured to ignore both, so
-/// no output needs to be changed.
-pub(super) struct Dodger;
-
-impl Villain for Dodger {
-    fn twist(&mut self, _: &Stage<'_>, leaving: Vec<Leaving>) -> Vec<Leaving> {
-        leaving
-    }
-}
-
 /// Replays messages of earlier views, unchanged or relabelled with the current view, and sends
 /// votes that are signed for another chain.
 #[derive(Default)]

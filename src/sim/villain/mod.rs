@@ -127,9 +127,26 @@ const VIEW_KINDS: &[Kind] = &[
         Box::new(KeyHolder::new(Trick::Late, rng))
     }),
     ("exhumer", |rng| cloak(rng, |_| keys::Exhumer::default())),
-    (DODGER, |_| Box::new(keys::Dodger)),
+    (DODGER, |_| Box::new(Unchanged)),
     ("usurper", |rng| cloak(rng, |_| keys::Usurper::default())),
 ];
+
+/// The kinds that attack the layers above ordering. They run only if the options name them, and
+/// `actors` has their behaviour.
+const APPLICATION_KINDS: &[Kind] = &[(VillainKind::ABUSER.0, |_| Box::new(Unchanged))];
+
+fn every_kind() -> impl Iterator<Item = &'static Kind> {
+    KINDS.iter().chain(VIEW_KINDS).chain(APPLICATION_KINDS)
+}
+
+/// Passes on all outputs of its replica, for strategies that misbehave in some other place.
+struct Unchanged;
+
+impl Villain for Unchanged {
+    fn twist(&mut self, _: &Stage<'_>, leaving: Vec<Leaving>) -> Vec<Leaving> {
+        leaving
+    }
+}
 
 /// The kind that ignores all control bodies, including the one that would exclude it.
 const DODGER: &str = "dodger";
@@ -145,12 +162,13 @@ pub struct VillainKind(&'static str);
 impl VillainKind {
     /// Iterates over every kind.
     pub fn all() -> impl Iterator<Item = Self> {
-        let every = KINDS.iter().chain(VIEW_KINDS);
-        every.map(|(name, _)| Self(name))
+        every_kind().map(|(name, _)| Self(name))
     }
 }
 
 impl VillainKind {
+    pub(crate) const ABUSER: Self = Self("abuser");
+
     /// Returns whether this kind ignores control bodies.
     pub(crate) fn dodges(self) -> bool {
         self.0 == DODGER
@@ -231,8 +249,7 @@ pub(crate) fn draw_newcomers(options: &Options, count: usize) -> BTreeMap<usize,
 
 /// Creates the strategy of `kind` for member `n`.
 pub(crate) fn cast(kind: VillainKind, seed: u64, n: usize) -> Box<dyn Villain> {
-    let mut every = KINDS.iter().chain(VIEW_KINDS);
-    let made = every.find(|(name, _)| *name == kind.0);
+    let made = every_kind().find(|(name, _)| *name == kind.0);
     let (_, make) = made.expect("every kind comes from one of the tables");
     make(Rng::new(seed, 100 + n as u64))
 }

@@ -1,0 +1,168 @@
+//! A Byzantine member that follows the ordering protocol but abuses the application.
+//!
+//! A correct member rejects malformed and expensive operations when a client submits them. This
+//! member sends them to the others in its own batches instead, so they get ordered and executed:
+//! many reads of large values, malformed operations, and many versions of one key. The usual
+//! oracles check that the members still agree, recover and serve other clients. The oracle
+//! `amplification` checks that a block's results do not take much more memory than it paid for.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::clients;
+use crate::application::kv::Operation;
+use crate::blocks::{Batch, Transaction, codec};
+use crate::consortium::{Applied, Execute, Execution, Message, OUTCOME_BYTES_MAX, Verdict};
+use crate::crypto::SecretKey;
+use crate::machine::To;
+use crate::sim::event_queue::Happening;
+use crate::sim::rng::Rng;
+use crate::sim::world::World;
+
+/// The typical time between two batches, which is similar to that between clients' submissions.
+const EVERY_US: u64 = 1_000_000;
+/// The number of operations in a batch.
+const OPERATIONS: usize = 48;
+/// The size of the values that are read. It is over a thousand times the size of a read.
+const VALUE_BYTES: usize = 16 << 10;
+/// The operations expire after this many blocks, which every world's parameters allow.
+const EXPIRY_BLOCKS: u64 = 32;
+/// The keys that are read in turn, so that equal results are never adjacent.
+const KEYS: [&[u8]; 2] = [b"large-0", b"large-1"];
+
+/// The abusing member, and the client key with which it signs.
+pub(crate) struct Abuser {
+    member: usize,
+    key: SecretKey,
+    rng: Rng,
+    sequence: u64,
+}
+
+impl Abuser {
+    pub(crate) fn new(member: usize, key: SecretKey, rng: Rng) -> Self {
+        Self {
+            member,
+            key,
+            rng,
+            sequence: 0,
+        }
+    }
+
+    /// Returns the operations of one batch, and the counter under which it is reported.
+    fn operations(&mut self) -> (Vec<Bytes>, &'static str) {
+        match self.rng.below(3) {
+            0 => (large_reads(self.byte()), "abuse: large reads"),
+            1 => {
+                let malformed = (0..OPERATIONS).map(|_| self.malformed());
+                (malformed.collect(), "abuse: malformed operations")
+            }
+            _ => {
+                let versions = (0..OPERATIONS).map(|_| put(b"hot", &[self.byte()]));
+                (versions.collect(), "abuse: versions of one key")
+            }
+        }
+    }
+
+    /// Returns a truncated operation, or random bytes after a first byte that selects the parser of
+    /// the ledger (0), of `kv` (1 to 5) or of `records` (from 0x10).
+    fn malformed(&mut self) -> Bytes {
+        if self.rng.chance(300) {
+            let whole = put(b"hot", b"value");
+            return whole.slice(..=self.rng.index(whole.len() - 1));
+        }
+        let first = [0, 1, 2, 4, 0x10, 0x11, 0x12, 0xff][self.rng.index(8)];
+        let rest = (0..self.rng.below(40)).map(|_| self.byte() % 32);
+        std::iter::once(first).chain(rest).collect()
+    }
+
+    fn byte(&mut self) -> u8 {
+        self.rng.next().to_le_bytes()[0]
+    }
+}
+
+/// Returns operations that store two large values and then read them again and again.
+pub(crate) fn large_reads(fill: u8) -> Vec<Bytes> {
+    let puts = [
+        put(KEYS[0], &vec![fill; VALUE_BYTES]),
+        put(KEYS[1], &vec![!fill; VALUE_BYTES]),
+    ];
+    let gets = KEYS
+        .iter()
+        .cycle()
+        .map(|key| encode(Operation::Get { key }));
+    puts.into_iter().chain(gets).take(OPERATIONS).collect()
+}
+
+fn put(key: &[u8], value: &[u8]) -> Bytes {
+    encode(Operation::Put { key, value })
+}
+
+fn encode(operation: Operation<'_>) -> Bytes {
+    operation.to_bytes().expect("within every bound").into()
+}
+
+impl World {
+    /// Lets the abusing member send a batch if it is running, and schedules the next one.
+    pub(crate) fn abuse(&mut self) {
+        let Some(abuser) = self.abuser.as_mut().filter(|_| !self.is_calm) else {
+            return;
+        };
+        let (member, after) = (abuser.member, abuser.rng.delay(EVERY_US));
+        let (operations, counter) = abuser.operations();
+        let expiry = self.oracle.height().plus(EXPIRY_BLOCKS);
+        let numbered = (abuser.sequence..).zip(operations);
+        let transactions = numbered.map(|(sequence, operation)| Transaction {
+            sequence,
+            expiry,
+            operation,
+        });
+        let transactions: Vec<_> = transactions.collect();
+        abuser.sequence += transactions.len() as u64;
+        let chain = self.ground.view.chain();
+        let (signed, group) = clients::signed(chain, &abuser.key, transactions).into_inner();
+        self.later(after, Happening::Abuse);
+        if self.members[member].running.is_some() {
+            self.oracle.submitted(&group);
+            let groups = vec![signed];
+            let batch = codec::encode(&Batch { groups });
+            self.send_plain(member, To::Members, Message::Batch(batch.into()));
+            self.count(counter);
+        }
+    }
+
+    /// Counts a block in which the abusing member's operations were executed.
+    pub(crate) fn count_abuse(&mut self, applied: &Applied) {
+        let Some(client) = self.abuser.as_ref().map(|abuser| abuser.key.public()) else {
+            return;
+        };
+        let mut own = applied.answers.iter().filter(|it| it.client == client);
+        if own.any(|answer| matches!(answer.verdict, Verdict::Executed(_))) {
+            self.count("abuse: blocks executed");
+        }
+    }
+
+    /// Checks that equal results of a block share their memory.
+    ///
+    /// Each distinct result may be in memory once. The block's operations pay for as many bytes
+    /// again, because a value that is written twice is stored twice, and short results are free.
+    pub(crate) fn judge_results(&mut self, member: usize, block: &Execute, execution: &Execution) {
+        if self.abuser.is_none() {
+            return;
+        }
+        let results = execution.outcomes.iter().map(|outcome| &outcome.bytes[..]);
+        let long = results.filter(|bytes| bytes.len() > OUTCOME_BYTES_MAX);
+        let buffers: BTreeSet<_> = long.clone().map(|it| (it.as_ptr(), it.len())).collect();
+        let used: usize = buffers.iter().map(|(_, length)| length).sum();
+        let distinct: BTreeSet<&[u8]> = long.collect();
+        let paid = block.operations.iter().map(Bytes::len);
+        let limit: usize = distinct.iter().map(|bytes| bytes.len()).chain(paid).sum();
+        if used > limit {
+            let height = block.height;
+            let what = format!(
+                "the results of block {height} take {used} bytes at member {member} (limit {limit})"
+            );
+            self.oracle.breaks("amplification", what);
+        }
+    }
+}
