@@ -65,7 +65,7 @@ impl Proved for Several {
 
 impl CertifiedValue {
     /// What `proof` shows of `key`, as `check` judges it.
-    fn of(
+    pub(crate) fn of(
         proof: Option<Proof>,
         key: &[u8],
         check: impl Fn(&Proof) -> Result<Shown, ClientError>,

@@ -66,6 +66,8 @@ pub(crate) enum Happening {
     NewcomerGroup,
     /// The member that abuses the application sends a batch.
     Abuse,
+    /// The clients of a lying member read a value and follow events.
+    Read,
 }
 
 impl Happening {
@@ -85,6 +87,7 @@ impl Happening {
             Self::Start(_)
             | Self::Client
             | Self::Abuse
+            | Self::Read
             | Self::MembershipPlan
             | Self::FaultSchedule(_)
             | Self::Cut(..) => None,

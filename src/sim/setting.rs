@@ -70,7 +70,8 @@ pub(crate) struct Setting {
 impl Setting {
     pub(crate) fn draw(options: &Options) -> Self {
         let mut rng = Rng::new(options.seed, 1);
-        let is_complete = options.seed % 10 == 9;
+        // The clients of a lying member verify real signatures only.
+        let is_complete = options.seed % 10 == 9 || options.villain == Some(VillainKind::LIAR);
         let world = Digest::of(Domain::Audit, &options.seed.to_le_bytes());
         let delay_us = [200, 2_000, 20_000, 80_000][rng.index(4)];
         // Each seed has its own intensity of each fault, which is often zero.

@@ -16,6 +16,7 @@ use super::actors::clients::{Clients, Submission};
 use super::actors::member::{Fate, Member, Running};
 use super::actors::membership_plan::MembershipPlan;
 use super::actors::newcomers::NewcomerGroup;
+use super::actors::readers::Readers;
 use super::audit::Audit;
 use super::event_queue::{Happening, Queue};
 use super::faults::Fault;
@@ -111,6 +112,7 @@ pub(crate) struct World {
     pub(crate) newcomer_group: NewcomerGroup,
     pub(crate) hints: Hints,
     pub(crate) abuser: Option<Abuser>,
+    pub(crate) readers: Option<Readers>,
     /// Whether the membership changes in this world.
     pub(crate) has_membership_plan: bool,
     pub(crate) membership_plan: MembershipPlan,
@@ -164,6 +166,8 @@ impl World {
             hints: Hints::new(rng(20)),
             abuser: (setting.member_with(VillainKind::ABUSER))
                 .map(|member| Abuser::new(member, setting.abuser_secret(), rng(22))),
+            readers: (setting.member_with(VillainKind::LIAR))
+                .map(|liar| Readers::new(genesis, liar, rng(23))),
             has_membership_plan: setting.newcomers > 0,
             membership_plan: MembershipPlan::new(options, genesis, ground.by_id.clone()),
             next_act: 0,
@@ -208,6 +212,7 @@ impl World {
             self.later(2_000_000, Happening::MembershipPlan);
         }
         self.abuse();
+        self.read_and_follow();
         self.begin_faults();
     }
 
@@ -249,6 +254,7 @@ impl World {
     /// Checks the properties that can only be decided at the end of a run.
     fn judge_the_end(&mut self) {
         self.oracle.end();
+        self.judge_follower();
         let PaceOptions { least, most, .. } = self.ground.setting.pace();
         let doublings = u64::from((most.0 / least.0.max(1)).max(1).ilog2()) + 1;
         let bound = doublings + faulty_max(self.ground.options.members) as u64 + 1;
@@ -353,6 +359,7 @@ impl World {
             }
             Happening::NewcomerGroup => self.come(),
             Happening::Abuse => self.abuse(),
+            Happening::Read => self.read_and_follow(),
         }
         true
     }

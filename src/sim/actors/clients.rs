@@ -45,6 +45,11 @@ pub(crate) struct Admitted {
     pub(crate) life: u64,
 }
 
+/// Returns a random one of the keys that clients write outside of spaces.
+pub(crate) fn key(rng: &mut Rng) -> [u8; 2] {
+    [b'k', u8::try_from(rng.below(KEYS)).expect("few keys")]
+}
+
 /// Returns a group of `transactions`, signed with `secret`.
 pub(crate) fn signed(
     chain: &Digest,
@@ -189,8 +194,7 @@ impl Clients {
         if let Some(operation) = spaces.and_then(|spaces| spaces.operation(who, &mut self.rng)) {
             return operation;
         }
-        let key = [b'k', u8::try_from(self.rng.below(KEYS)).expect("few keys")];
-        let key = &key[..];
+        let key = &key(&mut self.rng)[..];
         let length = if self.rng.chance(self.large) {
             self.rng.within(LARGE_BYTES, LARGE_BYTES + 4_000)
         } else {

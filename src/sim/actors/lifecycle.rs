@@ -146,6 +146,7 @@ impl World {
                 .iter()
                 .for_each(|block| self.membership_plan.follow(block));
         }
+        applied.iter().for_each(|block| self.record(index, block));
         self.members[index]
             .disk
             .snapshot_store_mut()
@@ -209,6 +210,9 @@ impl World {
         }
         if let Input::Command(Command::Submit(submission)) = &input {
             self.oracle.submitted(&submission.1);
+            if let Some(readers) = &mut self.readers {
+                readers.history.submitted(submission);
+            }
             let running = self.members[index].running.as_ref();
             let recalled = running.and_then(|running| running.replica.recall(&submission.1));
             self.oracle.recalled(index, &recalled.unwrap_or_default());
@@ -382,6 +386,7 @@ impl World {
                 self.forget_deferred(index, height);
                 self.whisper(index);
                 self.count_abuse(&applied);
+                self.record(index, &applied);
                 if self.has_membership_plan {
                     self.follow(index, &applied);
                 }

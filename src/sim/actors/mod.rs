@@ -11,6 +11,7 @@ pub(super) mod newcomers;
 pub(super) mod operators;
 mod overlays;
 pub(super) mod prefetched_blocks;
+pub(super) mod readers;
 pub(super) mod spaces;
 pub(super) mod state_sync;
 pub(super) mod threshold_keys;

@@ -133,7 +133,10 @@ const VIEW_KINDS: &[Kind] = &[
 
 /// The kinds that attack the layers above ordering. They run only if the options name them, and
 /// `actors` has their behaviour.
-const APPLICATION_KINDS: &[Kind] = &[(VillainKind::ABUSER.0, |_| Box::new(Unchanged))];
+const APPLICATION_KINDS: &[Kind] = &[
+    (VillainKind::ABUSER.0, |_| Box::new(Unchanged)),
+    (VillainKind::LIAR.0, |_| Box::new(Unchanged)),
+];
 
 fn every_kind() -> impl Iterator<Item = &'static Kind> {
     KINDS.iter().chain(VIEW_KINDS).chain(APPLICATION_KINDS)
@@ -168,6 +171,7 @@ impl VillainKind {
 
 impl VillainKind {
     pub(crate) const ABUSER: Self = Self("abuser");
+    pub(crate) const LIAR: Self = Self("liar");
 
     /// Returns whether this kind ignores control bodies.
     pub(crate) fn dodges(self) -> bool {

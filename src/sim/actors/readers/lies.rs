@@ -1,0 +1,201 @@
+//! The lies that a member tells clients about values and events.
+//!
+//! Each lie comes with the best evidence that the member can produce. It can reuse real proofs,
+//! change their parts consistently and sign with its own key, but it cannot make a quorum sign.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::Readers;
+use super::events::Batch;
+use super::history::empty_application;
+use super::values::Response;
+use crate::api::Outcome;
+use crate::application::describe::operation_json;
+use crate::application::{Block, kv};
+use crate::blocks::receipts::outcome_digest;
+use crate::blocks::{Transaction, codec, time};
+use crate::committee::Certificate;
+use crate::crypto::{Digest, Domain};
+use crate::sim::rng::Rng;
+use crate::sim::villain::forged_views::{Pads, certify};
+use crate::sim::world::World;
+
+const INVENTED: &[u8] = b"invented";
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum ValueLie {
+    /// A value from a state of its own, under a header that only it has signed.
+    InventedState,
+    /// The same value and Merkle proof, under the real header and certificate.
+    InventedPath,
+    /// The real proof of a key that was never written, to make the value look absent.
+    Omitted,
+    /// The first real response that it had for this key.
+    Stale,
+}
+
+/// Every lie about a value, with its counter in the report.
+pub(super) const VALUE_LIES: [(ValueLie, &str); 4] = [
+    (ValueLie::InventedState, "lies: invented states"),
+    (ValueLie::InventedPath, "lies: changed values"),
+    (ValueLie::Omitted, "lies: omitted values"),
+    (ValueLie::Stale, "lies: stale values"),
+];
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum EventLie {
+    /// Another operation, with a group and a receipt that match it.
+    Invented,
+    /// Another operation, with the real evidence.
+    Operation,
+    /// Another result, sometimes with a receipt that matches it.
+    Result,
+    /// Another time, sometimes with a header that matches it.
+    Time,
+    /// The events after the next one, with their real evidence and sometimes renumbered.
+    Omitted,
+    /// An event that was already delivered, with its real evidence.
+    Stale,
+}
+
+/// Every lie about an event, with its counter in the report.
+pub(super) const EVENT_LIES: [(EventLie, &str); 6] = [
+    (EventLie::Invented, "lies: invented events"),
+    (EventLie::Operation, "lies: changed operations"),
+    (EventLie::Result, "lies: changed results"),
+    (EventLie::Time, "lies: changed times"),
+    (EventLie::Omitted, "lies: omitted events"),
+    (EventLie::Stale, "lies: stale events"),
+];
+
+/// The lying member.
+pub(super) struct Liar {
+    pub(super) member: usize,
+    /// Its first real response for each key.
+    first: BTreeMap<Vec<u8>, Response>,
+}
+
+impl Liar {
+    pub(super) fn new(member: usize) -> Self {
+        Self {
+            member,
+            first: BTreeMap::new(),
+        }
+    }
+
+    /// Responds to a read with a random lie, or returns `None` if the member is unavailable.
+    pub(super) fn any_value(
+        &mut self,
+        world: &mut World,
+        key: &[u8],
+        rng: &mut Rng,
+    ) -> Option<Response> {
+        let (lie, counter) = VALUE_LIES[rng.index(VALUE_LIES.len())];
+        let response = self.value(world, key, lie)?;
+        world.count(counter);
+        Some(response)
+    }
+
+    pub(super) fn value(&mut self, world: &World, key: &[u8], lie: ValueLie) -> Option<Response> {
+        let mut response = world.respond(self.member, key)?;
+        let first = self.first.entry(key.to_vec());
+        let first = first.or_insert_with(|| response.clone());
+        match lie {
+            ValueLie::Stale => return Some(first.clone()),
+            ValueLie::Omitted => return world.respond(self.member, b"never written"),
+            ValueLie::InventedState | ValueLie::InventedPath => {}
+        }
+        let mut application = empty_application(&world.ground.genesis);
+        let executed = application.execute(&Block {
+            height: 1,
+            timestamp_us: 1,
+            operations: &[&invented_put(key)],
+            sealed: true,
+        });
+        let (proof, root) = (&mut response.proof, executed.state_root?);
+        proof.map = application.prove(key, &root).ok()?.into();
+        if matches!(lie, ValueLie::InventedState) {
+            proof.header.state = Some(root);
+            let view = world.oracle.view_of(proof.header.view)?;
+            let keys: Vec<_> = world.members[self.member].keys.held().cloned().collect();
+            let pads = Pads::Stored(&proof.certificate);
+            proof.certificate = certify(view, &proof.header, &keys, &pads);
+        }
+        response.value = Some(Bytes::from_static(INVENTED));
+        Some(response)
+    }
+}
+
+impl Readers {
+    /// Returns a batch with a random lie, or the true one if that lie is not possible here.
+    pub(super) fn false_batch(
+        &mut self,
+        world: &mut World,
+        sequences: &[u64],
+        certificate: &Certificate,
+    ) -> Batch {
+        let (lie, counter) = EVENT_LIES[self.rng.index(EVENT_LIES.len())];
+        let Some(batch) = self.lie_about_events(lie, sequences, certificate) else {
+            return self.batch(sequences, certificate);
+        };
+        world.count(counter);
+        batch
+    }
+
+    /// Returns a batch that contains `lie`, in place of the events with these `sequences`.
+    pub(super) fn lie_about_events(
+        &mut self,
+        lie: EventLie,
+        sequences: &[u64],
+        certificate: &Certificate,
+    ) -> Option<Batch> {
+        let mut batch = self.batch(sequences, certificate);
+        let (index, is_consistent) = (self.rng.index(sequences.len()), self.rng.chance(500));
+        let (claim, evidence) = (&mut batch.claims[index], &mut batch.evidence);
+        let (receipt, operation) = (&mut evidence.receipts[index], invented_put(INVENTED));
+        match lie {
+            EventLie::Invented | EventLie::Operation => {
+                claim.event.operation = operation_json(&*self.history.application, &operation);
+                if matches!(lie, EventLie::Invented) {
+                    let group = codec::encode(&vec![Transaction {
+                        sequence: receipt.client_sequence,
+                        expiry: claim.event.height,
+                        operation: operation.into(),
+                    }]);
+                    (receipt.group, receipt.index) = (Digest::of(Domain::Group, &group), 0);
+                    evidence.groups.insert(receipt.group, group.into());
+                }
+            }
+            EventLie::Result => {
+                claim.event.result = Outcome::new(0, INVENTED);
+                if is_consistent {
+                    receipt.outcome = outcome_digest(0, INVENTED);
+                }
+            }
+            EventLie::Time => {
+                claim.time = Some(time::write(1));
+                let mut headers = evidence.headers.iter_mut().filter(|_| is_consistent);
+                if let Some(header) = headers.find(|it| it.height == claim.event.height) {
+                    header.timestamp_us = 1;
+                }
+            }
+            EventLie::Omitted => {
+                let rest = Some(&sequences[1..]).filter(|rest| !rest.is_empty())?;
+                batch = self.batch(rest, certificate);
+                for claim in &mut batch.claims {
+                    claim.event.sequence -= u64::from(is_consistent);
+                }
+            }
+            EventLie::Stale => batch = self.batch(&[sequences[0].checked_sub(1)?], certificate),
+        }
+        Some(batch)
+    }
+}
+
+fn invented_put(key: &[u8]) -> Vec<u8> {
+    let value = INVENTED;
+    let operation = kv::Operation::Put { key, value }.to_bytes();
+    operation.expect("within every bound")
+}

@@ -1,0 +1,131 @@
+//! Clients that read values and follow events while one member lies to them.
+//!
+//! The clients use the verification code of the real client without its sockets, so a request is a
+//! function call that sees a member's current state. `history` records what really happened,
+//! `values` and `events` contain the two clients with their oracles, and `lies` the lying member.
+
+use self::history::History;
+use self::lies::Liar;
+use super::member::Running;
+use crate::blocks::{Genesis, Header, Step};
+use crate::client::Rules;
+use crate::client::event_check::EventChecker;
+use crate::committee::{Certificate, Height};
+use crate::consortium::Applied;
+use crate::consortium::serve::Archive;
+use crate::sim::event_queue::Happening;
+use crate::sim::rng::Rng;
+use crate::sim::world::World;
+
+mod events;
+mod history;
+mod lies;
+mod values;
+
+#[cfg(test)]
+mod tests;
+
+/// The typical time between two turns, in each of which both clients make one request.
+const EVERY_US: u64 = 500_000;
+
+/// The two clients, the lying member and the true history.
+pub(crate) struct Readers {
+    pub(crate) history: History,
+    liar: Liar,
+    rng: Rng,
+    rules: Rules,
+    checker: EventChecker,
+    /// The greatest height from which a value was read.
+    known: Height,
+    /// The number of events that were delivered.
+    delivered: usize,
+}
+
+impl Readers {
+    /// Creates the clients of a ledger in which the member with the index `liar` lies.
+    pub(crate) fn new(genesis: &Genesis, liar: usize, rng: Rng) -> Self {
+        let rules = Rules::of(genesis).expect("founders make a view");
+        Self {
+            history: History::new(genesis),
+            liar: Liar::new(liar),
+            rng,
+            checker: EventChecker::new(rules.clone()),
+            rules,
+            known: Height(0),
+            delivered: 0,
+        }
+    }
+}
+
+/// A member's newest certified block, with everything that a client needs to verify it.
+struct Certified<'a> {
+    running: &'a Running,
+    header: Header,
+    certificate: Certificate,
+    steps: Vec<Step>,
+}
+
+impl World {
+    /// Adds a block that `member` applied to the true history, if the member is correct.
+    pub(crate) fn record(&mut self, member: usize, applied: &Applied) {
+        if let Some(readers) = &mut self.readers
+            && !self.oracle.is_faulty(member)
+        {
+            readers.history.applied(applied);
+        }
+    }
+
+    /// Gives both clients a turn, and schedules the next one.
+    pub(crate) fn read_and_follow(&mut self) {
+        let Some(mut readers) = self.readers.take() else {
+            return;
+        };
+        let key = super::clients::key(&mut readers.rng);
+        readers.read(self, &key);
+        let is_liar = readers.rng.chance(500);
+        let any = readers.rng.index(self.ground.options.members);
+        readers.follow(self, if is_liar { readers.liar.member } else { any });
+        if !self.is_calm {
+            self.later(readers.rng.delay(EVERY_US), Happening::Read);
+        }
+        self.readers = Some(readers);
+    }
+
+    /// Checks at the end of a run that the follower gets every event, in spite of the lies.
+    pub(crate) fn judge_follower(&mut self) {
+        let Some(mut readers) = self.readers.take() else {
+            return;
+        };
+        for member in 0..self.members.len() {
+            while !self.oracle.is_faulty(member) && readers.follow(self, member) {}
+        }
+        let (delivered, total) = (readers.delivered, readers.history.events.len());
+        if delivered != total && self.goes_on() {
+            let what = format!("the follower received only {delivered} of {total} events");
+            self.oracle.breaks("events", what);
+        }
+        self.readers = Some(readers);
+    }
+
+    /// Returns what `member` can prove, or `None` if it is unavailable or has nothing certified.
+    fn certified_at(&self, member: usize) -> Option<Certified<'_>> {
+        let member = &self.members[member];
+        let running = member
+            .running
+            .as_ref()
+            .filter(|_| member.paused.is_none())?;
+        let certificate = running.replica.certificate()?.clone();
+        let header = member.disk.block(certificate.ballot.height)?.header;
+        let steps = member.disk.snapshot_store().steps();
+        let steps = steps.filter(|step| step.body.next <= header.view);
+        let steps: Vec<Step> = steps.cloned().collect();
+        // A member can know a certificate before the oracles have seen its block being applied.
+        let is_applied = self.oracle.is_block(header.height, &header.digest());
+        (is_applied && steps.len() as u64 == header.view.0).then_some(Certified {
+            running,
+            header,
+            certificate,
+            steps,
+        })
+    }
+}

@@ -1,0 +1,79 @@
+//! Verifying clients withstand every lie, and the oracles find every lie that a client believes.
+
+use super::lies::{EVENT_LIES, VALUE_LIES, ValueLie};
+use super::*;
+use crate::sim::{Options, VillainKind, run};
+
+fn options(faults: &str) -> Options {
+    Options {
+        seed: 1,
+        steps: 4_000,
+        membership: Some(0),
+        faults: faults.parse().expect("known faults"),
+        villain: Some(VillainKind::LIAR),
+        ..Options::default()
+    }
+}
+
+#[test]
+fn clients_accept_no_lie_and_receive_every_event_while_members_restart_and_views_change() {
+    let mut counters = Vec::new();
+    for records in [false, true] {
+        let report = run(&Options {
+            records,
+            rotation_blocks: 16,
+            ..options("restart,partition")
+        });
+        assert!(report.violations.is_empty(), "{:#?}", report.violations);
+        assert!(report.views > 1, "{report:?}");
+        counters.extend(report.faults.into_keys());
+    }
+    let lies = VALUE_LIES.map(|(_, counter)| counter);
+    let lies = lies.into_iter().chain(EVENT_LIES.map(|(_, it)| it));
+    for counter in lies.chain(["values read", "events delivered", "false events rejected"]) {
+        assert!(counters.contains(&counter), "{counter}: {counters:?}");
+    }
+}
+
+#[test]
+fn the_oracles_find_each_lie_if_a_client_believes_it() {
+    let mut world = World::new(&options("none"));
+    world.begin();
+    world.run_for(20_000_000);
+    let mut readers = world.readers.take().expect("a world with a liar");
+    let liar = readers.liar.member;
+    let honest = (liar + 1) % 4;
+    let has_value = |key: &[u8; 2]| {
+        world
+            .respond(liar, key)
+            .is_some_and(|it| it.value.is_some())
+    };
+    let key = (0..64).map(|number| [b'k', number]).find(has_value);
+    let key = key.expect("a key was written");
+    let old = readers.liar.value(&world, &key, ValueLie::Stale);
+    assert!(old.is_some(), "the liar now has a response to repeat");
+    world.readers = Some(readers);
+    world.run_for(3_000_000);
+    let mut readers = world.readers.take().expect("it was put back");
+    assert_eq!(world.oracle.broken, []);
+
+    let truth = [world.respond(honest, &key).expect("a response")];
+    for (lie, _) in VALUE_LIES {
+        let claim = readers.liar.value(&world, &key, lie).expect("a response");
+        let believed = (claim.proof.header.height, claim.value.as_ref());
+        readers.judge_read(&mut world, &key, believed, &truth);
+        let found = std::mem::take(&mut world.oracle.broken);
+        assert!(found.iter().any(|it| it.oracle == "read"), "{lie:?}");
+    }
+
+    let certificate = world.certified_at(liar).expect("a certificate").certificate;
+    for (lie, _) in EVENT_LIES {
+        readers.delivered = 1;
+        let batch = readers.lie_about_events(lie, &[1, 2, 3], &certificate);
+        for claim in batch.expect("each lie is possible here").claims {
+            readers.deliver(&mut world, &claim);
+        }
+        let found = std::mem::take(&mut world.oracle.broken);
+        assert!(found.iter().any(|it| it.oracle == "events"), "{lie:?}");
+    }
+}
