@@ -35,8 +35,6 @@ pub(crate) struct Allowance {
     /// Bytes of stored values that operations may copy or hash without paying for them. They raise
     /// the limits on time and on the sum of allocations, but not the limit on the peak.
     pub(crate) reread_bytes: u64,
-    /// Bytes of results, all of which are in memory until their block is finished.
-    pub(crate) result_bytes: u64,
 }
 
 /// A stored value is copied at most this often when it is read and written again: once for each
@@ -66,7 +64,7 @@ impl Budget {
         let Self { fixed, per_byte } = self;
         let bytes = input_bytes as u64 + allowance.generated_bytes;
         Cost {
-            peak_bytes: fixed.peak_bytes + per_byte.peak_bytes * bytes + allowance.result_bytes,
+            peak_bytes: fixed.peak_bytes + per_byte.peak_bytes * bytes,
             allocated_bytes: fixed.allocated_bytes
                 + per_byte.allocated_bytes * bytes
                 + COPIES_PER_REREAD_BYTE * allowance.reread_bytes,

@@ -33,7 +33,7 @@ pub const OPERATIONS: Target = Target {
             time_ns: 200_000_000,
         },
         per_byte: Cost {
-            peak_bytes: 256,
+            peak_bytes: 96,
             allocated_bytes: 2048,
             time_ns: 50_000,
         },
@@ -232,13 +232,9 @@ impl Member {
             groups,
         });
         let execution = fixture::execute(&mut *self.application, &block);
-        let mut result_bytes = 0;
         for (operation, outcome) in block.operations.iter().zip(&execution.outcomes) {
-            result_bytes += outcome.bytes.len() as u64;
             self.application.outcome_to_json(operation, outcome);
         }
-        // Known cost: the result of an ordered `get` is the whole value.
-        self.allowance.result_bytes = self.allowance.result_bytes.max(result_bytes);
         self.allowance.generated_bytes += REQUEST_BYTES;
         let applied = self.ledger.finish(execution);
         let applied = applied.expect("every operation has a result");

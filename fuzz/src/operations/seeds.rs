@@ -16,7 +16,7 @@ use crate::fixture::{CLIENT, KEYS, NEWCOMER, put};
 use crate::{input, proofs};
 
 pub(super) fn all() -> Vec<Vec<u8>> {
-    let mut seeds = vec![spaces(), forgetting(), tables(), clients()];
+    let mut seeds = vec![large_reads(), spaces(), forgetting(), tables(), clients()];
     seeds.extend([0, USES_KV].map(values));
     for flags in [0, USES_KV | USES_FORMAT_1] {
         seeds.extend([joining(flags), conviction(flags)]);
@@ -83,6 +83,14 @@ fn values(flags: u8) -> Vec<u8> {
         .by(1, &encode(kv::Operation::Delete { key }))
         .queries(b"k")
         .0
+}
+
+/// Reads a large value so often that copying it for each result would exceed the budget.
+fn large_reads() -> Vec<u8> {
+    let get = kv::Operation::Get { key: b"k" }.to_bytes();
+    let get = get.expect("a valid operation");
+    let seed = Seed::new(0).by(0, &put(b"k", &[b'v'; 16 << 10]));
+    (0..7).fold(seed, |seed, _| seed.item(IS_REPEATED, &get)).0
 }
 
 fn rules() -> Rules {
