@@ -30,8 +30,15 @@ use crate::blocks::WithChance;
 use crate::client::{AskError, Client, Options, needs_salt};
 use crate::committee::Height;
 
-/// How long `submit -` caches the list of forgettable spaces.
-const SPACES_AGE: Duration = Duration::from_secs(10);
+/// How long `submit -` uses one list of forgettable spaces while lines follow each other closely.
+/// A lookup for every line would limit the throughput to one line per round trip.
+const SPACES_AGE: Duration = Duration::from_secs(1);
+/// After a pause of this length in the input, the spaces are looked up again. The writer may
+/// have been waiting for a space to be created.
+const INPUT_PAUSE: Duration = Duration::from_millis(20);
+/// How long a failed refresh is repeated, so that a brief outage does not abort a long input.
+const REFRESH_LIMIT: Duration = Duration::from_secs(10);
+const REFRESH_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub(crate) struct ForgetArgs {
@@ -78,9 +85,15 @@ pub(super) async fn spaces_of(client: &Client, operation: &[u8]) -> Result<Vec<S
     }
 }
 
-/// The cached forgettable spaces of `submit -`, with the time at which they were fetched.
+/// The cached forgettable spaces of `submit -`.
 #[derive(Default)]
-pub(super) struct KnownSpaces(Option<(Arc<[Space]>, Instant)>);
+pub(super) struct KnownSpaces(Option<Cached>);
+
+struct Cached {
+    spaces: Arc<[Space]>,
+    fetched: Instant,
+    used: Instant,
+}
 
 impl KnownSpaces {
     /// Returns the spaces for the next line, and whether the line must be sent alone. That is
@@ -98,23 +111,42 @@ impl KnownSpaces {
             self.0 = None;
             return Ok((Arc::default(), true));
         }
-        let spaces = match self.0.take() {
-            Some((spaces, at)) if at.elapsed() < SPACES_AGE => (spaces, at),
-            _ if plain_keys(operation).is_empty() => return Ok((Arc::default(), false)),
-            // Keep the cached list if the refresh fails, so that a brief outage does not abort a
-            // long input.
-            Some((known, _)) => {
-                let found = client.forgettable_spaces(Bytes::new()).await;
-                (found.map_or(known, Arc::from), Instant::now())
-            }
-            None => (
-                client.forgettable_spaces(Bytes::new()).await?.into(),
-                Instant::now(),
-            ),
+        if plain_keys(operation).is_empty() {
+            return Ok((Arc::default(), false));
+        }
+        let is_fresh =
+            |it: &Cached| it.fetched.elapsed() < SPACES_AGE && it.used.elapsed() < INPUT_PAUSE;
+        let cached = match self.0.take() {
+            Some(cached) if is_fresh(&cached) => cached,
+            outdated => Cached::fetch(client, outdated.is_some()).await?,
         };
-        let (spaces, _) = self.0.insert(spaces);
+        let Cached { spaces, used, .. } = self.0.insert(cached);
+        *used = Instant::now();
         let is_alone = needs_salt(spaces, operation) && expects_value(operation);
         Ok((Arc::clone(spaces), is_alone))
+    }
+}
+
+impl Cached {
+    /// Looks up the spaces. An outdated list never takes their place, because a plain value could
+    /// then end up in a block.
+    async fn fetch(client: &Client, is_refresh: bool) -> Result<Self, Failure> {
+        let start = Instant::now();
+        loop {
+            match client.forgettable_spaces(Bytes::new()).await {
+                Ok(spaces) => {
+                    return Ok(Self {
+                        spaces: spaces.into(),
+                        fetched: Instant::now(),
+                        used: Instant::now(),
+                    });
+                }
+                Err(_) if is_refresh && start.elapsed() < REFRESH_LIMIT => {
+                    tokio::time::sleep(REFRESH_PAUSE).await;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
     }
 }
 
