@@ -469,13 +469,20 @@ async fn log(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Fetches the membership from the member with the highest block, because one that lags may not
-/// know the newest ballots.
+/// Returns the newest member list on which f + 1 members agree. No proof covers the list, and a
+/// member that has just started does not know the newest ballots.
 async fn membership(targets: &Targets, history: bool) -> Result<Membership, Failure> {
     let ask = async |api: Api, limit| api.membership(history, limit).await;
-    let found = targets.heard(targets.every(ask).await)?.into_iter();
-    let newest = found.max_by_key(|found| found.height);
-    Ok(newest.expect("`heard` returns at least one response"))
+    let answers = targets.heard(targets.every(ask).await)?;
+    let is_same = |a: &Membership, b: &Membership| {
+        let height = b.height;
+        Membership {
+            height,
+            ..a.clone()
+        } == *b
+    };
+    let height = |it: &Membership| it.height;
+    Ok(super::reads::agreed(targets, answers, height, is_same))
 }
 
 /// Returns `--dir`, which must be the directory of a single member.
