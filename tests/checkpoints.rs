@@ -171,6 +171,19 @@ fn pruned(place: &Place) {
     let first: Value = serde_json::from_str(tail.lines().next().expect("a line")).expect("JSON");
     assert_eq!(first["sequence"], event);
     place.done(&["tail", "--dir", at]);
+    let status = place.json(&["status", "--dir", at]);
+    let api = status["members"][0]["api"].as_str().expect("an address");
+    let proof_status = |sequence: u64| {
+        let client = reqwest::Client::builder()
+            .no_proxy()
+            .build()
+            .expect("a client");
+        let request = client.get(format!("{api}/v1/receipts?sequences={sequence}"));
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+        let response = runtime.block_on(async { request.send().await });
+        response.expect("a response").status().as_u16()
+    };
+    assert_eq!([0, event].map(proof_status), [410, 200]);
     place.done(&["get", "load-0-1", "--certified", "--dir", "ledger"]);
     let status = place.json(&["status", "--dir", "ledger"]);
     assert!(

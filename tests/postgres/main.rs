@@ -28,7 +28,9 @@ fn rig(init: &[&str]) -> Option<Rig> {
 
 /// The statements that a message gives to run: its lines that are set in furthest.
 fn statements(said: &str) -> String {
-    let lines = said.lines().filter_map(|line| line.strip_prefix("    "));
+    let indent = |line: &str| line.len() - line.trim_start().len();
+    let deepest = said.lines().map(indent).max().filter(|most| *most >= 4);
+    let lines = said.lines().filter(|line| Some(indent(line)) == deepest);
     let statements = lines.collect::<Vec<_>>().join("\n");
     assert!(!statements.is_empty(), "nothing to run in: {said}");
     statements

@@ -142,6 +142,37 @@ fn events_of_members_without_batch_proofs_are_verified_too() {
 }
 
 #[test]
+fn batch_proofs_cover_earlier_views_and_checkpoints() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--members", "1", "--rotation-blocks", "8"]);
+    for number in 0..24 {
+        place.done(&[
+            "submit",
+            "--dir",
+            "ledger",
+            "put",
+            &format!("{number}"),
+            "v",
+        ]);
+    }
+    place.done(&["checkpoint", "now", "--dir", "ledger"]);
+    place.done(&["submit", "--dir", "ledger", "put", "last", "v"]);
+    let status = &place.json(&["status", "--dir", "ledger"])["members"][0];
+    assert_ne!(status["view"], 0, "{status}");
+    let url = &urls(&place)[0];
+    let member = Liar::new(url);
+    // Without these routes, only batch proofs can verify an event.
+    member.hide(&["/v1/transactions", "/v1/blocks"]);
+    let held = place.json(&["checkpoint", "list", "--dir", "ledger"]);
+    let first = held["members"][0]["first_sequence"].to_string();
+    let tail = ["tail", "--from", &first, "-o", "json"];
+    let output = ask(&place, &member.url, &tail);
+    let want = place.done(&[&tail[..], &["--api", url]].concat());
+    assert!(want.contains("last"), "{want}");
+    assert_eq!(out(&output), want, "{}", err(&output));
+}
+
+#[test]
 fn reads_are_proved_and_fresh_or_say_how_old_they_are() {
     let place = Place::new();
     let _dev = Dev::start(&place, &["--application", "records"]);
