@@ -10,7 +10,6 @@
 //! `drain_changes` into its tables, `release` when a later root has its certificate. Anything else
 //! reads through a [`Reader`], which is a snapshot that costs nothing and moves to other threads.
 
-pub(crate) mod describe;
 pub mod kv;
 pub mod map;
 mod read;

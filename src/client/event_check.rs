@@ -15,11 +15,11 @@ use serde_json::Value;
 use super::rules::unproved;
 use super::{ClientError, Rules};
 use crate::api::{DetailedEvent, Event, EventProof, Outcome};
-use crate::application::describe::{operation_json, operation_keys};
 use crate::application::{Application, Registry};
 use crate::blocks::receipts::{Receipt, outcome_digest, verify_several};
 use crate::blocks::{Header, Transaction, codec, time};
 use crate::crypto::{Digest, Domain};
+use crate::membership::register::describe::{operation_json, operation_keys};
 use crate::membership::register::is_own;
 
 /// What a certified header proves about one event.
@@ -150,7 +150,8 @@ impl EventChecker {
         }
 
         let application = self.application.as_deref();
-        let rendered = application.map(|it| operation_json(it, &fact.operation));
+        let rendered = application
+            .map(|it| operation_json(&fact.operation, |bytes| it.operation_to_json(bytes)));
         let mut is_operation_proved = rendered.is_some();
         if rendered.as_ref() != Some(&event.operation) {
             // Another release may write the same operation differently, so compare the bytes.
@@ -188,7 +189,8 @@ impl EventChecker {
         header: Header,
     ) -> CheckedEvent {
         let application = self.application.as_deref();
-        let keys = application.map(|it| operation_keys(it, operation.unwrap_or_default()));
+        let operation = operation.unwrap_or_default();
+        let keys = application.map(|it| operation_keys(operation, |bytes| it.keys(bytes)));
         let (signer, named) = (claim.signer.clone(), keys.as_deref().unwrap_or_default());
         let mut event = DetailedEvent::new(event, header.timestamp_us, signer, named);
         if keys.is_none() {

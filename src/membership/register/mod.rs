@@ -17,6 +17,7 @@ mod act;
 mod apply_operation;
 mod audit;
 mod ballot;
+pub(crate) mod describe;
 mod draft;
 mod marks;
 mod member;

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use super::responses::outcome;
 use super::retention;
 use crate::api::{Chosen, ChosenEvents, DetailedEvent, Event, EventFilter, Refusal};
-use crate::application::describe::{operation_json, operation_keys};
+use crate::membership::register::describe::{operation_json, operation_keys};
 use crate::node::handle::{Handle, Parts};
 use crate::node::store::index::Kept;
 use crate::node::store::proofs::{self, LookError};
@@ -116,7 +116,7 @@ impl Cursor {
         {
             let (kept, operation) = (&pending.kept, &pending.operation);
             let executed = &kept.executed;
-            let keys = operation_keys(&*parts.application, operation);
+            let keys = operation_keys(operation, |bytes| parts.application.keys(bytes));
             let signer = register.signer_at(&kept.client, executed.height, executed.index);
             let signer = signer.name();
             if !self.filter.takes(&keys, &kept.client, signer.as_deref()) {
@@ -134,7 +134,9 @@ impl Cursor {
                 index: executed.index,
                 client: kept.client,
                 client_sequence: kept.client_sequence,
-                operation: operation_json(&*parts.application, operation),
+                operation: operation_json(operation, |bytes| {
+                    parts.application.operation_to_json(bytes)
+                }),
                 result: outcome(&result),
             };
             let event = DetailedEvent::new(event, pending.timestamp_us, signer, &keys);

@@ -9,12 +9,12 @@ use crate::api::{
     Membership, Refusal, Value,
 };
 use crate::application::Reader;
-use crate::application::describe::operation_json;
 use crate::application::kv::Operation;
 use crate::blocks::{Body, Step};
 use crate::committee::{Height, MemberId, ViewId};
 use crate::consortium::{Block, Outcome};
 use crate::crypto::Digest;
+use crate::membership::register::describe::operation_json;
 use crate::membership::register::{Ballot, Entry, Member, Register};
 use crate::node::handle::Parts;
 use crate::node::store::index::Kept;
@@ -192,7 +192,9 @@ fn page_of(
                     client: group.client,
                     sequence: transaction.sequence,
                     digest: transaction.digest(),
-                    operation: operation_json(&*parts.application, &transaction.operation),
+                    operation: operation_json(&transaction.operation, |bytes| {
+                        parts.application.operation_to_json(bytes)
+                    }),
                     result: result.as_ref().map(outcome),
                 });
             }

@@ -5,13 +5,12 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::Application;
-use crate::membership::register::{Act, Operation, is_own};
+use super::{Act, Operation, is_own};
 
-/// Returns the JSON form of `operation`.
-pub(crate) fn operation_json(application: &dyn Application, operation: &[u8]) -> Value {
+/// Returns the JSON form of `operation`. `to_json` writes operations of the application.
+pub(crate) fn operation_json(operation: &[u8], to_json: impl Fn(&[u8]) -> Value) -> Value {
     if !is_own(operation) {
-        return application.operation_to_json(operation);
+        return to_json(operation);
     }
     let bytes = hex::encode(operation);
     let Ok(act) = Act::from_bytes(operation) else {
@@ -25,7 +24,7 @@ pub(crate) fn operation_json(application: &dyn Application, operation: &[u8]) ->
             shown["client"] = consent.key.to_string().into();
         }
         Act::StrikeClient(name) => shown["name"] = name.into(),
-        Act::MoveApplication(moved) => shown["moved"] = application.operation_to_json(&moved),
+        Act::MoveApplication(moved) => shown["moved"] = to_json(&moved),
         Act::MoveAbsence(absence) => {
             let accusers = absence.accusations().map(|one| one.accuser.to_string());
             shown["member"] = absence.member().to_string().into();
@@ -36,13 +35,13 @@ pub(crate) fn operation_json(application: &dyn Application, operation: &[u8]) ->
 }
 
 /// Returns the keys that `operation` names. For a motion, these are the keys of the proposed
-/// operation.
-pub(crate) fn operation_keys(application: &dyn Application, operation: &[u8]) -> Vec<Bytes> {
+/// operation. `keys` returns those of an operation of the application.
+pub(crate) fn operation_keys(operation: &[u8], keys: impl Fn(&[u8]) -> Vec<Bytes>) -> Vec<Bytes> {
     if !is_own(operation) {
-        return application.keys(operation);
+        return keys(operation);
     }
     match Act::from_bytes(operation) {
-        Ok(Act::MoveApplication(moved)) => application.keys(&moved),
+        Ok(Act::MoveApplication(moved)) => keys(&moved),
         Ok(Act::ListClient(..) | Act::StrikeClient(_) | Act::MoveAbsence(_)) | Err(_) => Vec::new(),
     }
 }
