@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::api::{self, DetailedEvent, EventProof};
-use crate::application::describe::{operation_json, operation_keys};
 use crate::application::kv::Operation;
 use crate::application::{Application, Registry};
 use crate::blocks::receipts::{MemoryNodes, Receipt, ReceiptTree};
@@ -16,6 +15,7 @@ use crate::blocks::{Genesis, Group, Header, SignedGroup};
 use crate::committee::{Certificate, Height};
 use crate::consortium::{Applied, Verdict};
 use crate::crypto::Digest;
+use crate::membership::register::describe::{operation_json, operation_keys};
 
 /// Every block, event and value so far.
 pub(crate) struct History {
@@ -70,10 +70,12 @@ impl History {
                 index: executed.index,
                 client: answer.client,
                 client_sequence: answer.sequence,
-                operation: operation_json(&*self.application, &operation),
+                operation: operation_json(&operation, |bytes| {
+                    self.application.operation_to_json(bytes)
+                }),
                 result: api::Outcome::new(outcome.code, &outcome.bytes),
             };
-            let keys = operation_keys(&*self.application, &operation);
+            let keys = operation_keys(&operation, |bytes| self.application.keys(bytes));
             let event = DetailedEvent::new(event, header.timestamp_us, None, &keys);
             self.tree.append(receipt.leaf());
             self.events.push((receipt.clone(), event));

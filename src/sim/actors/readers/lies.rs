@@ -12,12 +12,12 @@ use super::events::Batch;
 use super::history::empty_application;
 use super::values::Response;
 use crate::api::Outcome;
-use crate::application::describe::operation_json;
 use crate::application::{Block, kv};
 use crate::blocks::receipts::outcome_digest;
 use crate::blocks::{Transaction, codec, time};
 use crate::committee::Certificate;
 use crate::crypto::{Digest, Domain};
+use crate::membership::register::describe::operation_json;
 use crate::sim::rng::Rng;
 use crate::sim::villain::forged_views::{Pads, certify};
 use crate::sim::world::World;
@@ -157,7 +157,9 @@ impl Readers {
         let (receipt, operation) = (&mut evidence.receipts[index], invented_put(INVENTED));
         match lie {
             EventLie::Invented | EventLie::Operation => {
-                claim.event.operation = operation_json(&*self.history.application, &operation);
+                claim.event.operation = operation_json(&operation, |bytes| {
+                    self.history.application.operation_to_json(bytes)
+                });
                 if matches!(lie, EventLie::Invented) {
                     let group = codec::encode(&vec![Transaction {
                         sequence: receipt.client_sequence,
