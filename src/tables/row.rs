@@ -1,8 +1,7 @@
-//! A row as the ledger holds it: a JSON object of text, without its nulls.
+//! The encoding of a row on the ledger, which is a JSON object with a string for each column.
 //!
-//! Source: `docs/reference/tables.md`. In: the values of columns, JSON. Out: the other.
-//! Holds: the same values give the same bytes; a new column that is null changes no row.
-//! Elsewhere: which text stands for a value (`postgres::connect`).
+//! Equal values always produce equal bytes. Null columns are omitted, so adding a nullable column
+//! does not change any existing row.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,21 +11,21 @@ use serde::{Serialize, Serializer};
 use super::place::join_key;
 use super::schema::Schema;
 
-/// Under this name, which no column has, stand the names of columns whose values are left out.
+/// The field that lists the columns whose values were left out. No column can have an empty name.
 const LEFT_OUT: &str = "";
 
 /// The values of a row, in the order of its schema's columns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row<'a> {
     schema: &'a Schema,
-    /// None is null.
+    /// The text of each column, or `None` for null.
     pub values: Vec<Option<Cow<'a, str>>>,
-    /// Places of columns whose values are too long to be shared; they read as null.
+    /// The indexes of the columns whose values were too long to share. They read as null.
     pub left_out: Vec<usize>,
 }
 
 impl<'a> Row<'a> {
-    /// A row of `schema`.
+    /// Creates a row from one value for each column of `schema`.
     pub fn new(schema: &'a Schema, values: impl IntoIterator<Item = Option<&'a str>>) -> Self {
         Self {
             schema,
@@ -35,7 +34,8 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// Reads what [`Row::to_json`] wrote, maybe under other columns; none where it is no row.
+    /// Parses the output of [`Row::to_json`], which may have been written under a different schema.
+    /// Returns `None` if it is not a valid row.
     pub fn read(schema: &'a Schema, json: &[u8]) -> Option<Self> {
         let mut read: BTreeMap<String, serde_json::Value> = serde_json::from_slice(json).ok()?;
         let names = read.remove(LEFT_OUT).map(serde_json::from_value);
@@ -50,13 +50,13 @@ impl<'a> Row<'a> {
         Some(row)
     }
 
-    /// Its key, of the columns at `places`; none where one of them is null.
+    /// Returns the key that consists of the columns at `places`, or `None` if one of them is null.
     pub fn key(&self, places: &[usize]) -> Option<String> {
         let values = places.iter().map(|at| self.values.get(*at)?.as_deref());
         values.collect::<Option<Vec<_>>>().map(join_key)
     }
 
-    /// Leaves out the longest value that is not of the key; false where there is none.
+    /// Leaves out the longest value outside the key. Returns false if there is no such value.
     pub fn leave_out_longest(&mut self) -> bool {
         let key = self.schema.key_places();
         let length = |at: usize| Some((self.values[at].as_ref()?.len(), at));
@@ -69,7 +69,7 @@ impl<'a> Row<'a> {
         true
     }
 
-    /// Its bytes on the ledger.
+    /// Returns the bytes that are stored on the ledger.
     pub fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("names and text have a JSON form")
     }

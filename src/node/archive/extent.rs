@@ -1,10 +1,9 @@
-//! An extent: a stretch of the chain as one object, the same bytes whichever member writes it.
+//! Encodes and decodes extents, which are runs of consecutive blocks with their batches.
 //!
-//! Source: `docs/reference/formats.md`, archive. In: blocks and the batches that they name.
-//! Out: bytes, and back. Holds: what reads back is consistent in itself: links, roots and batches
-//! hold, and it has one form; no length is believed before the bytes are there; what is wrong
-//! is told with its height. Elsewhere: where an extent ends (`cut`), what proves it (`proof`),
-//! names (`names`).
+//! The encoding is canonical, so every member writes the same bytes. Decoding checks the hash
+//! links, the body roots and the batch digests, and reports the height of the first error. It does
+//! not check signatures, and it allocates no memory on the basis of an unchecked length.
+//! `docs/reference/formats.md` specifies the format.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,69 +18,71 @@ use crate::crypto::{Digest, Domain};
 
 /// The first bytes of an extent.
 const HEAD: &[u8; 20] = b"consortium extent 1\n";
-/// Bytes before the first block: head, chain, view, first and last height, previous digest.
+/// The size of the opening: the magic bytes, chain id, view, first and last height, and previous
+/// digest.
 pub(super) const OPENING_BYTES: u64 = 20 + 32 + 8 + 8 + 8 + 32;
-/// Bytes behind the last block.
+/// The size of the checksum after the last block.
 pub(super) const CLOSING_BYTES: u64 = 32;
-/// Blocks of an extent, at most.
+/// The maximum number of blocks in an extent.
 pub(crate) const EXTENT_BLOCKS_MAX: usize = 1024;
-/// An extent ends with the block that brings it to so many bytes.
+/// An extent ends with the block that brings it to this size.
 pub(crate) const EXTENT_BYTES: u64 = 8 << 20;
-/// Bytes of an encoded header, at most.
+/// The maximum size of an encoded header.
 const HEADER_BYTES_MAX: usize = 512;
-/// Bytes of an encoded body, at most.
+/// The maximum size of an encoded body.
 const BODY_BYTES_MAX: usize = codec::ENCODED_BYTES_MAX;
 
-/// What an extent is of.
+/// The fields at the start of an extent, which describe its contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Opening {
-    /// The chain.
+    /// The chain id.
     pub(crate) chain: Digest,
-    /// The view that ordered all of it.
+    /// The view that ordered all of its blocks.
     pub(crate) view: ViewId,
-    /// The first height.
+    /// The height of the first block.
     pub(crate) first: Height,
-    /// The last height.
+    /// The height of the last block.
     pub(crate) last: Height,
-    /// The digest of the header before the first.
+    /// The digest of the header before the first block.
     pub(crate) previous: Digest,
 }
 
-/// A stretch of the chain that is consistent in itself.
+/// A decoded extent, which is internally consistent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Extent {
-    /// What it is of.
+    /// The description of its contents.
     pub(crate) opening: Opening,
-    /// The blocks by height, each with the digest of its header; batches are named.
+    /// The blocks in order, each with its header's digest. They refer to all batches by digest.
     pub(crate) blocks: Vec<(Block, Digest)>,
-    /// The batches that blocks name.
+    /// The batches that the blocks refer to.
     pub(crate) batches: BTreeMap<Digest, Bytes>,
-    /// Bytes that the extent would have if it ended with each of the blocks.
+    /// For each block, the size that the extent would have if it ended there.
     pub(crate) sizes: Vec<u64>,
 }
 
-/// Why bytes are no extent. Whoever keeps or wrote them is at fault.
+/// The reason why an extent is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what}")]
 pub(crate) struct ExtentError {
-    /// The height that is wrong; none before the first block.
+    /// The height at which it is invalid, or `None` if the error does not concern a block.
     pub(crate) height: Option<Height>,
     /// What is wrong.
     pub(crate) what: String,
 }
 
-/// Bytes of an extent or a tail, at most: full but for the last block.
+/// Returns the maximum size of an extent or a tail: a nearly full extent plus the largest possible
+/// block and a proof.
 pub(crate) fn extent_bytes_max(bounds: &Bounds) -> u64 {
     let batch = bounds.batch_bytes_max as u64 + 4;
     let body = (BODY_BYTES_MAX + HEADER_BYTES_MAX) as u64;
     EXTENT_BYTES + body + BLOCK_BATCHES_MAX as u64 * batch + PROOF_BYTES_MAX
 }
 
-/// Writes an extent, block by block.
+/// Encodes an extent one block at a time.
 pub(super) struct Writer(Vec<u8>);
 
 impl Writer {
-    /// Opens an extent that will have `bytes` bytes.
+    /// Starts an extent, reserving `bytes` bytes.
     pub(super) fn new(opening: &Opening, bytes: u64) -> Self {
         let mut out = Vec::with_capacity(usize::try_from(bytes).unwrap_or_default());
         out.extend_from_slice(HEAD);
@@ -93,8 +94,7 @@ impl Writer {
         Self(out)
     }
 
-    /// Adds a block: its encoded header, its encoded body with batches named, and how many batches
-    /// follow.
+    /// Appends a block's encoded header and body, and the number of batches that follow.
     pub(super) fn block(&mut self, header: &[u8], body: &[u8], batches: usize) {
         self.part(header);
         self.part(body);
@@ -102,26 +102,27 @@ impl Writer {
         self.0.extend_from_slice(&count.to_le_bytes());
     }
 
-    /// Adds a batch, or any part behind its length.
+    /// Appends a batch or another part, prefixed with its length.
     pub(super) fn part(&mut self, bytes: &[u8]) {
         let length = u32::try_from(bytes.len()).expect("a part is shorter than 4 GiB");
         self.0.extend_from_slice(&length.to_le_bytes());
         self.0.extend_from_slice(bytes);
     }
 
-    /// Closes it.
+    /// Appends the checksum and returns the extent.
     pub(super) fn finish(self) -> Bytes {
         seal(self.0)
     }
 }
 
-/// Bytes of a block whose encoded parts are so long and that brings batches of these lengths.
+/// Returns the encoded size of a block from the lengths of its header, its body and its new
+/// batches.
 pub(super) fn block_bytes(header: usize, body: usize, batches: impl Iterator<Item = u64>) -> u64 {
     let batches: u64 = batches.map(|length| 4 + length).sum();
     12 + header as u64 + body as u64 + batches
 }
 
-/// A body as it is archived: every batch by name.
+/// Returns `body` as it is archived, with inline batches replaced by their digests.
 pub(super) fn named(body: &Body) -> Body {
     if let Body::Transactions(batches) = body {
         let named = batches.iter().map(|batch| BatchRef::Named(batch.digest()));
@@ -130,14 +131,14 @@ pub(super) fn named(body: &Body) -> Body {
     body.clone()
 }
 
-/// Puts the digest of all bytes behind them.
+/// Appends the digest of `bytes` as a checksum.
 pub(super) fn seal(mut bytes: Vec<u8>) -> Bytes {
     let digest = Digest::of(Domain::Archive, &bytes);
     bytes.extend_from_slice(digest.as_bytes());
     bytes.into()
 }
 
-/// The bytes before the digest that stands behind them, and whether it is theirs.
+/// Splits off the checksum, and returns the contents and whether the checksum matches.
 pub(super) fn sealed(bytes: &Bytes) -> Option<(Bytes, bool)> {
     let at = bytes.len().checked_sub(CLOSING_BYTES as usize)?;
     let (content, digest) = (bytes.slice(..at), bytes.slice(at..));
@@ -146,9 +147,7 @@ pub(super) fn sealed(bytes: &Bytes) -> Option<(Bytes, bool)> {
 }
 
 impl Extent {
-    /// Reads an extent.
-    ///
-    /// Errors: [`ExtentError`], with the first height that does not hold.
+    /// Decodes and checks an extent. The error gives the first invalid height.
     pub(crate) fn decode(bytes: &Bytes) -> Result<Self, ExtentError> {
         let fails = |what: &str| ExtentError {
             height: None,
@@ -193,7 +192,7 @@ impl Extent {
         }
     }
 
-    /// The last header, and its digest.
+    /// Returns the last header and its digest.
     pub(crate) fn last(&self) -> (&Header, Digest) {
         let (block, digest) = self.blocks.last().expect("an extent has a block");
         (&block.header, *digest)
@@ -262,7 +261,7 @@ impl Extent {
     }
 }
 
-/// Reads fixed-width numbers and parts behind their length.
+/// Reads fixed-width numbers and length-prefixed parts.
 pub(super) struct Reader<'a> {
     pub(super) rest: &'a [u8],
     pub(super) whole: &'a Bytes,
