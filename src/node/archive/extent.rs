@@ -153,7 +153,7 @@ impl Extent {
             height: None,
             what: what.into(),
         };
-        let (content, is_whole) = sealed(bytes).ok_or_else(|| fails("it is cut short"))?;
+        let (content, is_whole) = sealed(bytes).ok_or_else(|| fails("it is truncated"))?;
         let mut reader = Reader {
             rest: &content,
             whole: &content,
@@ -163,7 +163,7 @@ impl Extent {
             (opening.last.0.checked_sub(opening.first.0)).map(|more| more.saturating_add(1));
         let count = count.filter(|count| *count <= EXTENT_BLOCKS_MAX as u64);
         let count = count.filter(|_| opening.first > Height(0));
-        let count = count.ok_or_else(|| fails("it is of no stretch of heights"))?;
+        let count = count.ok_or_else(|| fails("its range of heights is invalid"))?;
         let mut extent = Self {
             opening,
             blocks: Vec::new(),
@@ -183,12 +183,12 @@ impl Extent {
             let left = reader.rest.len();
             return Err(ExtentError {
                 height: Some(opening.last),
-                what: format!("{left} bytes stand behind the last block"),
+                what: format!("{left} unexpected bytes follow the last block"),
             });
         }
         match is_whole {
             true => Ok(extent),
-            false => Err(fails("its bytes are not those that its digest is of")),
+            false => Err(fails("its contents do not match its checksum")),
         }
     }
 
@@ -199,7 +199,7 @@ impl Extent {
     }
 
     fn block(&mut self, height: Height, reader: &mut Reader<'_>) -> Result<(), String> {
-        let cut = || "it is cut short".to_owned();
+        let cut = || "it is truncated".to_owned();
         let wrong = |error: codec::DecodeError| error.to_string();
         let header = reader.part().ok_or_else(cut)?;
         let header: Header = codec::decode(&header, HEADER_BYTES_MAX).map_err(wrong)?;
@@ -208,13 +208,13 @@ impl Extent {
         let digest = header.digest();
         self.links(height, &header)?;
         if header.body != body.root() {
-            return Err("its body is not what its header binds".into());
+            return Err("its body does not match its header".into());
         }
         let mut fresh: Vec<Digest> = Vec::new();
         let mut seen = BTreeSet::new();
         for batch in body.batches() {
             let BatchRef::Named(digest) = batch else {
-                return Err("a batch rides in its body".into());
+                return Err("its body contains an inline batch".into());
             };
             if !self.batches.contains_key(digest) && seen.insert(digest) {
                 fresh.push(*digest);
@@ -223,12 +223,14 @@ impl Extent {
         let got = reader.count().ok_or_else(cut)? as usize;
         if got != fresh.len() {
             let want = fresh.len();
-            return Err(format!("it brings {got} batches, its body needs {want}"));
+            return Err(format!(
+                "it is followed by {got} batches, but its body needs {want}"
+            ));
         }
         for digest in fresh {
             let bytes = reader.part().ok_or_else(cut)?;
             if Digest::of(Domain::Batch, &bytes) != digest {
-                return Err(format!("batch {digest} has other bytes"));
+                return Err(format!("batch {digest} does not match its digest"));
             }
             self.batches.insert(digest, bytes);
         }
@@ -239,21 +241,21 @@ impl Extent {
     fn links(&self, height: Height, header: &Header) -> Result<(), String> {
         let Opening { chain, view, .. } = self.opening;
         if header.height != height {
-            return Err(format!("block {} stands in its place", header.height));
+            return Err(format!("block {} is in its place", header.height));
         }
         if header.chain != chain {
-            return Err(format!("it is of chain {}", header.chain));
+            return Err(format!("it belongs to chain {}", header.chain));
         }
         if header.view != view {
             return Err(format!(
-                "it is of view {}, the extent of {view}",
+                "it belongs to view {}, but the extent belongs to view {view}",
                 header.view
             ));
         }
         let Some((parent, digest)) = self.blocks.last() else {
             return match header.previous == self.opening.previous {
                 true => Ok(()),
-                false => Err("it follows another block than the extent says".into()),
+                false => Err("its parent is not the one that the extent declares".into()),
             };
         };
         let linked = header.follows(&parent.header, digest);
@@ -269,7 +271,7 @@ pub(super) struct Reader<'a> {
 
 impl Reader<'_> {
     pub(super) fn opening(&mut self) -> Result<Opening, &'static str> {
-        let cut = "it is cut short";
+        let cut = "it is truncated";
         self.head(HEAD)?;
         Ok(Opening {
             chain: Digest(self.array().ok_or(cut)?),
@@ -281,7 +283,7 @@ impl Reader<'_> {
     }
 
     pub(super) fn head(&mut self, head: &[u8]) -> Result<(), &'static str> {
-        let other = "it does not begin as an object of this kind and version does";
+        let other = "it does not start with the header of this kind and version of object";
         self.rest = self.rest.strip_prefix(head).ok_or(other)?;
         Ok(())
     }

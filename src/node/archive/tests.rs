@@ -259,17 +259,17 @@ fn no_length_is_believed_before_the_bytes_are_there() {
     };
     // A stretch of more heights than an extent has, and a header of 4 GiB.
     let error = with(68, &u64::MAX.to_le_bytes());
-    assert_eq!(error.what, "it is of no stretch of heights");
+    assert_eq!(error.what, "its range of heights is invalid");
     assert_eq!(
         with(60, &0u64.to_le_bytes()).what,
-        "it is of no stretch of heights"
+        "its range of heights is invalid"
     );
     let error = with(108, &[0xFF; 4]);
-    assert_eq!(error.what, "block 8: it is cut short");
+    assert_eq!(error.what, "block 8: it is truncated");
     let mut longer = content.to_vec();
     longer.push(0);
     let error = Extent::decode(&seal(longer)).expect_err("refused");
-    assert_eq!(error.what, "1 bytes stand behind the last block");
+    assert_eq!(error.what, "1 unexpected bytes follow the last block");
 }
 
 #[test]

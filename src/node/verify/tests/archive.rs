@@ -153,9 +153,9 @@ fn a_cut_a_swapped_and_an_empty_object_are_found() {
     let verdict = archived.changed(one, cut);
     let height = verdict.faults[0].height;
     assert!((3..=5).contains(&height), "{:?}", verdict.faults);
-    assert_found(&verdict, one, height, "it is cut short");
+    assert_found(&verdict, one, height, "it is truncated");
     let verdict = archived.changed(two, |_| Vec::new());
-    assert_found(&verdict, two, archived.first_of(two), "cut short");
+    assert_found(&verdict, two, archived.first_of(two), "truncated");
     let other = archived.read(two).to_vec();
     let verdict = archived.changed(one, |_| other.clone());
     assert_found(
