@@ -146,7 +146,7 @@ pub(super) async fn checkpoint(
 ) -> Result<Json<Snapshot>, Problem> {
     let limit = query.limit.unwrap_or(PAGE_SEGMENTS_MAX);
     if limit > PAGE_SEGMENTS_MAX {
-        let message = format!("limit is at most {PAGE_SEGMENTS_MAX}");
+        let message = format!("limit must be at most {PAGE_SEGMENTS_MAX}");
         return Err(Problem::malformed(message));
     }
     let first = query.first;

@@ -126,7 +126,7 @@ impl FromStr for Whose {
         match text.parse() {
             Ok(key) => Ok(Self::Key(key)),
             Err(_) if is_line(text) && text.len() <= NAME_BYTES_MAX => Ok(Self::Name(text.into())),
-            Err(_) => Err("write MEMBER, MEMBER/CLIENT, or a key of 64 hex digits"),
+            Err(_) => Err("expected MEMBER, MEMBER/CLIENT, or a key of 64 hex digits"),
         }
     }
 }
@@ -177,7 +177,7 @@ impl Chosen {
             Self::Passed { .. } => got >= due,
         };
         // `u64::MAX` is rejected because the next sequence would overflow.
-        (!is_due || got == u64::MAX).then(|| format!("event {got} came where {due} was due"))
+        (!is_due || got == u64::MAX).then(|| format!("expected event {due}, but received {got}"))
     }
 }
 

@@ -92,7 +92,7 @@ async fn open(
 ) -> Result<Response, Problem> {
     let from = first_sequence(query, headers)?;
     let prefix = query.encoding.read(&query.prefix);
-    let prefix = prefix.ok_or_else(|| Problem::malformed("the prefix is not hex digits"))?;
+    let prefix = prefix.ok_or_else(|| Problem::malformed("the prefix is not valid hex"))?;
     let filter = EventFilter::new(prefix, query.signer.clone());
     let slot = door.readers.take(caller);
     let slot = slot.ok_or_else(|| Problem::too_many_readers(door.limits.readers_max))?;
@@ -152,7 +152,7 @@ fn first_sequence(query: &EventsQuery, headers: &HeaderMap) -> Result<u64, Probl
     };
     let last: Option<u64> = last.to_str().ok().and_then(|text| text.parse().ok());
     let next = last.and_then(|last| last.checked_add(1));
-    next.ok_or_else(|| Problem::malformed("Last-Event-ID is not the sequence of an event"))
+    next.ok_or_else(|| Problem::malformed("Last-Event-ID must be the sequence of an event"))
 }
 
 /// The state of one open stream.

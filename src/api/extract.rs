@@ -35,7 +35,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Ask<T> {
             .decode_utf8()
             .is_err()
         {
-            let message = "the query is not UTF-8: give such a key in hex, with encoding=hex";
+            let message = "the query is not UTF-8; write a binary key in hex and add encoding=hex";
             return Err(Problem::malformed(message));
         }
         let query = Query::try_from_uri(&parts.uri);

@@ -94,13 +94,14 @@ pub(super) async fn put(
     let body = read_body(&parts.headers, body, most, door.limits.body_read).await;
     let body = body.map_err(|problem| match problem.status {
         413 => Problem {
-            help: "Nothing was taken in. A value has at most 128 KiB, behind its salt.".into(),
+            help: "Nothing was stored. Send 32 bytes of salt and a value of at most 128 KiB."
+                .into(),
             ..problem
         },
         _ => problem,
     })?;
     let (key, host) = (key(&query.key, query.encoding)?, host(&door)?);
-    let short = || Problem::malformed("the body is 32 bytes of salt, then the value");
+    let short = || Problem::malformed("the body must begin with 32 bytes of salt");
     let salt = *body.first_chunk().ok_or_else(short)?;
     level(&door).await?;
     let kept = within(door.limits.read, host.keep(key, salt, body.slice(32..))).await?;
@@ -121,14 +122,14 @@ pub(super) async fn get(
 
 fn key(text: &str, encoding: Encoding) -> Result<Bytes, Problem> {
     let key = encoding.read(text);
-    let key = key.ok_or_else(|| Problem::malformed("the key is not hex digits"))?;
+    let key = key.ok_or_else(|| Problem::malformed("the key is not valid hex"))?;
     let fits = (1..=KEY_BYTES_MAX).contains(&key.len());
-    let unfit = || Problem::malformed(format!("a key has 1 to {KEY_BYTES_MAX} bytes"));
+    let unfit = || Problem::malformed(format!("the key must have 1 to {KEY_BYTES_MAX} bytes"));
     fits.then(|| key.into()).ok_or_else(unfit)
 }
 
 fn host(door: &Door) -> Result<&dyn ForgettableHost, Problem> {
-    let reason = "only a ledger of the application records has forgettable values".into();
+    let reason = "only the records application has forgettable values".into();
     let none = || Refusal::Invalid { reason }.into();
     door.host.forgettable().ok_or_else(none)
 }
@@ -141,12 +142,15 @@ fn held<T>(holding: Holding<T>) -> Result<T, Problem> {
             Refusal::NotFound { what }.into()
         }
         Holding::Forgotten => {
-            let help = "Its bytes are erased for good; the stand-in and its proofs stay.";
+            let help =
+                "The value was erased permanently. Its stand-in can still be read and proved.";
             Problem::new(410, "forgotten", "this value was forgotten", help)
         }
         Holding::Absent => {
-            let message = "no kept version of this key in a forgettable space has this stand-in";
-            let help = "Put the stand-in first; if it has just executed, ask again in a moment.";
+            let message =
+                "this key has no retained version with this stand-in in a forgettable space";
+            let help =
+                "Write the stand-in to the key first. If you have just done so, retry shortly.";
             Problem::new(404, "absent", message, help)
         }
     })

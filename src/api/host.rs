@@ -179,7 +179,7 @@ pub trait Host: Send + Sync + 'static {
     /// - [`Refusal::Invalid`] if the event breaks a limit, or this member cannot send events.
     /// - [`Refusal::Busy`] if the member cannot accept the event now.
     fn send_user_event(&self, _order: &super::UserEventOrder) -> Result<(), Refusal> {
-        let reason = "this member sends no user events".into();
+        let reason = "this member cannot send user events".into();
         Err(Refusal::Invalid { reason })
     }
 
@@ -190,7 +190,7 @@ pub trait Host: Send + Sync + 'static {
     /// - [`Refusal::Invalid`] if the ledger runs a different application.
     /// - [`Refusal::Pruned`] if the requested state is no longer retained.
     fn records(&self, query: RecordsQuery) -> Answer<'_, Records> {
-        let reason = format!("this ledger has no {}", query.name);
+        let reason = format!("this ledger does not support the query '{}'", query.name);
         Box::pin(std::future::ready(Err(Refusal::Invalid { reason })))
     }
 
@@ -215,7 +215,7 @@ pub trait Host: Send + Sync + 'static {
     fn chosen_events(&self, from: u64, filter: EventFilter) -> Answer<'_, ChosenEvents> {
         Box::pin(async move {
             if !filter.takes_all() {
-                let reason = "this member gives all events or none".into();
+                let reason = "this member does not support event filters".into();
                 return Err(Refusal::Invalid { reason });
             }
             let events = self.events(from).await?;

@@ -168,10 +168,9 @@ pub(super) async fn send(
         .map_err(|problem: Problem| match problem.passes() {
             true => problem,
             false => Problem {
-                help:
-                    "Nothing was sent. consortium event send signs an order with the identity key \
-                   of the member that is asked: docs/operate/overlay.md."
-                        .into(),
+                help: "Nothing was sent. Use `consortium event send NAME TEXT --dir MEMBER_DIR`, \
+                       which signs the request with the member's identity key."
+                    .into(),
                 ..problem
             },
         })

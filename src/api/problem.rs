@@ -12,8 +12,9 @@ use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 
 /// The advice for a submission whose outcome is unknown.
-const ASK_OR_SEND_AGAIN: &str = "Ask GET /v1/transactions/{client}/{sequence}, or send the same \
-                                 bytes (on dev the same id) again to any member: it executes once.";
+const ASK_OR_SEND_AGAIN: &str = "Check GET /v1/transactions/{client}/{sequence}, or resend the \
+    same signed bytes to any member, which cannot execute them twice. For a JSON operation, resend \
+    it with the same id to the same member.";
 
 /// The reason why a host rejected a request or could not complete it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -25,21 +26,21 @@ pub enum Refusal {
         reason: String,
     },
     /// The client's signature is invalid. Nothing was submitted.
-    #[error("the client's signature does not hold")]
+    #[error("the client's signature is invalid")]
     BadSignature,
     /// The ledger accepts only listed clients, and this client is not listed. Nothing was
     /// submitted.
     #[error("this client is not listed")]
     NotListed,
     /// The member does not have the requested item.
-    #[error("{what} is not here")]
+    #[error("{what} was not found on this member")]
     NotFound {
         /// A description of the item.
         what: String,
     },
     /// The client has already used this sequence or id for a different operation, which is not
     /// affected.
-    #[error("another operation has this sequence or id")]
+    #[error("this sequence or id was already used for another operation")]
     Conflict,
     /// The transaction's expiry height has passed or is too far ahead, so it is not accepted.
     #[error("expired: {reason}")]
@@ -120,14 +121,14 @@ impl Problem {
     }
 
     pub(super) fn malformed(message: impl Into<String>) -> Self {
-        let help = "Correct the request; GET /v1/openapi.json describes each.";
+        let help = "Correct the request. GET /v1/openapi.json describes every route.";
         Self::new(400, "malformed", message, help)
     }
 
     pub(super) fn unknown_path(path: &str) -> Self {
         let path: String = path.chars().take(80).collect();
         let help = "GET /v1/openapi.json lists every path.";
-        Self::new(404, "unknown_path", format!("there is no {path}"), help)
+        Self::new(404, "unknown_path", format!("unknown path {path}"), help)
     }
 
     pub(super) fn unknown_method(method: &str, path: &str) -> Self {
@@ -135,32 +136,33 @@ impl Problem {
             method.chars().take(16).collect(),
             path.chars().take(80).collect(),
         );
-        let help = "The Allow header names the methods of this path.";
-        let message = format!("{method} is not a method of {path}");
+        let help = "Use one of the methods in the Allow header.";
+        let message = format!("the method {method} is not allowed for {path}");
         Self::new(405, "unknown_method", message, help)
     }
 
     pub(super) fn slow_body(limit_ms: u128) -> Self {
         let message = format!("the body did not arrive within {limit_ms} ms");
-        let help = "Nothing was taken in. Send the request again.";
+        let help = "The request had no effect. Send it again.";
         Self::new(408, "slow_body", message, help)
     }
 
     pub(super) fn too_large(most: usize) -> Self {
         let message = format!("the body has more than {most} bytes");
-        let help = "Nothing was taken in. Split the group; the genesis document sets the bound.";
+        let help = "Nothing was submitted. Send fewer or smaller transactions in one request.";
         Self::new(413, "too_large", message, help)
     }
 
     pub(super) fn media_type() -> Self {
-        let help = "Send a signed group as application/octet-stream, or where the member signs for \
-                    its callers an operation as application/json.";
-        Self::new(415, "media_type", "this content type is not taken", help)
+        let help = "Send a signed group as application/octet-stream. A member that signs for its \
+                    callers, as in `consortium dev`, also accepts an operation as \
+                    application/json.";
+        Self::new(415, "media_type", "unsupported content type", help)
     }
 
     pub(super) fn not_allowed(message: &str) -> Self {
-        let help = "Sign the group with a key of your own and send it as application/octet-stream; \
-                    `consortium submit` does.";
+        let help = "Use `consortium submit` or a client library, which signs the transaction with \
+                    your own key and sends it as application/octet-stream.";
         Self::new(403, "not_allowed", message, help)
     }
 
@@ -171,7 +173,8 @@ impl Problem {
     }
 
     pub(super) fn wait_timed_out(limit_ms: u128) -> Self {
-        let message = format!("not as far as asked for within {limit_ms} ms; it may still commit");
+        let message =
+            format!("the submission timed out after {limit_ms} ms, but it may still commit");
         Self::new(504, "timed_out", message, ASK_OR_SEND_AGAIN)
     }
 
@@ -196,18 +199,24 @@ impl Problem {
 
     pub(super) fn too_many_readers(most: usize) -> Self {
         let message = format!("all {most} event streams of this member are in use");
-        let help = "Try again later or ask another member; resume with ?from=SEQUENCE.";
+        let help = "Try again later or ask another member, and resume with ?from=SEQUENCE.";
         Self::new(429, "too_many_readers", message, help).retry_after(5_000)
     }
 
     pub(super) fn slow_reader() -> Self {
-        let help = "Reconnect with Last-Event-ID, or ?from= the sequence behind the last seen.";
-        Self::new(408, "slow_reader", "this reader took too long", help)
+        let help =
+            "Reconnect with Last-Event-ID, or set ?from= to the next sequence that you need.";
+        Self::new(
+            408,
+            "slow_reader",
+            "the client read the event stream too slowly",
+            help,
+        )
     }
 
     pub(super) fn closing() -> Self {
-        let help = "Reconnect with Last-Event-ID, or ?from= the sequence behind the last seen, \
-                    here later or at another member now.";
+        let help = "Connect to another member, or to this one later. Resume with Last-Event-ID, or \
+                    set ?from= to the next sequence that you need.";
         Self::new(503, "closing", "this member is shutting down", help).retry_after(1_000)
     }
 
@@ -230,47 +239,53 @@ impl From<Refusal> for Problem {
             Refusal::BadSignature => (
                 401,
                 "bad_signature",
-                "Sign for this chain: GET /v1/status names it.",
+                "Check that you sign for this ledger, whose chain ID is in GET /v1/status.",
             ),
             Refusal::NotListed => (
                 403,
                 "not_listed",
-                "Ask the members to list the client's key, or use a listed one with --key.",
+                "Sign with a listed key (--key), or ask the members to vote for yours with \
+                 `consortium member client admit KEY`.",
             ),
             Refusal::NotFound { .. } => (
                 404,
                 "not_found",
-                "It may still come, or another member may have it: ask again or elsewhere.",
+                "Check the request. If the item is new, retry shortly or ask another member.",
             ),
             Refusal::Conflict => (
                 409,
                 "conflict",
-                "Use a new sequence or id; the one in use stands as it is.",
+                "Use a new sequence or id. The earlier operation is not affected.",
             ),
             Refusal::Expired { .. } => (
                 410,
                 "expired",
-                "Sign it again with an expiry a little above the present height.",
+                "If you sent this transaction before, check whether it took effect. If it did not, \
+                 submit it with a new id, or sign it with an expiry a little above the current \
+                 height.",
             ),
             Refusal::Pruned { .. } => (
                 410,
                 "pruned",
-                "Ask for something newer, another member, or an archive.",
+                "Request newer data, or use a member or an archive that retains more history.",
             ),
-            Refusal::Invalid { .. } => (422, "invalid", "Change the transaction; this one fails."),
+            Refusal::Invalid { .. } => (422, "invalid", "Correct the request and try again."),
             Refusal::Busy { retry_after_ms } => {
-                let help = "Nothing was taken in. Send the same again after Retry-After.";
+                let help =
+                    "The request had no effect. Send it again after the time in Retry-After.";
                 return Self::new(429, "busy", message, help).retry_after(*retry_after_ms);
             }
             Refusal::NotReady { .. } => {
-                let help = "Ask another member, or wait: GET /readyz?verbose says for what.";
+                let help =
+                    "Ask another member, or retry later. GET /readyz?verbose shows the reason.";
                 return Self::new(503, "not_ready", message, help).retry_after(1_000);
             }
             Refusal::Lagging => return Self::slow_reader(),
             Refusal::Failed { .. } => (
                 500,
                 "failed",
-                "Look into the member's log. Ask for the transaction before sending another.",
+                "Check the member's log output. A submitted transaction may have executed, so look \
+                 it up or resend the same bytes instead of signing a new one.",
             ),
         };
         Self::new(status, code, message, help)

@@ -78,7 +78,7 @@ pub(super) async fn proofs(
     let keys = keys.collect::<Result<Vec<_>, _>>().ok();
     let keys = keys.filter(|keys| keys.len() <= PROOFS_KEYS_MAX);
     let keys = keys.ok_or_else(|| {
-        let message = format!("keys are 1 to {PROOFS_KEYS_MAX} in hex, with commas between");
+        let message = format!("keys must be 1 to {PROOFS_KEYS_MAX} comma-separated keys in hex");
         Problem::malformed(message)
     })?;
     let proofs = within(door.limits.read, door.host.proofs(keys)).await?;

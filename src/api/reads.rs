@@ -135,7 +135,7 @@ pub(super) async fn block(
 ) -> Result<Json<WithChance<DetailedBlock>>, Problem> {
     let limit = query.limit.unwrap_or(PAGE_TRANSACTIONS_MAX);
     if limit > PAGE_TRANSACTIONS_MAX {
-        let message = format!("limit is at most {PAGE_TRANSACTIONS_MAX}");
+        let message = format!("limit must be at most {PAGE_TRANSACTIONS_MAX}");
         return Err(Problem::malformed(message));
     }
     let first = query.first;
@@ -176,7 +176,7 @@ pub(super) async fn value_of_path(
 ) -> Result<Response, Problem> {
     match query.key {
         Some(_) => Err(Problem::malformed(
-            "two keys: one in the path, one in the query",
+            "give the key in the path or in the query, but not in both",
         )),
         None => value(&door, &key, &query).await,
     }
@@ -189,14 +189,14 @@ pub(super) async fn value_of_query(
     match &query.key {
         Some(key) => value(&door, key, &query).await,
         None => Err(Problem::malformed(
-            "no key: GET /v1/kv/KEY, or /v1/kv?key=KEY",
+            "the key is missing; use /v1/kv/KEY or /v1/kv?key=KEY",
         )),
     }
 }
 
 async fn value(door: &Door, key: &str, query: &ValueQuery) -> Result<Response, Problem> {
     let key = query.encoding.read(key);
-    let key = key.ok_or_else(|| Problem::malformed("the key is not hex digits"))?;
+    let key = key.ok_or_else(|| Problem::malformed("the key is not valid hex"))?;
     if !query.certified {
         level(door).await?;
     }
@@ -205,7 +205,7 @@ async fn value(door: &Door, key: &str, query: &ValueQuery) -> Result<Response, P
     if value.value.is_some() {
         return Ok(Json(door.with_chance(value)).into_response());
     }
-    let help = "Nothing was ever put under this key, or it was deleted.";
+    let help = "The key was never written, or it was deleted.";
     let problem = Problem::new(404, "absent", "this key is absent", help);
     let absent = Absent {
         problem: &problem,
@@ -228,9 +228,9 @@ pub(super) async fn level(door: &Door) -> Result<(), Problem> {
 }
 
 fn behind(why: &str) -> Problem {
-    let help = "Ask another member, or wait: GET /readyz?verbose says for what. With \
-                certified=true it answers as of the height that it names.";
-    let message = format!("this member is not level with the others: {why}");
+    let help = "Ask another member, or retry later. GET /readyz?verbose shows the reason. To read \
+                a key from this member's last certified state instead, add certified=true.";
+    let message = format!("this member may be behind the others: {why}");
     Problem::new(503, "behind", message, help).retry_after(1_000)
 }
 
@@ -248,7 +248,7 @@ pub(super) async fn views(
 ) -> Result<Json<Views>, Problem> {
     let limit = query.limit.unwrap_or(PAGE_VIEWS_MAX);
     if limit == 0 || limit > PAGE_VIEWS_MAX {
-        let message = format!("limit is 1 to {PAGE_VIEWS_MAX}");
+        let message = format!("limit must be between 1 and {PAGE_VIEWS_MAX}");
         return Err(Problem::malformed(message));
     }
     let views = door.host.views(ViewId(query.from.unwrap_or(1)), limit);
@@ -290,7 +290,7 @@ pub(super) fn readiness(checks: &[ReadyCheck], query: &ReadyQuery) -> Response {
     }
     let names: Vec<_> = failed.iter().map(|check| check.name.as_str()).collect();
     let message = format!("not ready: {}", names.join(", "));
-    let help = "Wait, or look at GET /readyz?verbose and the member's log.";
+    let help = "Retry later, or check GET /readyz?verbose and the member's log output.";
     let problem = Problem::new(503, "not_ready", message, help).retry_after(1_000);
     let readiness = |problem| Readiness {
         ready,

@@ -82,7 +82,8 @@ pub(super) async fn read(
 /// Replaces the generic advice for an invalid request with advice for queries.
 fn advised(mut problem: Problem) -> Problem {
     if problem.status == 422 {
-        problem.help = "GET /v1/genesis names the application, GET /v1/status the height.".into();
+        problem.help =
+            "Check the application in GET /v1/genesis and the height in GET /v1/status.".into();
     }
     problem
 }

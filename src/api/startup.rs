@@ -170,7 +170,7 @@ impl Problem {
     /// Creates the error with which a starting member rejects requests.
     pub fn bootstrapping(bootstrap: &Bootstrap) -> Self {
         let message = format!("this member is bootstrapping: {}", bootstrap.brief());
-        let help = "Ask another member, or wait: GET /v1/status says how far it is.";
+        let help = "Ask another member, or retry later. GET /v1/status shows the progress.";
         Self::new(503, BOOTSTRAPPING, message, help).retry_after(AGAIN_MS)
     }
 }

@@ -80,7 +80,7 @@ fn wait_limit(door: &Door, timeout_ms: Option<u64>) -> Result<Duration, Problem>
     let limit = timeout_ms.map_or(limits.wait, Duration::from_millis);
     if limit.is_zero() || limit > limits.wait_max {
         let most = limits.wait_max.as_millis();
-        let message = format!("timeout_ms is between 1 and {most}");
+        let message = format!("timeout_ms must be between 1 and {most}");
         return Err(Problem::malformed(message));
     }
     Ok(limit)
@@ -89,13 +89,13 @@ fn wait_limit(door: &Door, timeout_ms: Option<u64>) -> Result<Duration, Problem>
 /// Checks that the member may sign an operation for this request.
 fn may_sign(door: &Door, headers: &HeaderMap) -> Result<(), Problem> {
     if !door.host.about().signs_operations {
-        let message = "this member signs nothing for its callers";
+        let message = "this member does not sign operations for its callers";
         return Err(Problem::not_allowed(message));
     }
     // Otherwise any web page could use a visitor's browser to sign with the key of a member on the
     // loopback address.
     if headers.contains_key(ORIGIN) {
-        let message = "this member signs nothing for a page in a browser";
+        let message = "this member does not sign operations for a page in a browser";
         return Err(Problem::not_allowed(message));
     }
     Ok(())
@@ -157,8 +157,13 @@ fn one(mut answers: Answers) -> Result<Submitted, Problem> {
         }
         Some(Settled::Refused(refused)) => Err(refused.error),
         None => {
-            let help = "Look into the member's log.";
-            Err(Problem::new(500, "failed", "no answer came back", help))
+            let help = "Check the member's log output.";
+            Err(Problem::new(
+                500,
+                "failed",
+                "the submission returned no result",
+                help,
+            ))
         }
     }
 }

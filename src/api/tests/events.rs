@@ -124,7 +124,7 @@ async fn a_gap_is_never_passed_on() {
     let door = Running::start(script, Limits::default()).await;
     let text = read(door.get("/v1/events").await, |_| false).await;
     assert_eq!(ids(&text), [0, 1, 2, 3, 4]);
-    assert!(text.contains("event 6 came where 5 was due"), "{text}");
+    assert!(text.contains("expected event 5, but received 6"), "{text}");
 }
 
 #[tokio::test]
