@@ -162,7 +162,7 @@ fn a_proof_says_nothing_of_what_came_after_its_state() {
     let refused = place.run(&verify);
     assert_eq!(code(&refused), 4);
     let said = err(&refused) + &String::from_utf8_lossy(&refused.stdout);
-    assert!(said.contains("above its state"), "{said}");
+    assert!(said.contains("above the proved state"), "{said}");
     place.done(&words("get k --at 9999-01-01 --proof p"));
     assert!(place.done(&verify).contains("as far as known at"));
 }

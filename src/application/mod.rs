@@ -171,7 +171,7 @@ pub trait Application: Send + Sync {
     fn operation_from_json(&self, operation: &Value) -> Result<Vec<u8>, CheckError> {
         let bytes = operation.as_str().and_then(|text| hex::decode(text).ok());
         let bytes = bytes.ok_or_else(|| CheckError {
-            reason: "an operation is written as a string of hex digits".to_owned(),
+            reason: "an operation must be a string of hex digits".to_owned(),
         })?;
         self.check(&bytes)?;
         Ok(bytes)
@@ -249,7 +249,7 @@ pub enum QueryError {
         reason: String,
     },
     /// The root was never sealed here, or was released; ask for a newer one.
-    #[error("the state under root {root} is not kept")]
+    #[error("the state with root {root} is not retained")]
     Root {
         /// The root asked for.
         root: Digest,
@@ -274,7 +274,7 @@ pub enum RestoreError {
     #[error("unreadable state: {0}")]
     Read(#[from] ReadError),
     /// Whoever made the bytes is at fault: an entry is out of order or stands twice.
-    #[error("entry {index} is not in its place")]
+    #[error("entry {index} is duplicated or out of order")]
     Order {
         /// The entry's place in the stream.
         index: u64,
@@ -286,6 +286,6 @@ pub enum RestoreError {
         max: u64,
     },
     /// The source failed; nobody's fault.
-    #[error("the source of the state failed: {0}")]
+    #[error("cannot read the state: {0}")]
     Source(#[from] io::Error),
 }

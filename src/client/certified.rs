@@ -71,7 +71,7 @@ impl CertifiedValue {
         check: impl Fn(&Proof) -> Result<Shown, ClientError>,
     ) -> Result<Self, AskError> {
         let bad = |reason: &str| AskError::Malformed(reason.to_owned());
-        let proof = proof.ok_or_else(|| bad("it holds no proof"))?;
+        let proof = proof.ok_or_else(|| bad("it contains no proof"))?;
         match check(&proof).map_err(|error| bad(&error.to_string()))? {
             Shown::State {
                 key: proved,
@@ -87,7 +87,7 @@ impl CertifiedValue {
                 stale_for: None,
             }),
             Shown::State { .. } | Shown::Transaction(_) => {
-                Err(bad("its proof is of something else"))
+                Err(bad("its proof does not match the request"))
             }
         }
     }
@@ -190,7 +190,7 @@ impl Client {
                     };
                     let values = proofs.each(keys).zip(keys).map(value);
                     let values = values.collect::<Result<Vec<_>, _>>()?;
-                    let none = || AskError::Malformed("it holds no proof".into());
+                    let none = || AskError::Malformed("it contains no proof".into());
                     (!values.is_empty())
                         .then_some(Several(values))
                         .ok_or_else(none)
@@ -221,7 +221,7 @@ impl Client {
         F: Future<Output = Result<T, AskError>>,
     {
         let (shared, start) = (&self.shared, Instant::now());
-        let none = || unproved("a read is checked against the genesis document: take Rules::of");
+        let none = || unproved("a verified read needs the genesis file; use Rules::of");
         shared.rules.genesis().ok_or_else(none)?;
         let how = Read {
             hedge: &shared.hedge,
@@ -261,7 +261,7 @@ impl Client {
             last,
         };
         Err(match heard.into_iter().next().unwrap_or(AskError::Silent) {
-            AskError::Silent => timed_out("silence".into()),
+            AskError::Silent => timed_out("no response".into()),
             AskError::Broken(reason) => ClientError::Unreachable { reason },
             AskError::Malformed(reason) => ClientError::Unproved { reason },
             AskError::Problem(problem) => timed_out(problem.message),

@@ -56,15 +56,15 @@ impl Line {
         let mut url = Url::parse(address).map_err(|error| error.to_string())?;
         let is_tls = url.scheme() == "https";
         if !(is_tls || url.scheme() == "http") || !url.has_host() {
-            return Err("an address is http://HOST:PORT or https://HOST/PATH".into());
+            return Err("expected http://HOST:PORT or https://HOST/PATH".into());
         }
         if url.query().is_some() || url.fragment().is_some() {
-            return Err("an address ends before ? and #".into());
+            return Err("an address must not contain ? or #".into());
         }
         let authorization = authorization(&url);
         // Both calls fail only for a URL without a host.
         let bare = url.set_username("").and_then(|()| url.set_password(None));
-        bare.map_err(|()| "it takes no user and password".to_owned())?;
+        bare.map_err(|()| "this address cannot have a user and password".to_owned())?;
         let roots = match is_tls {
             true => roots(),
             false => Roots::none(),
@@ -129,12 +129,13 @@ impl Line {
                 None => {
                     let to = led.strip_suffix(path).unwrap_or(led);
                     let to = if to.is_empty() { "elsewhere" } else { to };
-                    let reason = format!("{} leads to {to}: give that address", self.base);
+                    let reason =
+                        format!("{} redirects to {to}; use that address instead", self.base);
                     return Err(AskError::Broken(reason));
                 }
             };
         }
-        let reason = format!("{} leads in circles, at last to {place}", self.base);
+        let reason = format!("{} redirects too many times, last to {place}", self.base);
         Err(AskError::Broken(reason))
     }
 
@@ -233,9 +234,11 @@ fn untrusted(error: &rustls::Error) -> Option<&'static str> {
     let unknown = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
     let old = rustls::Error::AlertReceived(AlertDescription::ProtocolVersion);
     if *error == unknown {
-        return Some("nobody who is trusted here vouches for it: --ca FILE names who does");
+        return Some("its TLS certificate has an unknown issuer; trust the issuer with --ca FILE");
     }
-    (*error == old).then_some("it does not speak TLS 1.3: in nginx, ssl_protocols TLSv1.2 TLSv1.3")
+    (*error == old).then_some(
+        "the server does not support TLS 1.3; in nginx, set ssl_protocols TLSv1.2 TLSv1.3",
+    )
 }
 
 /// Opens TCP connections. For an `https` address, it tunnels through the proxy in the environment.
@@ -280,7 +283,7 @@ impl Service<Uri> for Dial {
             return Box::pin(async move { Ok(dialled.await?) });
         };
         if proxy.uri().scheme_str() != Some("http") {
-            let reason = "HTTPS_PROXY must name a proxy that is reached by http://";
+            let reason = "HTTPS_PROXY must be an http:// address";
             return Box::pin(async move { Err(io::Error::other(reason).into()) });
         }
         let mut tunnel = Tunnel::new(proxy.uri().clone(), self.sockets.clone());

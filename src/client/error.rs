@@ -11,7 +11,7 @@ pub enum ClientError {
     ///
     /// It is safe to retry [`Client::submit_named`](super::Client::submit_named) with the same id.
     /// Calling [`Client::submit`](super::Client::submit) again signs a new transaction.
-    #[error("no answer within {after_ms} ms; last heard: {last}")]
+    #[error("no answer within {after_ms} ms (last attempt: {last})")]
     TimedOut {
         /// How long the client waited, in milliseconds.
         after_ms: u64,
@@ -53,7 +53,7 @@ pub enum ClientError {
         want: String,
     },
     /// The operation or the id is empty or too long. Nothing was sent.
-    #[error("{what} of {bytes} bytes, at most {most} are allowed")]
+    #[error("{what} has {bytes} bytes, but must have 1 to {most}")]
     TooLong {
         /// Which of the two has the wrong length.
         what: &'static str,
@@ -64,7 +64,7 @@ pub enum ClientError {
     },
     /// An address is invalid, or its response cannot be parsed because the member is faulty or runs
     /// an incompatible version.
-    #[error("{place} gave an answer that cannot be read: {reason}")]
+    #[error("invalid address or response for {place}: {reason}")]
     Malformed {
         /// The address.
         place: String,

@@ -84,14 +84,16 @@ impl EventStream {
                     return Err(AskError::Malformed(reason));
                 }
                 if matches!(step, Chosen::Passed { .. }) && !self.is_filtered {
-                    let reason = format!("event {} was passed over", self.next);
+                    let reason = format!("the member skipped event {}", self.next);
                     return Err(AskError::Malformed(reason));
                 }
                 self.next = step.last() + 1;
                 return Ok(step);
             }
             if self.text.len() > EVENT_BYTES_MAX {
-                return Err(AskError::Malformed("an event without end".into()));
+                return Err(AskError::Malformed(
+                    "an event exceeds the size limit".into(),
+                ));
             }
             match self.pieces.next().await {
                 Some(Ok(piece)) => {

@@ -58,7 +58,7 @@ impl Members {
     /// the members return bytes that do not match it.
     pub async fn forgettable(&self, key: &[u8], held: &[u8]) -> Result<Option<Bytes>, AskError> {
         let bad = |reason: &str| AskError::Malformed(reason.to_owned());
-        let digest = digest_in(held).ok_or_else(|| bad("the value is no stand-in"))?;
+        let digest = digest_in(held).ok_or_else(|| bad("the value is not a stand-in"))?;
         let path = &format!("{}&digest={digest}", path(key));
         let asked = self.ask(|api, limit| async move {
             let given: ForgettableValue = api.get(path, limit).await?;
@@ -66,7 +66,7 @@ impl Members {
             let salt: Option<[u8; 32]> = salt.and_then(|salt| salt.try_into().ok());
             let both = salt.zip(given.encoding.read(&given.value));
             let both = both.filter(|(salt, value)| stand_in(key, salt, value) == held);
-            both.ok_or_else(|| bad("its bytes are not those of the stand-in"))
+            both.ok_or_else(|| bad("the value does not match its stand-in"))
         });
         match asked.await {
             Ok((_, value)) => Ok(Some(value.into())),
@@ -317,8 +317,8 @@ impl Client {
         Err(ClientError::TimedOut {
             after_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX),
             last: format!(
-                "the stand-in is in block {height}, but {holders} of the {needed} members that \
-                 must hold the value do ({last}): put it again"
+                "the stand-in is in block {height}, but only {holders} of the required {needed} \
+                 members stored the value ({last}); put it again"
             ),
         })
     }
@@ -350,7 +350,7 @@ impl Client {
 
     pub(super) fn members(&self) -> Result<Members, ClientError> {
         let doors = self.shared.transport.doors().to_vec();
-        let reason = "this transport has no doors of members to carry forgettable values".into();
+        let reason = "this transport does not support forgettable values".into();
         match doors.is_empty() {
             true => Err(ClientError::Unreachable { reason }),
             false => Ok(Members::new(doors, self.shared.options.limit)),
@@ -364,7 +364,7 @@ impl Client {
             last,
         };
         match heard {
-            AskError::Silent => timed_out("silence".into()),
+            AskError::Silent => timed_out("no response".into()),
             AskError::Broken(reason) => ClientError::Unreachable { reason },
             AskError::Malformed(reason) => ClientError::Unproved { reason },
             AskError::Problem(problem) => ClientError::Refused { problem },
@@ -372,7 +372,7 @@ impl Client {
     }
 }
 
-const NO_SPACE: &str = "the key is in no forgettable space";
+const NO_SPACE: &str = "the key is not in a forgettable space";
 
 /// Retries the upload to one member until it succeeds, `limit` has passed, or enough other members
 /// have the value.

@@ -88,7 +88,9 @@ impl Keystore {
     pub fn key(&self, name: &str) -> Result<SecretKey, ClientError> {
         let fits = |c: char| c.is_ascii_alphanumeric() || "-_.@".contains(c);
         if name.is_empty() || name.len() > 64 || name.starts_with('.') || !name.chars().all(fits) {
-            let reason = "a key's name is 1 to 64 letters, digits, - _ . @".into();
+            let reason =
+                "a key name must have 1 to 64 letters, digits or - _ . @, and not begin with a dot"
+                    .into();
             let path = name.into();
             return Err(ClientError::Home { path, reason });
         }
@@ -135,7 +137,7 @@ impl Keystore {
         };
         let damaged = |error: serde_json::Error| ClientError::Home {
             path: path.clone(),
-            reason: format!("not as it was written: {error}"),
+            reason: format!("the file is damaged: {error}"),
         };
         serde_json::from_str(&text).map(Some).map_err(damaged)
     }
@@ -199,7 +201,10 @@ impl Keystore {
         }
         Err(ClientError::Home {
             path: folder.into(),
-            reason: format!("holds {IDS_MAX} ids that have not expired; use another home"),
+            reason: format!(
+                "already contains {IDS_MAX} ids that have not expired; wait until some expire, or \
+                 use another CONSORTIUM_HOME"
+            ),
         })
     }
 }
@@ -248,7 +253,7 @@ fn read_key(path: &Path) -> Result<SecretKey, ClientError> {
     let mode = file.metadata().map_err(failed(path))?.permissions().mode() & 0o777;
     if mode & !0o600 != 0 {
         return Err(damaged(&format!(
-            "mode {mode:04o} lets others read it; type: chmod 600 {}",
+            "mode {mode:04o} is too permissive for a key; run: chmod 600 {}",
             path.display()
         )));
     }
@@ -257,7 +262,7 @@ fn read_key(path: &Path) -> Result<SecretKey, ClientError> {
     bounded.read_to_string(&mut text).map_err(failed(path))?;
     let mut lines = text.lines();
     if lines.next() != Some(KEY_HEAD) {
-        return Err(damaged("is no client key: its first line is another"));
+        return Err(damaged("not a client key file (unexpected first line)"));
     }
     let digits = lines.next().and_then(|line| line.strip_prefix("secret "));
     let mut seed = Zeroizing::new([0; 32]);
@@ -307,7 +312,7 @@ fn make_private(folder: &Path) -> Result<(), ClientError> {
         return Err(ClientError::Home {
             path: folder.into(),
             reason: format!(
-                "mode {mode:04o} lets others in; type: chmod 700 {}",
+                "mode {mode:04o} lets other users access the keys; run: chmod 700 {}",
                 folder.display()
             ),
         });

@@ -77,7 +77,7 @@ impl Shared {
             }
             None => Err(survey.last.unwrap_or_else(|| ClientError::Unreachable {
                 reason: match count {
-                    0 => "there is no member".into(),
+                    0 => "no member is listed".into(),
                     _ => AskError::Silent.to_string(),
                 },
             })),

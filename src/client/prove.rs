@@ -37,7 +37,7 @@ impl Client {
         let deadline = Instant::now() + limit;
         let after_ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
         let timed_out = |last: String| ClientError::TimedOut { after_ms, last };
-        let (mut busy, mut last) = (Vec::new(), timed_out("silence".into()));
+        let (mut busy, mut last) = (Vec::new(), timed_out("no response".into()));
         let (mut next, mut silence) = (Instant::now(), SILENCE);
         let mut asks = FuturesUnordered::new();
         loop {
@@ -52,7 +52,7 @@ impl Client {
                                 Err(error) => last = error,
                             }
                         }
-                        Ok(_) => last = timed_out("the answer holds no proof".into()),
+                        Ok(_) => last = timed_out("the response contains no proof".into()),
                         Err(error) => last = timed_out(AskError::to_string(&error)),
                     }
                     shared.known.member_order().pass_over(member);
@@ -95,7 +95,7 @@ fn check(
             Ok(())
         }
         Shown::Transaction(_) | Shown::State { .. } => Err(unproved(
-            "the proof that the member gave is of something else, or of another result",
+            "the member's proof is for a different transaction or result",
         )),
     }
 }

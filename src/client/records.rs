@@ -50,7 +50,9 @@ impl Page {
     pub fn of(proof: Proof, rules: &Rules) -> Result<Self, ClientError> {
         let state = match &proof {
             Proof::State(state) if state.key.is_empty() => state,
-            Proof::State(_) | Proof::Transaction(_) => return Err(unproved("it is of no page")),
+            Proof::State(_) | Proof::Transaction(_) => {
+                return Err(unproved("it is not the proof of a query"));
+            }
         };
         let header = &state.header;
         let root = match rules.is_checked() {
@@ -59,7 +61,7 @@ impl Page {
         };
         let (query, answer) = check_answer(&root, &state.map).map_err(unproved)?;
         if query.height() > Some(header.height.0) {
-            return Err(unproved("it speaks of a height above its state"));
+            return Err(unproved("the query's height is above the proved state"));
         }
         Ok(Self {
             query,
@@ -75,11 +77,11 @@ impl Page {
     /// Verifies a member's response to `ask`, and returns its page.
     fn answering(records: Records, ask: &Ask, rules: &Rules) -> Result<Self, AskError> {
         let bad = |reason: &str| AskError::Malformed(reason.to_owned());
-        let proof = records.proof.ok_or_else(|| bad("it holds no proof"))?;
+        let proof = records.proof.ok_or_else(|| bad("it contains no proof"))?;
         let page = Self::of(proof, rules).map_err(|error| bad(&error.to_string()))?;
         let is_asked =
             page.query == ask.query && ask.state.is_none_or(|height| height == page.height);
-        let other = || bad("its proof is of something else");
+        let other = || bad("its proof does not match the request");
         is_asked.then_some(page).ok_or_else(other)
     }
 

@@ -147,7 +147,7 @@ impl<'a> ResultQuorum<'a> {
     pub(crate) fn hear(&mut self, door: usize, evidence: &AnswersWithProofs) -> Heard {
         let AnswersWithProofs { answers, singles } = evidence;
         if answers.transactions.len() != self.open.len() {
-            return Heard::Lies(unproved("it answers another number of transactions"));
+            return Heard::Lies(unproved("it has the wrong number of transactions"));
         }
         let bound = match self.bound(answers) {
             Ok(bound) => bound,
@@ -193,7 +193,9 @@ impl<'a> ResultQuorum<'a> {
             return Ok(BTreeSet::new());
         }
         if proof.others.len() > self.open.len() {
-            return Err(unproved("its proof leaves out more than there is"));
+            return Err(unproved(
+                "its proof excludes more transactions than the group has",
+            ));
         }
         let (mut stated, mut blocks) = (Vec::new(), Vec::new());
         for ((place, settled), open) in (0..).zip(&answers.transactions).zip(&self.open) {
@@ -201,7 +203,7 @@ impl<'a> ResultQuorum<'a> {
                 && let (Some(index), Some(result)) = (submitted.index, &submitted.result)
                 && !proof.others.contains(&place)
             {
-                let cut = || unproved("its result has another form than it says");
+                let cut = || unproved("its result is not in the stated encoding");
                 stated.push(Stated {
                     place,
                     sequence: open.sequence,
@@ -225,7 +227,7 @@ impl<'a> ResultQuorum<'a> {
             .collect::<Vec<_>>()
             .iter())
         {
-            return Err(unproved("its result stands in another block"));
+            return Err(unproved("its proof places a result in a different block"));
         }
         Ok(stated.iter().map(|one| one.place as usize).collect())
     }
@@ -307,7 +309,7 @@ impl<'a> ResultQuorum<'a> {
                 return Heard::Lies(unproved("its certificate is below the transaction"));
             }
             None if self.parcel.wait == Wait::Durable => {
-                return Heard::Later(None, "executed, not yet under a certificate".into());
+                return Heard::Later(None, "executed, but not certified yet".into());
             }
             Some(_) | None => {}
         }
@@ -346,7 +348,7 @@ impl<'a> ResultQuorum<'a> {
         let equal: Vec<&Word> = open.words.iter().filter(counts).collect();
         if let Some(told) = agreed(&equal, need, rules.is_checked()) {
             if self.parcel.wait == Wait::Durable && told.persistence != Wait::Durable {
-                return Heard::Later(None, "executed, not yet under a certificate".into());
+                return Heard::Later(None, "executed, but not certified yet".into());
             }
             open.told = Some(Ok(Box::new(told)));
         }
@@ -403,5 +405,5 @@ fn is_temporary(problem: &Problem) -> bool {
 }
 
 fn other_transaction() -> ClientError {
-    unproved("it answers about another transaction")
+    unproved("it is about a different transaction")
 }

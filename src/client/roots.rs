@@ -62,7 +62,7 @@ impl Roots {
             }
         };
         if found.is_empty() {
-            return Err(bad("it holds no certificate in PEM".into()));
+            return Err(bad("the file contains no certificate in PEM".into()));
         }
         for certificate in found {
             let added = self.trusted.add(certificate);

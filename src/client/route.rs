@@ -262,7 +262,7 @@ impl<'a> Routing<'a> {
                 let mut backoff = self.known.backoff();
                 let waited = backoff.timeout();
                 backoff.silent(waited);
-                Heard::Later(None, "silent".into())
+                Heard::Later(None, "no response".into())
             }
             Err(AskError::Broken(reason)) => {
                 self.last = Some(ClientError::Unreachable {
@@ -364,7 +364,7 @@ impl<'a> Routing<'a> {
                 timed_out(limit, reason.clone())
             }
             Some(error) => error.clone(),
-            None => timed_out(limit, "silence".into()),
+            None => timed_out(limit, "no response".into()),
         }
     }
 }

@@ -54,7 +54,10 @@ impl Client {
             values: Vec::new(),
         };
         let salted = salting.operation(&operation).await?;
-        assert!(!needs_salt(spaces, &salted), "no such value is signed");
+        assert!(
+            !needs_salt(spaces, &salted),
+            "a forgettable value is never signed"
+        );
         self.submit_with(named, salted.into(), &salting.values)
             .await
     }

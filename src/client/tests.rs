@@ -801,7 +801,7 @@ async fn a_view_that_nobody_shows_to_follow_is_not_believed() {
         (
             "hidden",
             |world| world.hides = true,
-            "does not show how view 1 came about",
+            "provides no proof of view 1",
         ),
         (
             "forged",

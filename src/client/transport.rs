@@ -49,7 +49,7 @@ pub enum AskError {
     #[error("{0}")]
     Problem(#[source] Problem),
     /// The response cannot be parsed, or it failed verification.
-    #[error("unreadable answer: {0}")]
+    #[error("invalid response: {0}")]
     Malformed(String),
 }
 
@@ -96,7 +96,7 @@ pub trait Transport: Send + Sync + 'static {
         _name: (PublicKey, u64),
         _limit: Duration,
     ) -> Asked<'_, Transaction> {
-        let reason = "this transport does not ask for transactions";
+        let reason = "this transport does not support looking up transactions";
         Box::pin(std::future::ready(Err(AskError::Malformed(reason.into()))))
     }
 
@@ -110,7 +110,7 @@ pub trait Transport: Send + Sync + 'static {
         _is_certified: bool,
         _limit: Duration,
     ) -> Asked<'a, Value> {
-        let reason = "this transport does not ask for values";
+        let reason = "this transport does not support reading values";
         Box::pin(std::future::ready(Err(AskError::Malformed(reason.into()))))
     }
 
@@ -123,7 +123,7 @@ pub trait Transport: Send + Sync + 'static {
         _keys: &'a [Bytes],
         _limit: Duration,
     ) -> Asked<'a, StateProofs> {
-        let reason = "this transport does not ask for several keys";
+        let reason = "this transport does not support reading several keys";
         Box::pin(std::future::ready(Err(AskError::Malformed(reason.into()))))
     }
 
@@ -136,7 +136,7 @@ pub trait Transport: Send + Sync + 'static {
         _path: &'a str,
         _limit: Duration,
     ) -> Asked<'a, Records> {
-        let reason = "this transport does not ask for records";
+        let reason = "this transport does not support queries of records";
         Box::pin(std::future::ready(Err(AskError::Malformed(reason.into()))))
     }
 
@@ -568,16 +568,16 @@ fn problem(status: u16, body: &[u8]) -> AskError {
     match serde_json::from_slice::<Problem>(body) {
         Ok(problem) => AskError::Problem(Problem { status, ..problem }),
         // The response comes from a reverse proxy that cannot reach the member.
-        Err(_) if matches!(status, 502..=504) => {
-            AskError::Broken(format!("the proxy before it answers {status}"))
-        }
+        Err(_) if matches!(status, 502..=504) => AskError::Broken(format!(
+            "the proxy in front of the member responded with {status}"
+        )),
         Err(_) if status == 401 => AskError::Problem(Problem::new(
             status,
             "proxy_unauthorized",
             "the proxy in front of the member requires a valid user name and password (HTTP 401)",
             "give them in the address, as in https://NAME:PASSWORD@HOST",
         )),
-        Err(_) => AskError::Malformed(format!("status {status} without the usual JSON")),
+        Err(_) => AskError::Malformed(format!("status {status} without a JSON error")),
     }
 }
 

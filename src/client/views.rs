@@ -28,7 +28,7 @@ pub async fn walk_views(
             return match page.newest < next {
                 true => Ok(()),
                 false => Err(AskError::Malformed(format!(
-                    "it speaks of view {} and does not show how view {next} came about",
+                    "the member claims view {} but provides no proof of view {next}",
                     page.newest
                 ))),
             };

@@ -138,7 +138,7 @@ fn redirections_are_followed_on_one_host(place: &Place, port: u16) {
     );
     let away = ["--ca", CA, "--api", &format!("{site}/away"), "get", "a//b"];
     let refused = place.run(&away);
-    let told = format!("{site}/away leads to https://ledger.example: give that address");
+    let told = format!("{site}/away redirects to https://ledger.example; use that address instead");
     assert_eq!(code(&refused), 1);
     assert!(err(&refused).contains(&told), "{}", err(&refused));
 }
