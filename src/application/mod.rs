@@ -1,14 +1,19 @@
-//! The state machines that run on the ledger, and the contract they obey.
+//! The interface for applications, which are the replicated state machines that run on the ledger.
 //!
-//! In: operations in block order, requests, chunks of a snapshot.
-//! Out: outcomes, state roots, proofs, changes to store. Holds: the same blocks give the same
-//! outcomes, roots and snapshot bytes at every member; a failing operation changes nothing and
-//! stays in its block with a code; nothing in an operation panics.
-//! Elsewhere: order and signatures (`consortium`), tables (`storage`), who calls this (`node`).
+//! The ledger orders operations and verifies their signatures, and an [`Application`] gives them
+//! their meaning. [`kv`] and [`records`] are built in, and a [`Registry`] finds an application by
+//! the name in the genesis file.
 //!
-//! A host drives one [`Application`] from one thread: `execute` for each block, at sealed heights
-//! `drain_changes` into its tables, `release` when a later root has its certificate. Anything else
-//! reads through a [`Reader`], which is a snapshot that costs nothing and moves to other threads.
+//! The *host*, which is normally a member, drives an application from one thread. It executes each
+//! block, stores the result of [`Application::drain_changes`] at sealed heights, and calls
+//! [`Application::release`] once a later state root is certified. Other threads read through a
+//! [`Reader`], which is a cheap immutable view of the state.
+//!
+//! Every application must follow these rules:
+//! - It is deterministic. The same blocks produce the same outcomes, state roots and snapshot bytes
+//!   on every member.
+//! - An operation that fails changes nothing. It stays in its block with a non-zero result code.
+//! - No operation causes a panic, whatever its bytes are.
 
 pub mod kv;
 pub mod map;
@@ -35,59 +40,70 @@ pub use self::store::{Store, Stored};
 pub use crate::blocks::{Outcome, Signer, Signers};
 use crate::crypto::Digest;
 
-/// What one block asks of an application.
+/// The part of a block that an application executes.
 #[derive(Clone, Copy, Debug)]
 pub struct Block<'a> {
-    /// Its height; above every height executed before, gaps are blocks without operations.
+    /// The height, which is greater than any executed before. Skipped heights are blocks without
+    /// operations.
     pub height: u64,
-    /// Its timestamp in microseconds; grows from block to block, is no member's clock.
+    /// The block's timestamp in microseconds since the Unix epoch. It increases from block to block
+    /// and is the same on every member, so use it instead of a clock.
     pub timestamp_us: u64,
-    /// The operations that execute, in order.
+    /// The operations to execute, in order.
     pub operations: &'a [&'a [u8]],
-    /// Whether members will sign this height, so that its root is wanted.
+    /// Whether the committee signs this height, in which case the state root is needed.
     pub sealed: bool,
 }
 
-/// What became of a block.
+/// The result of executing a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Executed {
     /// One outcome per operation, in order.
     pub results: Vec<Outcome>,
-    /// The state root after the block, where it is sealed and the application keeps one.
+    /// The state root after the block, if the block is sealed and the application has an
+    /// authenticated state.
     pub state_root: Option<Digest>,
 }
 
-/// One entry to store, by key: its value, or `None` where the key is gone.
+/// A change for the host to store: a key with its new value, or with `None` if it was deleted.
 pub type Change = (Bytes, Option<Bytes>);
 
-/// A state at one height, as a stream of chunks that stays as it is while execution goes on.
+/// The state at one height as a stream of chunks, which later execution does not affect.
 pub struct Snapshot {
-    /// The height after which it was taken.
+    /// The height of the last block that the snapshot includes.
     pub height: u64,
     /// The digest of the state, equal to [`Application::state_digest`] at that height.
     pub digest: Digest,
-    /// The bytes in pieces, equal at every member: each is a segment of a checkpoint.
+    /// The serialised state, which is identical on every member. Each chunk becomes one segment of
+    /// a checkpoint.
     pub chunks: Box<dyn Iterator<Item = Bytes> + Send>,
 }
 
-/// Reads of one state, from any thread, while execution goes on.
+/// An immutable view of one state, which any thread can read while execution continues.
 pub trait Reader: Send + Sync {
-    /// The height after which this state stands.
+    /// Returns the height of the last block that this state includes.
     fn height(&self) -> u64;
 
-    /// Answers a request in the application's own encoding.
+    /// Runs a read-only query. The application defines the encoding of the request and the
+    /// response.
     ///
-    /// Errors: [`QueryError::Malformed`].
+    /// # Errors
+    ///
+    /// [`QueryError::Malformed`] if the request cannot be decoded.
     fn query(&self, request: &[u8]) -> Result<Vec<u8>, QueryError>;
 
-    /// A proof of `key` under the sealed root `root`, for [`Application::verify`].
+    /// Returns a proof of the value of `key` under the sealed state root `root`, which
+    /// [`Application::verify`] can check.
     ///
-    /// Errors: [`QueryError::Root`] where that root is not retained, [`QueryError::Uncertified`]
-    /// where the application keeps no authenticated state.
+    /// # Errors
+    ///
+    /// - [`QueryError::Root`] if that root is not retained.
+    /// - [`QueryError::Uncertified`] if the application has no authenticated state.
     fn prove(&self, key: &[u8], root: &Digest) -> Result<Vec<u8>, QueryError>;
 
-    /// A reader of the state under the sealed root `root`, which stays as long as it is held; none
-    /// where that root is not retained, or the application gives no such reader.
+    /// Returns a reader of the state with the sealed root `root`, which stays valid for as long as
+    /// it is held. Returns `None` if that root is not retained or the application does not support
+    /// this.
     fn sealed(&self, root: &Digest) -> Option<Arc<dyn Reader>> {
         let _ = root;
         None
@@ -104,11 +120,14 @@ pub trait Reader: Send + Sync {
     }
 }
 
-/// A deterministic state machine over bytes.
+/// A deterministic state machine whose operations and results are bytes.
+///
+/// See the [module documentation](self) for the rules that it must follow.
 pub trait Application: Send + Sync {
-    /// Whether `operation` may enter a block: by its bytes alone, never by state.
+    /// Checks whether `operation` may enter a block.
     ///
-    /// A fresh instance answers as any other, so checks may run beside execution.
+    /// The result must depend only on the bytes and never on the state, because the host runs
+    /// checks on a separate instance, in parallel with execution.
     fn check(&self, operation: &[u8]) -> Result<(), CheckError>;
 
     /// Like [`Application::check`], for an operation that a client submits to this member.
@@ -119,55 +138,62 @@ pub trait Application: Send + Sync {
         self.check(operation)
     }
 
-    /// Executes one block. The height must be above [`Application::height`].
+    /// Executes one block, whose height must be greater than [`Application::height`].
     fn execute(&mut self, block: &Block<'_>) -> Executed;
 
-    /// As [`Application::execute`], and told who asks for each operation. Hosts call this one.
+    /// Like [`Application::execute`], but also receives the signer of each operation. Hosts call
+    /// this method, so override it to implement access control.
     fn execute_signed(&mut self, block: &Block<'_>, signers: &Signers) -> Executed {
         let _ = signers;
         self.execute(block)
     }
 
-    /// Offers room on the host's disk, before anything is executed, restored or loaded. Where a
-    /// host offers none, everything stays in memory; no outcome may depend on it.
+    /// Offers disk storage to the application, before anything is executed, restored or loaded.
+    /// Some hosts offer none, so outcomes must not depend on it.
     fn use_store(&mut self, store: Arc<dyn Store>) {
         let _ = store;
     }
 
-    /// The last height executed, restored or loaded; 0 is genesis.
+    /// Returns the last height that was executed, restored or loaded, which is 0 at genesis.
     fn height(&self) -> u64;
 
-    /// The digest of the contents, whatever way led to them.
+    /// Returns a digest of the state. It must depend only on the contents, and not on how they were
+    /// reached.
     fn state_digest(&self) -> Digest;
 
-    /// A reader of the state as it is now.
+    /// Returns a reader of the current state.
     fn reader(&self) -> Arc<dyn Reader>;
 
-    /// [`Reader::query`] on the state as it is now.
+    /// Calls [`Reader::query`] on the current state.
     fn query(&self, request: &[u8]) -> Result<Vec<u8>, QueryError> {
         self.reader().query(request)
     }
 
-    /// [`Reader::prove`] on the state as it is now.
+    /// Calls [`Reader::prove`] on the current state.
     fn prove(&self, key: &[u8], root: &Digest) -> Result<Vec<u8>, QueryError> {
         self.reader().prove(key, root)
     }
 
-    /// What `proof` shows of `key` under `root`: its value or, as `None`, its absence. Uses no
-    /// state.
+    /// Verifies `proof` against `root`, and returns the value of `key`, or `None` if the key does
+    /// not exist. This must not use the state, because clients call it on an empty instance.
     ///
-    /// Errors: [`VerifyError`] where it shows nothing.
+    /// # Errors
+    ///
+    /// Fails if the proof is invalid.
     fn verify(&self, root: &Digest, key: &[u8], proof: &[u8])
     -> Result<Option<Bytes>, VerifyError>;
 
-    /// An operation for people and programs to read.
+    /// Converts an operation to the JSON form that blocks and events show. The default is a hex
+    /// string.
     fn operation_to_json(&self, operation: &[u8]) -> Value {
         hex::encode(operation).into()
     }
 
-    /// The operation that people and programs write as `operation`.
+    /// Parses the JSON form of an operation. The default accepts a hex string.
     ///
-    /// Errors: where it is none, or not one that [`Application::check`] lets pass.
+    /// # Errors
+    ///
+    /// Fails if the JSON is not an operation, or if [`Application::check`] rejects it.
     fn operation_from_json(&self, operation: &Value) -> Result<Vec<u8>, CheckError> {
         let bytes = operation.as_str().and_then(|text| hex::decode(text).ok());
         let bytes = bytes.ok_or_else(|| CheckError {
@@ -177,115 +203,121 @@ pub trait Application: Send + Sync {
         Ok(bytes)
     }
 
-    /// The keys or prefixes that `operation` is about, by which readers choose events.
+    /// Returns the keys or prefixes that `operation` concerns, which event filters match against.
     fn keys(&self, operation: &[u8]) -> Vec<Bytes> {
         let _ = operation;
         Vec::new()
     }
 
-    /// An operation that a new ledger takes and does, as people write it: shown to those who try
-    /// this application for the first time.
+    /// Returns an example operation in JSON that succeeds on a new ledger. It is shown to users who
+    /// try the application for the first time.
     fn first_operation(&self) -> Option<Value> {
         None
     }
 
-    /// The outcome of `operation` for people and programs to read.
+    /// Converts the outcome of `operation` to JSON for display.
     fn outcome_to_json(&self, operation: &[u8], outcome: &Outcome) -> Value {
         let _ = operation;
         serde_json::json!({ "code": outcome.code, "bytes": hex::encode(&outcome.bytes) })
     }
 
-    /// Keeps the sealed root of `height` provable, and says whether it is. A sealed block's root
-    /// is kept from its execution on; this brings back that of a state that was loaded or
-    /// restored.
+    /// Keeps the sealed `root` of `height` available for proofs, and returns whether it is
+    /// available.
+    ///
+    /// Executing a sealed block retains its root automatically. The host calls this for a state
+    /// that was loaded or restored.
     fn retain(&mut self, height: u64, root: &Digest) -> bool;
 
-    /// Lets go of the roots of heights below `below`.
+    /// Releases the retained roots of all heights below `below`.
     fn release(&mut self, below: u64);
 
-    /// The state as it is now, in pieces of about `piece_bytes` and at most
-    /// [`SEGMENT_BYTES_MAX`](crate::blocks::SEGMENT_BYTES_MAX); none is empty.
+    /// Returns a snapshot of the current state in non-empty chunks of about `piece_bytes`, and at
+    /// most [`SEGMENT_BYTES_MAX`](crate::blocks::SEGMENT_BYTES_MAX).
     ///
-    /// Where a piece ends is a function of the contents, and best one that few changes move: what
-    /// is equal in two snapshots is stored and fetched once.
+    /// Chunk boundaries must depend only on the contents. Ideally a small change moves few of them,
+    /// because a chunk that two snapshots share is stored and downloaded only once.
     fn snapshot(&self, piece_bytes: usize) -> Snapshot;
 
-    /// Takes over the state of a snapshot. Changes nothing on error. Afterwards no change is
-    /// pending: the host clears its tables and fills them from [`Application::entries`].
+    /// Replaces the state with that of a snapshot. After an error, the state is unchanged.
+    ///
+    /// After success, [`Application::drain_changes`] has nothing pending. The host clears its
+    /// tables and fills them from [`Application::entries`] instead.
     fn restore(&mut self, chunks: Chunks<'_>) -> Result<(), RestoreError>;
 
-    /// What changed since the last call, one entry per key, in the order of keys.
+    /// Returns the changes since the previous call, with one entry per key in key order.
     fn drain_changes(&mut self) -> Vec<Change>;
 
-    /// Every entry of the state as it is now, as the tables should hold them.
+    /// Returns every entry of the current state, in the form in which the host stores it.
     fn entries(&self) -> Box<dyn Iterator<Item = (Bytes, Bytes)> + Send>;
 
-    /// Takes over the entries that a table held at `height`, in any order. Changes nothing on
-    /// error.
+    /// Replaces the state with the entries that the host stored at `height`, which may come in any
+    /// order. After an error, the state is unchanged.
     fn load(&mut self, entries: TableEntries<'_>, height: u64) -> Result<(), RestoreError>;
 }
 
-/// The chunks of a snapshot, cut anywhere.
+/// The bytes of a snapshot, which may be split at different points than in the original.
 pub type Chunks<'a> = &'a mut dyn Iterator<Item = io::Result<Bytes>>;
 
-/// The entries of a table.
+/// The stored entries of a state, as pairs of key and value.
 pub type TableEntries<'a> = &'a mut dyn Iterator<Item = io::Result<(Bytes, Bytes)>>;
 
-/// Why an operation may not enter a block. The client is at fault, or a member that let it pass.
+/// The reason why an operation may not enter a block. Its client is at fault, as is any member that
+/// admitted it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("operation refused: {reason}")]
 pub struct CheckError {
-    /// What is wrong with its bytes.
+    /// What is wrong with the operation.
     pub reason: String,
 }
 
-/// Why a request has no answer. Nothing changed.
+/// The reason why a query or a request for a proof failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QueryError {
-    /// The caller's bytes are no request.
+    /// The request cannot be decoded.
     #[error("request refused: {reason}")]
     Malformed {
-        /// What is wrong with them.
+        /// What is wrong with the request.
         reason: String,
     },
-    /// The root was never sealed here, or was released; ask for a newer one.
+    /// The root was never sealed on this member, or has been released. Ask for a newer one.
     #[error("the state with root {root} is not retained")]
     Root {
-        /// The root asked for.
+        /// The requested root.
         root: Digest,
     },
-    /// This application proves nothing; read through an ordered transaction.
+    /// The application has no authenticated state. To get a provable result, submit the read as a
+    /// transaction.
     #[error("this application keeps no authenticated state")]
     Uncertified,
 }
 
-/// Why a proof shows nothing. Whoever gave it is at fault.
+/// The reason why a proof is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("proof refused: {reason}")]
 pub struct VerifyError {
-    /// What is wrong with it.
+    /// What is wrong with the proof.
     pub reason: String,
 }
 
-/// Why a state was not taken over. The state is the one before.
+/// The reason why a state could not be restored or loaded. The previous state is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// Whoever made the bytes is at fault.
+    /// The data cannot be decoded.
     #[error("unreadable state: {0}")]
     Read(#[from] ReadError),
-    /// Whoever made the bytes is at fault: an entry is out of order or stands twice.
+    /// An entry is out of order or duplicated.
     #[error("entry {index} is duplicated or out of order")]
     Order {
-        /// The entry's place in the stream.
+        /// The position of the entry in the stream.
         index: u64,
     },
-    /// Whoever made the bytes is at fault: no chain reaches such a state.
+    /// The state is larger than any that a valid chain can reach.
     #[error("the state is larger than {max} bytes")]
     Size {
-        /// The bound.
+        /// The maximum size in bytes.
         max: u64,
     },
-    /// The source failed; nobody's fault.
+    /// Reading the data failed, so the data itself may be valid.
     #[error("cannot read the state: {0}")]
     Source(#[from] io::Error),
 }
