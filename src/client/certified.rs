@@ -1,7 +1,7 @@
-//! Reads the value of a key with a proof that leads back to the genesis document.
+//! Reads the value of a key with a proof that leads back to the genesis file.
 //!
-//! Nothing in a response is believed except what its proof shows. `freshness` decides how many
-//! members are asked and which answer is used.
+//! The client trusts nothing in a response except what its proof shows. `freshness` decides how
+//! many members are asked and which response is used.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,17 +19,17 @@ use crate::blocks::proof::Proof;
 use crate::committee::{Height, Sizes};
 use crate::crypto::Digest;
 
-/// What the ledger held under a key at a certified height.
+/// The value of a key at a certified height, verified against the genesis file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CertifiedValue {
-    /// The value; none where the key is proved absent.
+    /// The value, or `None` if the proof shows that the key does not exist.
     pub value: Option<Bytes>,
-    /// The height after which it was so.
+    /// The height of the state that was read.
     pub height: Height,
-    /// The root of the application's map there.
+    /// The root of the application's Merkle map at that height.
     pub state_root: Digest,
-    /// Shows the same to anybody who has the genesis document, offline: see [`check_proof`].
+    /// The proof, which anyone who has the genesis file can verify offline with [`check_proof`].
     pub proof: Proof,
     /// The age of the value's block if the value may be out of date. That is the case if fewer than
     /// f + 1 members answered although more were listed, or if the only member has lost contact
@@ -64,7 +64,7 @@ impl Proved for Several {
 }
 
 impl CertifiedValue {
-    /// What `proof` shows of `key`, as `check` judges it.
+    /// Verifies `proof` with `check`, and returns the value that it proves for `key`.
     pub(crate) fn of(
         proof: Option<Proof>,
         key: &[u8],
@@ -171,10 +171,14 @@ impl Client {
         .await
     }
 
-    /// [`Client::get`] of each of `keys`, in their order, and far cheaper: about a hundred share a
-    /// request and a certificate. Later ones may be of a later state than earlier ones.
+    /// Reads several keys like [`Client::get`], and returns their values in the same order.
     ///
-    /// Errors: as [`Client::get`], for the first key that fails.
+    /// This is much cheaper than separate calls, because about a hundred keys share one request and
+    /// one certificate. It is not an atomic snapshot: later keys may be read from a newer state.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`], at the first key that cannot be read.
     pub async fn get_many(&self, keys: &[Bytes]) -> Result<Vec<CertifiedValue>, ClientError> {
         let Shared {
             transport, rules, ..
@@ -197,7 +201,7 @@ impl Client {
                 });
                 match several.await {
                     Ok(Several(several)) => found.extend(several),
-                    // Members of an earlier release know one key at a time.
+                    // Members of earlier releases can prove only one key per request.
                     Err(_) => is_offered = false,
                 }
             } else {
@@ -231,7 +235,7 @@ impl Client {
         };
         let heard = match read(how, prove, |member| shared.is_in_contact(member)).await {
             Ok(found) => {
-                // Later reads do not go back behind this one.
+                // Remember the height, so that later reads can detect an older state.
                 shared
                     .height
                     .fetch_max(found.header().height.0, Ordering::Relaxed);
@@ -239,7 +243,7 @@ impl Client {
             }
             Err(heard) => heard,
         };
-        // Those that say the same.
+        // Counts the members that rejected the request with the same code.
         let count = |said: &Problem| {
             let is_same = |other: &&AskError| {
                 is_no(other) && matches!(other, AskError::Problem(other) if other.code == said.code)
