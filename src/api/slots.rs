@@ -58,7 +58,7 @@ impl Slots {
         Arc::new(Self { capacity, state })
     }
 
-    /// Returns the number of slots that nobody holds.
+    /// Returns the number of free slots.
     pub(super) fn free(&self) -> usize {
         self.capacity - self.state().count()
     }

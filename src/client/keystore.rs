@@ -161,7 +161,7 @@ impl Keystore {
     ) -> Result<Kept, ClientError> {
         make_private(&self.folder)?;
         let path = self.id_path(chain, client, &fresh.id);
-        let folder = path.parent().expect("an id's path names a folder");
+        let folder = path.parent().expect("an id's path has a parent");
         make_private(folder)?;
         self.make_room(folder, present)?;
         let text = serde_json::to_string_pretty(&fresh);

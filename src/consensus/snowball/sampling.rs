@@ -179,7 +179,7 @@ impl Sampling {
             waiting: sample.iter().copied().collect(),
             votes: BTreeMap::new(),
         };
-        round.count(voting.me.expect("a watcher asks nobody"), ball.preference);
+        round.count(voting.me.expect("only a voter polls"), ball.preference);
         for voter in &round.waiting {
             voting.tell(*voter, &Poll::Ask(round.query), out);
         }

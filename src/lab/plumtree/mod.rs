@@ -141,7 +141,7 @@ fn churn(bench: &mut Bench<'_>) {
     bench.chart(chart);
 }
 
-/// Who broadcasts in a round of iroh-gossip's scenarios.
+/// Selects the members that broadcast in each round of iroh-gossip's scenarios.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Senders {
     One,
