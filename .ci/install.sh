@@ -1,4 +1,4 @@
-# What ./quickstart and ./test install where it is missing; to be sourced.
+# Functions that ./quickstart and ./test use to install missing tools. Source this file.
 
 need() { command -v "$1" >/dev/null 2>&1; }
 
@@ -6,12 +6,12 @@ as_root() {
     if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo "$@"; fi
 }
 
-# Installs packages of Debian for a program that is missing: install PROGRAM PACKAGE...
+# Installs Debian packages if a program is missing: install PROGRAM PACKAGE...
 install() {
     need "$1" || { as_root apt-get update && as_root apt-get install -y "${@:2}"; }
 }
 
-# Cargo and a C compiler.
+# Installs Cargo and a C compiler if they are missing.
 install_toolchain() {
     install cc gcc libc6-dev
     # shellcheck disable=SC1091

@@ -34,7 +34,6 @@ const SAME_FLOOR: &[(&str, &str)] = &[
     ("blocks", "crypto"),
     ("blocks", "committee"),
     ("bootstrap", "checkpoint"),
-    ("consensus", "fsm"),
     ("membership", "consensus"),
     ("sim", "client"),
     ("tables", "client"),

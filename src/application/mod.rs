@@ -293,7 +293,7 @@ pub enum QueryError {
 
 /// The reason why a proof is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("proof refused: {reason}")]
+#[error("invalid proof: {reason}")]
 pub struct VerifyError {
     /// What is wrong with the proof.
     pub reason: String,

@@ -37,7 +37,7 @@ pub enum ClientError {
     Conflict,
     /// A response failed verification. Either the member is faulty, or the genesis file belongs to
     /// a different ledger.
-    #[error("the answer is not proved: {reason}")]
+    #[error("verification failed: {reason}")]
     Unproved {
         /// The check that failed.
         reason: String,

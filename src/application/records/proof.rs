@@ -72,7 +72,7 @@ pub(super) fn check(root: &Digest, proof: &Bytes) -> Result<(Digest, Query, Answ
     let hashes: Vec<Digest> = pages.iter().map(Page::hash).collect();
     let pages: BTreeMap<Digest, Page> = hashes.iter().copied().zip(pages).collect();
     let walk = Walk::of_pages(&tree, pages);
-    let answer = answer(&walk, &query).map_err(|_| refused("a page that it needs is missing"))?;
+    let answer = answer(&walk, &query).map_err(|_| refused("a tree node is missing or altered"))?;
     match walk.into_pages().keys().eq(&hashes) {
         true => Ok((tree, query, answer)),
         false => Err(refused(
