@@ -170,6 +170,11 @@ fn a_ledger_rotates_grows_shrinks_and_takes_a_wiped_member_back() {
         "it keeps running, because it may be admitted again"
     );
     gone.kill();
+    // Its note advises this, which must replace the key that it has erased.
+    let member = ledger.door("ledger/member-0");
+    let join = ["member", "join", "--dir", "delta", "--api", &member];
+    ledger.place.done(&join);
+    assert_ne!(secret(&ledger.place.path(&key("delta"))), joined);
 
     wipe_and_take_back(&mut ledger, "ledger/member-3", "member-3");
     ledger.settle();

@@ -52,7 +52,10 @@ enum Stage {
 /// The times that decide when the link of a former member is closed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Visit {
-    first_connected: Option<Time>,
+    /// How long it has been connected in total. Time spent offline does not count.
+    served: Span,
+    /// The time of the previous call of [`Peers::advance`], if it was connected then.
+    connected: Option<Time>,
     /// When it last connected or asked for something that it may have. `None` while it is offline.
     active: Option<Time>,
     next_notice: Option<Time>,
@@ -196,13 +199,16 @@ impl Peers {
             let Stage::Former(visit) = &mut dropped.stage else {
                 continue;
             };
+            if let Some(since) = visit.connected.take() {
+                visit.served.0 += (now - since).0;
+            }
             if !is_connected(&member) {
                 visit.active = None;
                 continue;
             }
             let idle = now - *visit.active.get_or_insert(now);
-            let served = now - *visit.first_connected.get_or_insert(now);
-            if idle >= IDLE_MAX || served >= SERVED_MAX {
+            visit.connected = Some(now);
+            if idle >= IDLE_MAX || visit.served >= SERVED_MAX {
                 dropped.stage = Stage::Closed;
                 progress.has_closed = true;
             } else if visit.next_notice.is_none_or(|due| due <= now) {

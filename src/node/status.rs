@@ -499,7 +499,8 @@ const REPAIR: &str = "this member has stopped signing. Stop it, then fetch the s
 pub(crate) fn of_removal(removal: &Removal) -> String {
     format!(
         "this member was {removal}. It receives no further blocks and serves no forgettable \
-         values. Stop it, or apply again with `consortium member join`"
+         values. Stop it. To apply again, run `consortium member join --dir MEMBER_DIR --api URL` \
+         with the URL of a current member, and then start it again"
     )
 }
 

@@ -106,8 +106,10 @@ pub(super) fn start(
         &*index,
         replica.certified(),
     );
-    let own_removal = OwnRemoval::load(&options.dir, files.me, register);
-    shared_status.set_removal(own_removal.current(replica.ledger().height()));
+    let seal_every = files.genesis.parameters.seal_every;
+    let mut own_removal = OwnRemoval::load(&options.dir, files.me, register, seal_every);
+    own_removal.on_height(replica.ledger().height());
+    shared_status.set_removal(own_removal.current());
     let mailbox = Arc::new(Mailbox::new(Arc::clone(&wakeup)));
     let observers = peers.observers();
     let look = Look::at(replica.hosted_overlay(), [].iter());

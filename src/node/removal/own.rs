@@ -5,10 +5,16 @@
 //! f + 1 seats instead, because at least one of them is correct. The others close their links soon
 //! afterwards, so such a notice is kept in a file for later starts.
 //!
+//! A member that replays the chain counts notices in an old view, whose seats may since have turned
+//! hostile. Notices therefore hold only until the member applies a further block. Correct members
+//! repeat theirs, so a true notice takes effect again at the height where the member is stuck.
+//!
 //! A removed member keeps running and keeps dialing the others, because they may admit it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
 
 use super::Removal;
 use crate::blocks::codec::{self, ENCODED_BYTES_MAX};
@@ -19,23 +25,35 @@ use crate::storage::{read_sealed, write_sealed};
 /// The file in the member's directory that contains a removal known only from notices.
 const FILE: &str = "removed";
 
+/// A removal that is known only from notices.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Report {
+    removal: Removal,
+    /// This member's height when the notices arrived.
+    received_at: Height,
+}
+
 /// What this member knows about its own removal.
 pub(crate) struct OwnRemoval {
     me: MemberId,
     dir: PathBuf,
+    seal_every: u32,
+    /// The height of the last block that this member has applied.
+    height: Height,
     /// The removal according to our own register.
     applied: Option<Removal>,
     /// The removal according to f + 1 seats.
-    reported: Option<Removal>,
-    /// The latest notice of each seat.
+    reported: Option<Report>,
+    /// The latest notice of each seat since the last block.
     notices: BTreeMap<MemberId, Removal>,
     /// Peers whose notices have not been acknowledged.
     unacknowledged: BTreeSet<MemberId>,
 }
 
 impl OwnRemoval {
-    /// Reads what `register` and the member's directory `dir` say about `me`.
-    pub(crate) fn load(dir: &Path, me: MemberId, register: &Register) -> Self {
+    /// Reads what `register` and the member's directory `dir` say about `me`. Call
+    /// [`OwnRemoval::on_height`] next.
+    pub(crate) fn load(dir: &Path, me: MemberId, register: &Register, seal_every: u32) -> Self {
         let stored = read_sealed(dir, FILE).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read the record of this member's removal");
             None
@@ -43,6 +61,8 @@ impl OwnRemoval {
         Self {
             me,
             dir: dir.into(),
+            seal_every,
+            height: Height(0),
             applied: Removal::find(register, &me),
             reported: stored.and_then(|bytes| codec::decode(&bytes, ENCODED_BYTES_MAX).ok()),
             notices: BTreeMap::new(),
@@ -55,26 +75,51 @@ impl OwnRemoval {
         self.applied = Removal::find(register, &self.me);
     }
 
+    /// Records that the blocks up to `height` are applied, and discards earlier notices.
+    pub(crate) fn on_height(&mut self, height: Height) {
+        if std::mem::replace(&mut self.height, height) == height {
+            return;
+        }
+        self.notices.clear();
+        let outdated = self.reported.take_if(|it| it.received_at < height);
+        if outdated.is_some()
+            && let Err(error) = std::fs::remove_file(self.dir.join(FILE))
+        {
+            tracing::warn!(%error, "cannot delete the outdated record of this member's removal");
+        }
+    }
+
     /// Counts a peer's notice. `view` is this member's current view.
     pub(crate) fn on_notice(&mut self, from: MemberId, removal: Removal, view: &View) {
         self.unacknowledged.insert(from);
+        // If we have that block, the register knows better: we may have been admitted again.
+        if self.applied.is_some() || removal.height <= self.height {
+            return;
+        }
         self.notices.insert(from, removal);
         self.notices.retain(|peer, _| view.seat_of(peer).is_some());
         let agreeing = self.notices.values().filter(|other| **other == removal);
-        let is_new = self.applied.is_none() && self.reported != Some(removal);
-        if is_new && agreeing.count() > view.sizes().f {
-            self.reported = Some(removal);
-            if let Err(error) = write_sealed(&self.dir, FILE, &codec::encode(&removal)) {
+        // Even if f is 0, one seat is believed only if there is no other to confirm it.
+        let others = view.seats().iter().filter(|it| it.member != self.me);
+        let needed = others.count().clamp(1, view.sizes().f.max(1) + 1);
+        let report = Report {
+            removal,
+            received_at: self.height,
+        };
+        if agreeing.count() >= needed && self.reported != Some(report) {
+            self.reported = Some(report);
+            if let Err(error) = write_sealed(&self.dir, FILE, &codec::encode(&report)) {
                 tracing::warn!(%error, "cannot record this member's removal");
             }
         }
     }
 
-    /// Returns the removal, given that this member has applied the blocks up to `height`.
-    pub(crate) fn current(&self, height: Height) -> Option<Removal> {
-        // Once the block is here, the register knows better: we may have been admitted again.
-        let reported = self.reported.filter(|removal| removal.height > height);
-        self.applied.or(reported)
+    /// Returns the removal, unless the others keep this member as an observer.
+    pub(crate) fn current(&self) -> Option<Removal> {
+        // A former member is served fewer than `seal_every` blocks after its last one.
+        let is_cut_off = |it: &Removal| self.height < it.height.plus(self.seal_every.into());
+        let reported = self.reported.map(|report| report.removal);
+        self.applied.or(reported).filter(is_cut_off)
     }
 
     /// Returns the peers to acknowledge now, given that blocks are certified up to `certified`.

@@ -115,6 +115,15 @@ fn a_former_member_is_awaited_while_offline_and_cannot_keep_its_link_open() {
 }
 
 #[test]
+fn a_member_that_crashed_just_before_its_removal_is_told_when_it_returns() {
+    let (mut peers, height) = peers_after_a_removal();
+    peers.advance(at(0), height, |_| true);
+    peers.advance(at(10), height, |_| false);
+    let progress = peers.advance(at(10_000), height, |_| true);
+    assert!(progress.notices.contains_key(&id(3)) && !progress.has_closed);
+}
+
+#[test]
 fn a_former_member_can_only_ask_for_blocks_and_batches() {
     let mailbox = Mailbox::new(Arc::default());
     mailbox.set_former([(id(3), Height(9))].into());
@@ -146,15 +155,57 @@ fn a_member_believes_its_removal_from_more_seats_than_may_lie() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let members = Members::new();
     let view = members.genesis.view().expect("four founders");
-    let load = || OwnRemoval::load(dir.path(), id(3), &members.register);
+    let load = || OwnRemoval::load(dir.path(), id(3), &members.register, 8);
     let mut own = load();
+    own.on_height(Height(4));
     for without_effect in [0, 0, 7, 8] {
         own.on_notice(id(without_effect), REMOVAL, &view);
-        assert_eq!(own.current(Height(0)), None);
+        assert_eq!(own.current(), None);
     }
     own.on_notice(id(1), REMOVAL, &view);
-    assert_eq!(own.current(Height(0)), Some(REMOVAL));
+    assert_eq!(own.current(), Some(REMOVAL));
     assert!(own.take_acknowledgements(Height(8)).is_empty());
-    assert_eq!(load().current(Height(8)), Some(REMOVAL));
-    assert_eq!(load().current(Height(9)), None, "the register decides");
+
+    let mut own = load();
+    own.on_height(Height(4));
+    assert_eq!(own.current(), Some(REMOVAL), "it survives a restart");
+    own.on_notice(id(0), REMOVAL, &view);
+    own.on_height(Height(5));
+    own.on_notice(id(1), REMOVAL, &view);
+    assert_eq!(own.current(), None, "a further block discards the notices");
+    assert_eq!(load().current(), None);
+
+    own.on_height(REMOVAL.height);
+    for seat in [0, 1] {
+        own.on_notice(id(seat), REMOVAL, &view);
+    }
+    assert_eq!(own.current(), None, "the register decides");
+}
+
+#[test]
+fn in_a_small_view_one_notice_is_believed_only_if_there_is_no_other_seat() {
+    for (founders, me, is_believed) in [(1, 3, true), (2, 1, true), (2, 3, false), (3, 2, false)] {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let members = Members::new();
+        let mut genesis = members.genesis.clone();
+        let is_kept = |identity| (0..founders).any(|it| key(it).public() == identity);
+        genesis.founders.retain(|it| is_kept(it.identity));
+        let view = genesis.view().expect("a founder");
+        let mut own = OwnRemoval::load(dir.path(), id(me), &members.register, 8);
+        own.on_notice(id(0), REMOVAL, &view);
+        assert_eq!(own.current().is_some(), is_believed, "{founders} founders");
+    }
+}
+
+#[test]
+fn a_former_member_that_keeps_receiving_blocks_is_an_observer() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let mut members = Members::new();
+    members.execute(3, &Operation::Leave);
+    let height = members.reconfigure();
+    let mut own = OwnRemoval::load(dir.path(), id(3), &members.register, 8);
+    for (further, is_removed) in [(0, true), (7, true), (8, false)] {
+        own.on_height(height.plus(further));
+        assert_eq!(own.current().is_some(), is_removed, "{further} blocks");
+    }
 }

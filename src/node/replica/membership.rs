@@ -91,6 +91,7 @@ impl Membership {
             }
         }
 
+        self.own_removal.on_height(ledger.height());
         for (from, removal) in mail.notices {
             self.own_removal.on_notice(from, removal, replica.view());
         }
@@ -98,8 +99,7 @@ impl Membership {
             let acknowledgement = Frame::Acknowledgement.to_bytes();
             self.net.send(peer.0, Lane::Votes, acknowledgement);
         }
-        self.shared_status
-            .set_removal(self.own_removal.current(ledger.height()));
+        self.shared_status.set_removal(self.own_removal.current());
 
         self.caught_up.tend(
             now,
