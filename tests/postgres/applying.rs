@@ -372,3 +372,41 @@ fn copies_that_the_ledger_does_not_have_are_found_and_dropped() {
     let own = rig.bob.sql("bob", "SELECT count(*) FROM alice.notes");
     assert_eq!(own, "0", "a table that is not a copy stays");
 }
+
+#[test]
+fn an_older_state_replaces_the_copies_only_on_request_and_if_it_is_current() {
+    let Some(mut rig) = rig(&[]) else { return };
+    let table = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)";
+    rig.alice.sql("alice", table);
+    rig.share(&["--tables", "t"]);
+    rig.apply(&[]);
+    rig.equal("t");
+    rig.kill("share");
+    // To `apply`, this looks the same as a member that proves an old state.
+    let move_ahead = "UPDATE consortium.position SET next = 1000000";
+    let (refusal, is_ahead) = (
+        "is older than the copies",
+        "SELECT next = 1000000 FROM consortium.position",
+    );
+    rig.kill("apply");
+    rig.bob.sql("bob", move_ahead);
+    // Turning the history on needs a fill, as pruned events do.
+    rig.apply(&["--history"]);
+    rig.hear("apply", refusal);
+    assert_eq!(rig.bob.sql("bob", is_ahead), "t");
+    rig.apply(&["--again"]);
+    rig.arrives(&format!("NOT ({is_ahead})"));
+
+    for name in ["apply", "alice", "carol"] {
+        rig.kill(name);
+    }
+    let check = ["apply", &rig.bob.url("bob"), "--dir", "bob", "--check"];
+    rig.until("a note on the state's age", |rig| {
+        let output = rig.command(&check).output().expect("it runs");
+        String::from_utf8_lossy(&output.stderr).contains("may be out of date")
+    });
+    rig.bob.sql("bob", move_ahead);
+    rig.apply(&["--again"]);
+    rig.hear("apply", refusal);
+    assert_eq!(rig.bob.sql("bob", is_ahead), "t");
+}

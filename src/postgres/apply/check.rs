@@ -16,7 +16,8 @@ use super::super::connect::{qualified, session};
 use super::state::{self, Kept, Source};
 use super::strays::{self, Tables};
 use super::watch::positions;
-use super::{FILL_AGAIN, Plan, stop_at};
+use super::{FILL_AGAIN, Plan, recent, stop_at};
+use crate::application::records::{Query, Range, TABLES};
 use crate::tables::{Place, Position, Row, Schema};
 
 /// The maximum number of differing rows that are listed for each table. The rest are only counted.
@@ -48,9 +49,9 @@ pub(crate) struct Checked {
 /// stored ones.
 pub(crate) async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
     let client = session(&plan.address).await?;
-    let kept = aligned(&plan, &client).await?;
+    let Aligned { kept, height } = aligned(&plan, &client).await?;
     plan.excepted = kept.excepted;
-    let shared = positions(&plan).await?;
+    let shared = positions(&plan, height).await?;
     let rows = shared.iter().map(|(_, position)| position.totals.held);
     plan.report
         .begin("check", rows.fold(0, u64::saturating_add));
@@ -99,9 +100,15 @@ pub(crate) async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
     Ok(all)
 }
 
+/// What a snapshot of the database has stored, and the ledger's height when it was taken.
+struct Aligned {
+    kept: Kept,
+    height: u64,
+}
+
 /// Starts a snapshot in which every member's position is one that the ledger had at the end of a
 /// block.
-async fn aligned(plan: &Plan<'_>, client: &Client) -> Result<Kept, Halt> {
+async fn aligned(plan: &Plan<'_>, client: &Client) -> Result<Aligned, Halt> {
     let (start, is_set_up) = (Instant::now(), state::is_set_up(client).await?);
     while is_set_up && start.elapsed() < ALIGNED_WITHIN {
         let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
@@ -113,8 +120,10 @@ async fn aligned(plan: &Plan<'_>, client: &Client) -> Result<Kept, Halt> {
                     "check that --dir refers to the right ledger",
                 ));
             }
-            if are_certified(plan, &kept).await? {
-                return Ok(kept);
+            let spaces = Query::Spaces(Range::of(TABLES));
+            let height = recent::page(plan, &spaces, kept.next, true).await?.height.0;
+            if are_certified(plan, &kept, State::Since(height)).await? {
+                return Ok(Aligned { kept, height });
             }
         }
         client.batch_execute("ROLLBACK").await?;
@@ -125,7 +134,7 @@ async fn aligned(plan: &Plan<'_>, client: &Client) -> Result<Kept, Halt> {
     Err(Halt::stop(what, next))
 }
 
-async fn are_certified(plan: &Plan<'_>, kept: &Kept) -> Result<bool, Halt> {
+async fn are_certified(plan: &Plan<'_>, kept: &Kept, current: State) -> Result<bool, Halt> {
     let sources = kept.sources.iter();
     let sources = sources.filter(|(owner, it)| it.height > 0 && !kept.excepted.contains(*owner));
     for (
@@ -136,7 +145,7 @@ async fn are_certified(plan: &Plan<'_>, kept: &Kept) -> Result<bool, Halt> {
     ) in sources
     {
         // If the owner has shared nothing, all its copies are reported as strays.
-        let now = plan.ledger.get(Place::Position.key(owner), State::Since(0));
+        let now = plan.ledger.get(Place::Position.key(owner), current);
         if now.await?.is_none() {
             continue;
         }

@@ -10,12 +10,11 @@ use std::mem;
 use tokio_postgres::types::Type;
 
 use super::super::Halt;
-use super::super::compare::State;
 use super::batch::TIME;
 use super::strays::Tables;
 use super::watch::positions;
 use super::writer::Writer;
-use super::{FILL_AGAIN, Plan, stop_at};
+use super::{FILL_AGAIN, Plan, recent, stop_at};
 use crate::application::records::{Entry, LIMIT_MAX, Next, Query, Range, TABLES};
 use crate::tables::{Part, Place, Position, Stamp, space_of};
 
@@ -28,13 +27,13 @@ struct Filled {
 
 pub(super) async fn fill(plan: &Plan<'_>, writer: &mut Writer<'_>) -> Result<(), Halt> {
     let (ledger, report) = (&plan.ledger, plan.report);
-    let rows = positions(plan)
+    let rows = positions(plan, 0)
         .await?
         .into_iter()
         .map(|(_, it)| it.totals.held);
     let (rows, mut done) = (rows.fold(0, u64::saturating_add), 0);
     let all = Query::List(Range::of(TABLES), None).limited(LIMIT_MAX);
-    let mut page = ledger.page(&all, State::Since(0)).await?;
+    let mut page = recent::page(plan, &all, writer.next, plan.is_again.get()).await?;
     let (height, time_us, signer) = (page.height.0, page.time_us, String::new());
     let (at, sequence) = (
         Stamp {

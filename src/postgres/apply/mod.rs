@@ -9,6 +9,7 @@ mod batch;
 mod check;
 mod copies;
 mod fill;
+mod recent;
 mod state;
 mod strays;
 mod watch;

@@ -58,23 +58,29 @@ pub(super) async fn watch(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Infall
     loop {
         sleep(LOOK_EVERY).await;
         // Ignore errors, because the applying task already reports an unavailable ledger.
-        if let Ok(shared) = positions(plan).await {
+        if let Ok(shared) = positions(plan, 0).await {
             plan.report.lag(applied.borrow_mut().behind(&shared));
         }
     }
 }
 
-/// Returns the ledger position of each member that shares tables and is not excluded.
-pub(super) async fn positions(plan: &Plan<'_>) -> Result<Vec<(String, Position)>, Halt> {
+/// Returns the ledger position of each member that shares tables and is not excluded, in a state
+/// at or above `height`.
+pub(super) async fn positions(
+    plan: &Plan<'_>,
+    height: u64,
+) -> Result<Vec<(String, Position)>, Halt> {
     let (mut next, mut found) = (Some(Query::Spaces(Range::of(TABLES))), Vec::new());
     while let Some(query) = next {
-        let answer = plan.ledger.page(&query, State::Since(0)).await?.answer;
+        let answer = plan.ledger.page(&query, State::Since(height)).await?.answer;
         next = query.after(&answer);
         for space in answer.spaces {
             let prefix = String::from_utf8_lossy(&space.prefix);
             let owner = prefix.trim_start_matches(TABLES).trim_end_matches('/');
             if !plan.excepted.contains(owner) {
-                let held = plan.ledger.get(Place::Position.key(owner), State::Since(0));
+                let held = plan
+                    .ledger
+                    .get(Place::Position.key(owner), State::Since(height));
                 let position = held.await?.and_then(|it| serde_json::from_slice(&it).ok());
                 found.extend(position.map(|position| (owner.to_owned(), position)));
             }

@@ -60,6 +60,10 @@ impl<'a> Writer<'a> {
         }
         let kept = state::load(&client).await?;
         let is_fill_due = plan.is_again.get() || is_fill_due(plan, kept.as_ref())?;
+        // A position on another ledger says nothing about this one.
+        let chain = plan.ledger.rules.chain().to_string();
+        let here = kept.as_ref().filter(|kept| kept.chain == chain);
+        let next = here.map_or(0, |kept| kept.next);
         let (saved, sources) = kept.map(|kept| (kept.next, kept.sources)).unzip();
         let sources = sources.unwrap_or_default();
         applied.borrow_mut().note(&sources);
@@ -67,7 +71,7 @@ impl<'a> Writer<'a> {
             plan,
             applied,
             client,
-            next: saved.unwrap_or(0),
+            next,
             saved,
             saved_at: Instant::now(),
             is_begun: false,

@@ -1,0 +1,55 @@
+//! Keeps a fill or a check from silently using a state that is older than the copies.
+//!
+//! A member that is cut off or dishonest can prove an old state. Loading that would rewind the
+//! copies and drop the tables that were shared since. However, the stored position is not certain
+//! either: earlier releases applied unverified events, which may have moved it beyond the end of
+//! the ledger, and `--check` and `--again` must still work then.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::super::Halt;
+use super::super::compare::State;
+use super::Plan;
+use crate::application::records::Query;
+use crate::client::Page;
+
+/// A member can prove a state only shortly after its events, so an older state is requested again
+/// at this interval for up to `CAUGHT_UP_WITHIN`.
+const AGAIN: Duration = Duration::from_millis(50);
+const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(2);
+
+/// Runs `query` on a state that contains the events before `next`, and reports its age if it may be
+/// out of date. If `may_be_older`, an older state is accepted if it is confirmed to be current.
+pub(super) async fn page(
+    plan: &Plan<'_>,
+    query: &Query,
+    next: u64,
+    may_be_older: bool,
+) -> Result<Page, Halt> {
+    let start = Instant::now();
+    let mut page = plan.ledger.page(query, State::Since(0)).await?;
+    while page.sequence < next && start.elapsed() < CAUGHT_UP_WITHIN {
+        sleep(AGAIN).await;
+        page = plan.ledger.page(query, State::Since(0)).await?;
+    }
+    let height = page.height;
+    if page.sequence < next {
+        let older = format!(
+            "the newest state that the members prove (block {height}) is older than the copies"
+        );
+        if !may_be_older || page.stale_for.is_some() {
+            return Err(Halt::passing(older));
+        }
+        plan.report.note(&older);
+    }
+    if let Some(age) = page.stale_for {
+        let age = humantime::format_duration(Duration::from_secs(age.as_secs()));
+        plan.report.note(&format!(
+            "the ledger's state may be out of date: it is from block {height}, made {age} ago, and \
+             too few members confirm it"
+        ));
+    }
+    Ok(page)
+}
