@@ -138,6 +138,8 @@ async function askRound(members, seen, prove, limitMs, failures) {
  * @param {URL} url The member that gave the newest response.
  */
 async function doubt(listed, answered, faults, url) {
+  // Even in a committee that tolerates no fault, one member can be cut off.
+  faults = Math.max(faults, 1);
   if (answered > faults) return null;
   if (listed > faults) {
     return `only ${answered} of the ${faults + 1} members needed to confirm it responded`;

@@ -45,6 +45,8 @@ const NAME_MS = 60000;
 const CACHE_MAX = 4096;
 /** The result code of an operation that `kv` and `records` cannot decode. */
 const MALFORMED = 4;
+/** The fields of the ledger's own operations. Any other could pass for an application's write. */
+const LEDGER_FIELDS = ["ledger", "bytes", "name", "client", "moved", "member", "accusers"];
 
 /** Verifies the events of one stream. */
 export class EventVerifier {
@@ -246,7 +248,9 @@ export class EventVerifier {
     const rendered = renderOperation(receipt.operation, application);
     const isOfLedger = receipt.operation[0] === 0;
     if (isOfLedger) {
-      need(claim.operation.bytes === hex(receipt.operation), differs);
+      need(claim.operation?.bytes === hex(receipt.operation), differs);
+      const isExpected = Object.keys(claim.operation).every((it) => LEDGER_FIELDS.includes(it));
+      need(isExpected && typeof claim.operation.ledger === "string", differs);
       // It may change the name of any key.
       this.#names.clear();
     } else if (hasKeys(application)) {

@@ -473,7 +473,6 @@ async fn log(
 /// member that has just started does not know the newest ballots.
 async fn membership(targets: &Targets, history: bool) -> Result<Membership, Failure> {
     let ask = async |api: Api, limit| api.membership(history, limit).await;
-    let answers = targets.heard(targets.every(ask).await)?;
     let is_same = |a: &Membership, b: &Membership| {
         let height = b.height;
         Membership {
@@ -481,8 +480,7 @@ async fn membership(targets: &Targets, history: bool) -> Result<Membership, Fail
             ..a.clone()
         } == *b
     };
-    let height = |it: &Membership| it.height;
-    Ok(super::reads::agreed(targets, answers, height, is_same))
+    super::reads::agreed(targets, ask, |it| it.height, is_same).await
 }
 
 /// Returns `--dir`, which must be the directory of a single member.

@@ -4,6 +4,7 @@
 //! program cannot verify the state of the ledger's application, `get` compares the members'
 //! responses.
 
+mod agreed;
 pub(super) mod proved;
 mod tail;
 
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+pub(super) use self::agreed::agreed;
 use self::proved::Progress;
 pub(crate) use self::tail::{TailArgs, follow, tail};
 use super::args::{BlockArgs, Common, GetArgs};
@@ -19,7 +21,7 @@ use super::chance;
 use super::failure::Failure;
 use super::next_step::{next, on_ledger};
 use super::outcome::{Kind, describe};
-use super::output::{Output, pairs, short, table};
+use super::output::{Output, pairs, say, short, table};
 use super::records;
 
 use super::target::Targets;
@@ -27,7 +29,6 @@ use crate::api::{DetailedBlock, DetailedTransaction, Encoding, Value};
 use crate::application::{QueryError, Registry};
 use crate::blocks::{Genesis, WithChance};
 use crate::client::{Api, Rules};
-use crate::committee::Sizes;
 use crate::crypto::Digest;
 
 /// The result of a `get` that received a valid response.
@@ -111,9 +112,8 @@ async fn plain(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Printed,
         }
         return certified(targets, &progress, genesis, key, args).await;
     }
-    let answers = targets.heard(targets.every(ask).await)?;
     let is_same = |a: &Value, b: &Value| (&a.value, a.encoding) == (&b.value, b.encoding);
-    let value = agreed(targets, answers, |value| value.height, is_same);
+    let value = agreed(targets, ask, |value| value.height, is_same).await?;
     Ok(unproved(key, value))
 }
 
@@ -134,25 +134,6 @@ fn unproved(key: &[u8], value: Value) -> Printed {
 fn is_provable(genesis: &Genesis) -> bool {
     let plugin = Registry::standard().and_then(|it| it.get(&genesis.parameters.application));
     plugin.is_ok_and(|it| (it.make)().prove(b"key", &Digest::ZERO) != Err(QueryError::Uncertified))
-}
-
-/// Chooses among answers that carry no proof, of which there is at least one: the newest on which
-/// f + 1 members agree, or if there is none, the newest after passing over f of them.
-pub(super) fn agreed<T, K: Ord>(
-    targets: &Targets,
-    mut answers: Vec<T>,
-    height: impl Fn(&T) -> K,
-    is_same: impl Fn(&T, &T) -> bool,
-) -> T {
-    let faults = Sizes::of(targets.members.len().max(1)).f;
-    answers.sort_by_key(|answer| std::cmp::Reverse(height(answer)));
-    // An answer is chosen only if f newer ones say the same, so a liar cannot inflate its height.
-    let is_backed = |at: &usize| {
-        let newer = answers[..*at].iter();
-        newer.filter(|it| is_same(it, &answers[*at])).count() >= faults
-    };
-    let chosen = (0..answers.len()).find(is_backed);
-    answers.swap_remove(chosen.unwrap_or(faults.min(answers.len() - 1)))
 }
 
 async fn certified(
@@ -191,7 +172,15 @@ pub(crate) async fn block(common: &Common, args: &BlockArgs) -> Result<ExitCode,
         let rules = Rules::of(genesis)?;
         let block = targets.asks().verified_block(args.height, &rules).await;
         match block {
-            Ok(block) => block,
+            Ok(checked) => {
+                if !checked.is_verified {
+                    say(
+                        "note: this block is not fully verified: proofs cover only executed \
+                         transactions and their header, and too few other members confirm it",
+                    );
+                }
+                checked.block
+            }
             Err(error) => {
                 // If the members serve another ledger, that is the better explanation.
                 Progress::ask(&targets).await?;

@@ -5,6 +5,7 @@
 //! ports are easily reused.
 
 use std::cell::OnceCell;
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -147,11 +148,14 @@ pub(crate) struct Targets {
 
 impl Targets {
     fn new(
-        members: Vec<Target>,
+        mut members: Vec<Target>,
         genesis: Option<Genesis>,
         limit: Duration,
         if_down: NextStep,
     ) -> Self {
+        // An address that is listed twice must not confirm its own responses.
+        let mut seen = BTreeSet::new();
+        members.retain(|member| seen.insert(member.api.base().to_owned()));
         let doors = members.iter().map(|member| member.api.clone());
         Self {
             asks: Members::new(doors, limit),

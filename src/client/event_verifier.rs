@@ -128,7 +128,8 @@ impl EventVerifier {
         member: usize,
         claims: &[&DetailedEvent],
     ) -> Result<Vec<CheckedEvent>, Rejected> {
-        let facts = match self.batch_proof(claims).await {
+        let sequences: Vec<u64> = claims.iter().map(|claim| claim.event.sequence).collect();
+        let facts = match self.batch_proof(&sequences).await {
             Ok(facts) => facts,
             Err(refusal) => {
                 if let Some(agreed) = self.agreement(claims).await? {
@@ -166,9 +167,7 @@ impl EventVerifier {
         Ok(checked)
     }
 
-    async fn batch_proof(&self, claims: &[&DetailedEvent]) -> Result<Vec<Fact>, AskError> {
-        let sequences: Vec<u64> = claims.iter().map(|claim| claim.event.sequence).collect();
-        let sequences = &sequences[..];
+    async fn batch_proof(&self, sequences: &[u64]) -> Result<Vec<Fact>, AskError> {
         let prove = |member: usize, limit| async move {
             let proof = self.doors.0[member].event_proof(sequences, limit).await?;
             if self.rules.is_behind(proof.certificate.ballot.view) {
@@ -187,10 +186,7 @@ impl EventVerifier {
         &self,
         claims: &[&DetailedEvent],
     ) -> Result<Option<Vec<CheckedEvent>>, Rejected> {
-        let listed = self.doors.0.len();
-        // The only member of a ledger could certify anything, so its word is as good as a proof.
-        let is_sole = listed == 1 && self.rules.seats_count() == Some(1);
-        let needed = if is_sole { 1 } else { self.faults() + 1 };
+        let (listed, needed) = (self.doors.0.len(), self.faults() + 1);
         if listed < needed {
             return Ok(None);
         }
@@ -324,15 +320,36 @@ impl EventVerifier {
             }
         };
         let tally = self.poll_others(member, vote).await;
-        if tally.agree < self.faults() && tally.lag > self.faults() {
-            let reason = format!("a member passed over event {last}, which the others do not have");
-            return Err(Rejected::Unsupported(reason));
+        if tally.agree >= self.faults() {
+            return Ok(());
         }
-        Ok(())
+        let Err(refusal) = self.batch_proof(&[last]).await else {
+            return Ok(());
+        };
+        // Members of earlier releases have no batch proofs, and some applications have no state
+        // proofs either, so such a member is believed unless another one lacks the event.
+        let is_undisputed = is_unknown_path(&refusal) && tally.lag == 0;
+        if is_undisputed || self.certified_events_count(member).await > Some(last) {
+            return Ok(());
+        }
+        let reason = format!("a member passed over event {last}, which no member can prove");
+        Err(Rejected::Unsupported(reason))
+    }
+
+    /// Returns the number of events before the newest state that `member` can prove.
+    async fn certified_events_count(&self, member: usize) -> Option<u64> {
+        let value = self.doors.0[member].value(b"any", true, CONFIRM_LIMIT);
+        let proof = value.await.ok()?.proof?;
+        self.rules.check_proof(&proof).ok()?;
+        match proof {
+            Proof::State(proof) => Some(proof.header.receipts.size),
+            Proof::Transaction(_) => None,
+        }
     }
 
     /// Verifies the events of a block from `member`, and compares the rest with other members.
-    async fn block(&self, member: usize, block: &DetailedBlock) -> Result<(), Rejected> {
+    /// Returns whether that covered the header and every transaction.
+    async fn block(&self, member: usize, block: &DetailedBlock) -> Result<bool, Rejected> {
         let (height, events) = (block.header.height.0, events_of(block));
         let claims: Vec<&DetailedEvent> = events.iter().collect();
         let mut rest = &claims[..];
@@ -356,7 +373,8 @@ impl EventVerifier {
         if tally.agree < self.faults() && (tally.contradict > 0 || tally.lag > self.faults()) {
             return Err(self.disputed(height, tally));
         }
-        Ok(())
+        let is_proved = !events.is_empty() && events.len() == block.transactions.len();
+        Ok(is_proved || tally.agree >= self.faults())
     }
 
     async fn poll_others<F>(&self, member: usize, vote: impl Fn(usize) -> F) -> Tally
@@ -377,7 +395,7 @@ impl EventVerifier {
     }
 
     /// Returns f, and at least 1, because a member can hide that the committee has grown.
-    fn faults(&self) -> usize {
+    pub(super) fn faults(&self) -> usize {
         let listed = Sizes::of(self.doors.0.len().max(1)).f;
         self.rules.faults().max(listed).max(1)
     }
@@ -395,6 +413,13 @@ impl Memory {
     }
 }
 
+/// A block that nothing contradicts.
+pub(crate) struct CheckedBlock {
+    pub(crate) block: DetailedBlock,
+    /// Whether proofs or other members confirm its header and all its transactions.
+    pub(crate) is_verified: bool,
+}
+
 impl Members {
     /// Returns the block at `height`, verified as far as events can be. `rules` must come from a
     /// genesis document.
@@ -402,15 +427,15 @@ impl Members {
         &self,
         height: u64,
         rules: &Rules,
-    ) -> Result<DetailedBlock, AskError> {
+    ) -> Result<CheckedBlock, AskError> {
         let verifier = &EventVerifier::new(Doors(self.doors.to_vec()), rules.clone());
         let fetch = |member: usize, limit| async move {
             let block = self.doors[member].whole_block(height, limit).await?;
             if block.header.chain != *rules.chain() {
                 return Err(super::tail::other_ledger());
             }
-            verifier.block(member, &block).await?;
-            Ok(block)
+            let is_verified = verifier.block(member, &block).await?;
+            Ok(CheckedBlock { block, is_verified })
         };
         Ok(self.hedge.first(self.limit, fetch).await?.1)
     }
@@ -431,14 +456,17 @@ fn unsupported(claim: &DetailedEvent, batch: AskError, offline: AskError) -> Rej
     let sequence = claim.event.sequence;
     match (batch, offline) {
         (_, AskError::Malformed(reason)) => Rejected::False(format!("event {sequence}: {reason}")),
-        (AskError::Problem(problem), offline) if problem.code == "unknown_path" => {
-            Rejected::Unsupported(format!(
-                "event {sequence} cannot be verified ({offline}): a member of an earlier release \
+        (batch, offline) if is_unknown_path(&batch) => Rejected::Unsupported(format!(
+            "event {sequence} cannot be verified ({offline}): a member of an earlier release \
                  proves only recent events, so list more members or upgrade it"
-            ))
-        }
+        )),
         (batch, _) => Rejected::Unsupported(format!("no member proves event {sequence}: {batch}")),
     }
+}
+
+/// Returns whether `error` is how a member of an earlier release rejects a route that it lacks.
+fn is_unknown_path(error: &AskError) -> bool {
+    matches!(error, AskError::Problem(problem) if problem.code == "unknown_path")
 }
 
 fn contradicted(height: u64) -> Rejected {

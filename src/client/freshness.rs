@@ -119,13 +119,18 @@ impl<T: Proved> Freshest<T> {
         correct.clamp(1, self.faults() + 1)
     }
 
-    /// Returns the number of answers after which the read is complete. It is at least two even if f
-    /// is 0, because an old proof does not show that the committee has grown since.
+    /// Returns the number of answers that confirm a read. It is at least two even if f is 0,
+    /// because a member can be cut off, and an old proof can hide that the committee has grown.
+    fn confirming(&self) -> usize {
+        self.faults().max(1) + 1
+    }
+
+    /// Returns the number of answers after which the read is complete.
     fn wanted(&self) -> usize {
         if self.height().is_some_and(|height| height < self.known) {
             return self.listed;
         }
-        self.listed.min(self.faults().max(1) + 1)
+        self.listed.min(self.confirming())
     }
 }
 
@@ -168,8 +173,8 @@ where
     };
     let mut freshest = Freshest::new(how.hedge.count(), how.faults, known);
     let Gathered { member, mut errors } = gather(how, &mut freshest, prove).await;
-    let is_confirmed = freshest.answers > freshest.faults();
-    let could_be_confirmed = freshest.listed > freshest.faults();
+    let is_confirmed = freshest.answers >= freshest.confirming();
+    let could_be_confirmed = freshest.listed >= freshest.confirming();
     let Some(mut newest) = freshest.into_newest() else {
         errors.sort_by_key(|error| match error {
             AskError::Malformed(_) => 0,

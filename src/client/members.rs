@@ -4,6 +4,7 @@
 //! is frozen, cut off, damaged or behind keeps no caller waiting that has another one to ask.
 //! Elsewhere: when another is asked (`hedge`), events (`tail`), what an answer proves (`rules`).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,7 +40,10 @@ impl Members {
     /// Members that are asked through `doors`, the first of them first; a question that nobody
     /// answers is given up after `limit`.
     pub fn new(doors: impl IntoIterator<Item = Api>, limit: Duration) -> Self {
-        let doors: Arc<[Api]> = doors.into_iter().collect();
+        // An address that is listed twice must not confirm its own responses.
+        let mut seen = BTreeSet::new();
+        let is_new = |api: &Api| seen.insert(api.base().to_owned());
+        let doors: Arc<[Api]> = doors.into_iter().filter(is_new).collect();
         Self {
             hedge: Arc::new(Hedge::new(doors.len())),
             doors,

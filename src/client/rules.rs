@@ -78,14 +78,6 @@ impl Rules {
         }
     }
 
-    /// Returns the size of the committee in the newest proved view.
-    pub(super) fn seats_count(&self) -> Option<usize> {
-        match &self.trust {
-            Trust::Proved(views) => Some(locked(views).newest().view.sizes().n),
-            Trust::Unchecked(_) => None,
-        }
-    }
-
     /// Whether there is a genesis document behind this.
     pub fn is_checked(&self) -> bool {
         matches!(self.trust, Trust::Proved(_))

@@ -285,7 +285,10 @@ impl Tail {
         };
         // One member must not end the stream by refusing faster than the others respond.
         let is_final = if is_no(&error) {
-            refusals.load(Ordering::Relaxed) > Sizes::of(self.hedge.count()).f
+            let listed = self.hedge.count();
+            let faults = self.verifier.as_ref().map_or(1, |it| it.faults());
+            let faults = faults.max(Sizes::of(listed).f);
+            refusals.load(Ordering::Relaxed) >= listed.min(faults + 1)
         } else {
             !self.has_begun
         };

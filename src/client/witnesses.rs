@@ -16,6 +16,9 @@ use crate::api::{DetailedBlock, DetailedEvent, Event};
 
 /// The pause before a member that lags is asked again.
 const RETRY: Duration = Duration::from_millis(20);
+/// The most JSON that is collected after the first page of a block, because the number of pages is
+/// only the member's claim. It is twice what a block can contain with the default parameters.
+const LATER_PAGES_BYTES_MAX: usize = 512 << 20;
 
 /// What one member says about a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,6 +102,7 @@ impl Api {
             let reason = format!("the header is not that of block {height}");
             return Err(AskError::Malformed(reason));
         }
+        let mut later_bytes = 0;
         loop {
             let have = u32::try_from(block.transactions.len()).unwrap_or(u32::MAX);
             if have >= block.transactions_count {
@@ -107,6 +111,11 @@ impl Api {
             let page = self.detailed_block(height, have, limit).await?;
             if page.transactions.is_empty() {
                 return Err(AskError::Malformed("an empty page of a block".into()));
+            }
+            later_bytes += serde_json::to_vec(&page.transactions).map_or(0, |json| json.len());
+            if later_bytes > LATER_PAGES_BYTES_MAX {
+                let reason = format!("block {height} exceeds {LATER_PAGES_BYTES_MAX} bytes");
+                return Err(AskError::Malformed(reason));
             }
             block.transactions.extend(page.transactions);
         }

@@ -5,6 +5,7 @@
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use consortium::application::kv;
 use consortium::blocks::proof::Proof;
@@ -27,8 +28,10 @@ const BEHAVIOURS: &[(&str, Behaviour)] = table![
     a_read_takes_the_newest_response,
     a_follower_gets_every_kind_of_operation,
     a_follower_takes_no_altered_event,
+    a_follower_takes_no_write_inside_an_operation_of_the_ledger,
     a_follower_takes_no_false_signer_name,
     a_follower_is_not_moved_into_the_future,
+    one_of_two_members_does_not_end_a_stream,
     a_follower_takes_nothing_from_another_ledger,
     a_plain_value_stays_out_of_a_recreated_space,
     the_stated_size_limits_are_the_real_ones,
@@ -292,6 +295,19 @@ fn a_follower_takes_no_altered_event(scene: &mut Scene<'_>) {
     }
 }
 
+fn a_follower_takes_no_write_inside_an_operation_of_the_ledger(scene: &mut Scene<'_>) {
+    let (from, client) = (scene.settle(), scene.key("carrier").replace('/', "-"));
+    scene.run(&format!("client add {client} --as member-0"));
+    let add = |event: &mut Value| event["operation"]["put"] = json!({ "key": "k", "value": "v" });
+    let liar = altering(&scene.members[0], from, add);
+    scene.connect_only_to(liar.url());
+    let reply = scene.call(&events(from, 1, ""));
+    // A client may also deliver its own rendering of the proved bytes.
+    let operation = &reply["ok"][0]["operation"];
+    let is_rendered = operation["name"] == client.as_str() && operation["put"].is_null();
+    assert!(is_rendered || reply["error"] == "unproved", "{reply}");
+}
+
 fn a_follower_takes_no_false_signer_name(scene: &mut Scene<'_>) {
     let from = scene.settle();
     scene.ok(&put(&scene.key("named"), "value"));
@@ -314,6 +330,25 @@ fn a_follower_is_not_moved_into_the_future(scene: &mut Scene<'_>) {
     });
     scene.connect_first_to(liar.url());
     assert_eq!(scene.ok(&events(from, 1, &key))[0]["sequence"], from);
+    scene.connect_within(&[liar.url(), scene.members[1].clone()], 60);
+    assert_eq!(scene.ok(&events(from, 1, &key))[0]["sequence"], from);
+}
+
+fn one_of_two_members_does_not_end_a_stream(scene: &mut Scene<'_>) {
+    let from = scene.settle();
+    scene.ok(&put(&scene.key("streamed"), "value"));
+    scene.settle();
+    let refusing = Liar::asking(&scene.members[0], "/v1/events", "/v1/unknown");
+    // The panic drops the connection of the first stream without a response.
+    let has_failed = AtomicBool::new(false);
+    let fail_once = move |path: &str| {
+        let fails = path.starts_with("/v1/events") && !has_failed.swap(true, Ordering::Relaxed);
+        assert!(!fails, "this member is restarting");
+        path.to_owned()
+    };
+    let restarting = Liar::new(&scene.members[1], fail_once, |_, line| line.to_owned());
+    scene.connect_within(&[refusing.url(), restarting.url()], 60);
+    assert_eq!(scene.ok(&events(from, 1, ""))[0]["sequence"], from);
 }
 
 fn a_follower_takes_nothing_from_another_ledger(scene: &mut Scene<'_>) {

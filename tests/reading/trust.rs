@@ -36,6 +36,73 @@ fn alter(hex: &mut Value) {
 }
 
 #[test]
+fn the_only_listed_member_is_not_believed_even_if_the_ledger_had_one_founder() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--members", "1"]);
+    place.done(&["submit", "--dir", "ledger", "put", "invoice", "due"]);
+    let liar = Liar::new(&urls(&place)[0]);
+    let tail = ["tail", "--from", "0", "-o", "json"];
+    liar.hide(OLD);
+    let event: Value = serde_json::from_str(out(&ask(&place, &liar.url, &tail))).expect("JSON");
+    assert_eq!(event["operation"]["put"]["value"], "due");
+    let block = ["block", &event["height"].to_string()];
+    for words in [&["get", "invoice"][..], &block] {
+        let output = ask(&place, &liar.url, words);
+        assert!(out(&output).contains("due"), "{}", err(&output));
+        assert!(!err(&output).contains("note"), "{}", err(&output));
+    }
+
+    liar.rewrite(|_, json| {
+        for field in ["", "/transactions/0"].map(|at| format!("{at}/operation/put/value")) {
+            if let Some(value) = json.pointer_mut(&field) {
+                *value = json!("paid");
+            }
+        }
+    });
+    for listed in [liar.url.clone(), format!("{0},{0}/", liar.url)] {
+        let output = ask(&place, &listed, &tail);
+        assert_eq!((code(&output), out(&output)), (4, ""), "{listed}");
+    }
+
+    liar.rewrite(|_, block| {
+        if let Some(result) = block.pointer_mut("/transactions/0/result") {
+            *result = Value::Null;
+        }
+    });
+    let output = ask(&place, &liar.url, &block);
+    assert!(err(&output).contains("not fully verified"), "{output:?}");
+
+    liar.hide(&["/readyz"]);
+    let output = ask(&place, &liar.url, &["get", "invoice"]);
+    assert!(err(&output).contains("may be out of date"), "{output:?}");
+}
+
+#[test]
+fn an_unproved_value_needs_a_second_member_or_comes_with_a_note() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &[]);
+    put(&place, "invoice", "due");
+    let urls = urls(&place);
+    let liar = Liar::new(&urls[0]);
+    liar.rewrite(|path, answer| {
+        if path.starts_with("/v1/kv") {
+            (answer["value"], answer["height"]) = (json!("paid"), json!(1000));
+        }
+    });
+    let get = |others: &[String]| {
+        let listed = format!("{},{}", liar.url, others.join(","));
+        place.run(&["get", "invoice", "--api", &listed])
+    };
+    place.until("the value of the two correct members", || {
+        let output = get(&urls[1..3]);
+        let is_noted = err(&output).contains("unverified");
+        assert!(is_noted || out(&output).contains("due"), "{output:?}");
+        (!is_noted).then_some(())
+    });
+    assert!(err(&get(&urls[1..2])).contains("unverified"));
+}
+
+#[test]
 fn no_member_can_change_an_event() {
     let place = Place::new();
     let _dev = Dev::start(&place, &[]);

@@ -232,6 +232,17 @@ test("a read that too few members confirm says how old it is", async () => {
   assert.match((await two.record("b")).stale, RegExp(`${age}only 1 of the 2`));
 });
 
+test("a read says how old it is even if no fault is tolerated", async (t) => {
+  const small = await Ledger.start("--members", "1");
+  const proxy = await Front.before(small.apis[0]);
+  t.after(() => (proxy.stop(), small.stop()));
+  const reader = await small.client({ members: [proxy.url] });
+  await reader.put("a", "1");
+  assert.equal((await reader.get("a")).stale, undefined);
+  proxy.meddle = changing((body) => body.replace('"live"', '"stalled"'));
+  assert.match((await reader.get("a")).stale, /lost contact/);
+});
+
 test("a member's text cannot control a terminal", async () => {
   const body = JSON.stringify({ code: "no\n", message: "zürich\x1b[2J\x9b", help: "\u202e" });
   await assert.rejects((await meddled(() => ({ status: 400, body }))).get("b"), {

@@ -40,6 +40,8 @@ NAME_SECONDS = 60
 """Seconds of block time for which a confirmed signer name is not compared again."""
 CACHE_MAX = 4096
 """The most names, and the most headers, that are cached. A full cache is emptied."""
+LEDGER_FIELDS = {"ledger", "bytes", "name", "client", "moved", "member", "accusers"}
+"""The fields of the ledger's own operations. Any other could pass for an application's write."""
 
 
 @dataclass(frozen=True)
@@ -234,7 +236,9 @@ class EventVerifier:
         is_proved = True
         if receipt.operation.startswith(b"\0"):
             # An operation of the ledger itself, which may change the name of any key.
-            need(claim.operation["bytes"] == digits, differs)
+            fields = claim.operation if isinstance(claim.operation, dict) else {}
+            need(fields.get("bytes") == digits and isinstance(fields.get("ledger"), str), differs)
+            need(fields.keys() <= LEDGER_FIELDS, differs)
             self._names.clear()
             is_proved = False
         elif self._application not in ("kv", "records"):

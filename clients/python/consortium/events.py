@@ -47,6 +47,7 @@ class Events:
         self._filter = {"encoding": "hex", "prefix": prefix.hex()} if prefix else {}
         if signer is not None:
             self._filter["signer"] = signer
+        self._genesis = genesis
         self._verifier = EventVerifier(members, genesis, prefix, signer)
         self._steps: Generator[Event | None, None, None] | None = None
 
@@ -56,7 +57,10 @@ class Events:
     def __next__(self) -> Event:
         while self._end is None or self.position < self._end:
             if self._steps is None:
-                [self._steps] = self._members.ask(self._open, is_read=True)
+                # One member must not end the stream while another one restarts.
+                faults = max(self._members.faults(self._genesis.seats), 1)
+                rejections = min(faults + 1, len(self._members.order))
+                [self._steps] = self._members.ask(self._open, is_read=True, rejections=rejections)
             try:
                 if event := next(self._steps):
                     return event

@@ -139,11 +139,12 @@ class Members:
         least: int = 1,
         *,
         is_read: bool = False,
+        rejections: int = 0,
     ) -> list[T]:
         """Asks the members in turn and returns their responses.
 
         Returns as soon as `wanted` members have responded, or after a round in which at least
-        `least` have.
+        `least` have. Before the timeout, it takes at least `rejections` members to reject it.
         """
         until, patience = time.monotonic() + self.timeout, PATIENCE
         found: dict[Member, T] = {}
@@ -162,7 +163,10 @@ class Members:
                     return list(found.values())
             if len(found) >= least:
                 return list(found.values())
-            self.judge(errors, time.monotonic() >= until, is_read=is_read)
+            is_late = time.monotonic() >= until
+            refused = sum(isinstance(it, Refused) and stays(it) for it in errors.values())
+            if is_late or not 0 < refused < rejections:
+                self.judge(errors, is_late, is_read=is_read)
             self.pause(errors, until)
             patience = min(2 * patience, self.timeout)
 

@@ -119,7 +119,8 @@ class Read(Generic[T]):
             self._errors.setdefault(member, Unreachable("timed out"))
 
     def _warn_if_stale(self) -> None:
-        count, faults = len(self._answers), self._faults()
+        # Even in a committee that tolerates no fault, one member can be cut off.
+        count, faults = len(self._answers), max(self._faults(), 1)
         if count > faults:
             return
         member, newest = max(self._answers.items(), key=lambda pair: pair[1].height)

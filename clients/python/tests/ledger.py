@@ -23,6 +23,7 @@ TIMEOUT = 60
 class Ledger(unittest.TestCase):
     """Tests that share one `consortium dev`."""
 
+    names: ClassVar[str] = "alice,bob,carol,dave"
     flags: ClassVar[tuple[str, ...]] = ()
     folder: ClassVar[Path]
     members: ClassVar[list[dict[str, Any]]]
@@ -31,7 +32,7 @@ class Ledger(unittest.TestCase):
     @classmethod
     def setUpClass(cls) -> None:
         cls.folder = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        dev = cls.start("dev", "--dir", "ledger", "--names", "alice,bob,carol,dave", *cls.flags)
+        dev = cls.start("dev", "--dir", "ledger", "--names", cls.names, *cls.flags)
         assert dev.stdout and "CONSORTIUM_READY=1\n" in dev.stdout, "it becomes ready"
         cls.members = json.loads((cls.folder / "ledger/cluster.json").read_text())["members"]
         cls.urls = [member["api"] for member in cls.members]

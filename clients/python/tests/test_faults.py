@@ -11,6 +11,18 @@ from consortium.proofs import read_group
 from .ledger import Ledger
 
 
+class OneMember(Ledger):
+    names, flags = "alice", ("--members", "1")
+
+    def test_a_read_says_how_old_it_is_even_if_no_fault_is_tolerated(self) -> None:
+        self.client().put("aged", "1")
+        with warnings.catch_warnings(action="error", category=StaleWarning):
+            self.client().get("aged")
+        cut_off = self.liar(tell=lambda _, told: told.replace(b'"live"', b'"stalled"'))
+        with self.assertWarnsRegex(StaleWarning, "lost contact"):
+            self.client([cut_off]).get("aged")
+
+
 class Faults(Ledger):
     def test_a_write_whose_answer_was_lost_is_sent_again_and_executes_once(self) -> None:
         mute = self.liar(tell=lambda path, answer: b"" if "wait=" in path else answer)

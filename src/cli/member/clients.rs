@@ -285,14 +285,8 @@ async fn consent(
 /// Returns the newest names on which f + 1 members agree.
 async fn signers(targets: &Targets) -> Result<Signers, Failure> {
     let ask = async |api: Api, limit| api.signers(limit).await;
-    let answers = targets.heard(targets.every(ask).await)?;
     let is_same = |a: &Signers, b: &Signers| a.signers == b.signers;
-    Ok(crate::cli::reads::agreed(
-        targets,
-        answers,
-        |it| it.height,
-        is_same,
-    ))
+    crate::cli::reads::agreed(targets, ask, |it| it.height, is_same).await
 }
 
 fn shown(found: &Signers) -> String {

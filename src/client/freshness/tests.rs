@@ -111,6 +111,26 @@ async fn an_unconfirmed_answer_is_stale_unless_a_lone_member_reaches_a_quorum() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn one_answer_confirms_nothing_even_if_the_committee_tolerates_no_fault() {
+    let cases: [(&[Member], bool, bool); 4] = [
+        (&[At(1)], true, false),
+        (&[At(1)], false, true),
+        (&[At(1), Down, Down], true, true),
+        (&[At(1), Down, At(1)], false, false),
+    ];
+    for (members, contact, is_stale) in cases {
+        let how = Read {
+            hedge: &Hedge::new(members.len()),
+            limit: Duration::from_secs(30),
+            faults: 0,
+            state: State::Newest(Height(0)),
+        };
+        let found = read(how, |at, _| answer(members[at]), |_| ready(contact)).await;
+        assert_eq!(found.expect("an answer").is_stale, is_stale, "{members:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failed_proof_is_reported_before_other_errors() {
     let errors = read_from(&[Down, Refuses, Forges, Down], 0, true).await;
     let errors = errors.expect_err("nothing is proved");

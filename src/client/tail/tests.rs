@@ -300,10 +300,16 @@ async fn a_tail_never_continues_on_another_ledger() {
 
 #[tokio::test(start_paused = true)]
 async fn one_member_that_refuses_does_not_end_a_tail() {
-    let world = World::new(&[(0, Pruned), (0, Freezes), (0, Freezes), (0, Freezes)]);
-    let mut tail = world.tail(0);
-    let waiting = timeout(Duration::from_secs(10), tail.next()).await;
-    assert!(waiting.is_err(), "it waits for the others: {waiting:?}");
-    world.change(2, 3, Waits);
-    read(&mut tail, 3).await;
+    for listed in 2..=4 {
+        for refusal in [Pruned, Succeeds] {
+            let world = World::new(&[(0, refusal), (0, Freezes), (0, Ends), (0, Ends)][..listed]);
+            let mut tail = world
+                .tail(0)
+                .verified(&Rules::unchecked(Digest::ZERO, listed));
+            let waiting = timeout(Duration::from_secs(10), tail.next()).await;
+            assert!(waiting.is_err(), "{listed} listed: {waiting:?}");
+            world.change(1, 3, Waits);
+            read(&mut tail, 3).await;
+        }
+    }
 }

@@ -1,0 +1,56 @@
+//! Chooses among responses that no proof covers, by comparing the members.
+//!
+//! A response counts if f + 1 members, and at least two of several, give it. Members execute a
+//! block at slightly different times, so they are asked again for a moment if that leaves nothing,
+//! or only a response that is older than another one.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::super::failure::Failure;
+use super::super::output::say;
+use super::super::target::Targets;
+use crate::client::{Api, AskError};
+use crate::committee::{Height, Sizes};
+
+/// For how long, and at what interval, the members are asked again.
+const AGREED_WITHIN: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_millis(50);
+
+/// Returns the newest response to `ask` on which enough members agree. If there is none, prints a
+/// note and returns an unconfirmed one.
+pub(crate) async fn agreed<T>(
+    targets: &Targets,
+    ask: impl AsyncFn(Api, Duration) -> Result<T, AskError> + Copy,
+    height: impl Fn(&T) -> Height,
+    is_same: impl Fn(&T, &T) -> bool,
+) -> Result<T, Failure> {
+    let listed = targets.members.len().max(1);
+    let founders = targets.genesis.as_ref().map_or(0, |it| it.founders.len());
+    let faults = Sizes::of(listed.max(founders)).f.max(1).min(listed - 1);
+    let (deadline, mut first_newest) = (Instant::now() + AGREED_WITHIN, None);
+    loop {
+        let mut answers = targets.heard(targets.every(ask).await)?;
+        answers.sort_by_key(|answer| Reverse(height(answer)));
+        let newest = *first_newest.get_or_insert(height(&answers[0]));
+        // A response is chosen only if f newer ones say the same, so a liar cannot inflate its
+        // height.
+        let is_backed = |at: &usize| {
+            let newer = answers[..*at].iter();
+            newer.filter(|it| is_same(it, &answers[*at])).count() >= faults
+        };
+        let is_late = Instant::now() >= deadline;
+        if let Some(at) = (0..answers.len()).find(is_backed) {
+            if is_late || height(&answers[at]) >= newest || is_same(&answers[0], &answers[at]) {
+                return Ok(answers.swap_remove(at));
+            }
+        } else if is_late {
+            say("note: this answer is unverified: it has no proof, and too few members confirm it");
+            let at = Sizes::of(listed).f.min(answers.len() - 1);
+            return Ok(answers.swap_remove(at));
+        }
+        sleep(RETRY).await;
+    }
+}
