@@ -94,11 +94,16 @@ impl Kind {
 
 /// Returns the result of an operation of `kind` as one line.
 pub(crate) fn describe(kind: Kind, outcome: &Outcome) -> String {
+    describe_as(kind, outcome, code_name(outcome.code))
+}
+
+/// Like [`describe`], where `known` is the name of the code if it is a built-in application's.
+fn describe_as(kind: Kind, outcome: &Outcome, known: Option<&str>) -> String {
     if let Some(refusal) = Refusal::of(outcome.code) {
         return refusal.to_string();
     }
     let bytes = outcome.encoding.read(&outcome.value).unwrap_or_default();
-    let known = code_name(outcome.code);
+
     let remark = match (kv::Code::try_from(outcome.code), known) {
         (Ok(kv::Code::Done), _) => success(kind, &bytes),
         (_, None) => None,
@@ -198,7 +203,8 @@ mod tests {
                 "denied (space a/ of bob: the signer is not one of its writers)",
             ),
         ] {
-            assert_eq!(describe(kind, &Outcome::new(code, bytes)), want);
+            let outcome = Outcome::new(code, bytes);
+            assert_eq!(describe_as(kind, &outcome, records::code_name(code)), want);
         }
     }
 }

@@ -112,10 +112,12 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
         return twins(common, args);
     }
     let faults = args.faults.as_deref().map(str::parse::<Faults>).transpose();
-    let faults = faults.map_err(|error| Failure::usage(error, "consortium simulate --help"))?;
+    let faults =
+        faults.map_err(|error| Failure::usage(error, "see `consortium simulate --help`"))?;
     let villain = args.villain.as_deref().map(str::parse::<VillainKind>);
     let villain = villain.transpose();
-    let villain = villain.map_err(|error| Failure::usage(error, "consortium simulate --help"))?;
+    let villain =
+        villain.map_err(|error| Failure::usage(error, "see `consortium simulate --help`"))?;
     let options = Options {
         seed: args.seed.unwrap_or(args.first),
         members: usize::from(args.members),
@@ -142,13 +144,13 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
     if observers > 0 && options.members + observers > MACHINES_MAX {
         return Err(Failure::usage(
             format!("--members and --observers must add up to at most {MACHINES_MAX}"),
-            "simulate --members 4 --observers 60",
+            "lower --members or --observers",
         ));
     }
     if options.members == 0 || options.members > 100 {
         return Err(Failure::usage(
             "--members must be between 1 and 100",
-            "simulate --members 4",
+            "use for example --members 4",
         ));
     }
     if let Some(text) = &options.group_engine {
@@ -160,7 +162,7 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
     if options.sample && !(5..10).contains(&options.members) {
         return Err(Failure::usage(
             "--sample needs --members between 5 and 9",
-            "simulate --sample --members 7",
+            "use for example --members 7",
         ));
     }
     #[cfg(feature = "plants")]
@@ -192,7 +194,7 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
 fn plant(args: &SimulateArgs) -> Result<Option<Mutant>, Failure> {
     let one = args.plant.as_deref().filter(|name| *name != EVERY_PLANT);
     let plant = one.map(str::parse::<Mutant>).transpose();
-    plant.map_err(|error| Failure::usage(error, "consortium simulate --help"))
+    plant.map_err(|error| Failure::usage(error, "see `consortium simulate --help`"))
 }
 
 #[cfg(not(feature = "plants"))]

@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn a_missing_program_comes_with_how_to_get_it() {
         let failure = version(Path::new("no-etcd")).expect_err("there is none");
-        assert_eq!(failure.what, "there is no no-etcd");
+        assert_eq!(failure.what, "cannot find the program 'no-etcd'");
         assert!(
             failure
                 .next
