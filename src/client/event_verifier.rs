@@ -113,7 +113,7 @@ impl EventVerifier {
         }
         let mut verified = VecDeque::new();
         for checked in self.events(member, &events).await? {
-            // A verified event shows that the sequences passed over before it exist.
+            // A verified event shows that the skipped sequences before it exist.
             while let Some(passed @ Chosen::Passed { .. }) = claims.pop_front() {
                 verified.push_back(passed);
             }
@@ -441,7 +441,7 @@ impl Members {
     }
 }
 
-/// Passes over a genuine event that the follower did not ask for.
+/// Skips a genuine event that the follower did not ask for.
 fn filtered(CheckedEvent { event, keys, .. }: CheckedEvent, filter: &EventFilter) -> Chosen {
     let keys = keys.unwrap_or_else(|| vec![filter.prefix.clone()]);
     if filter.takes(&keys, &event.event.client, event.signer.as_deref()) {

@@ -43,9 +43,9 @@ pub(crate) trait Proved {
 /// How much a read needs another answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// More correct members than have answered must be among those listed.
+    /// At least one listed member that has not answered must be correct.
     Required,
-    /// It could be newer, but every member that has not answered may be faulty.
+    /// Another answer could be newer, but every member that has not answered may be faulty.
     Desired,
     /// The read is complete.
     Nothing,
@@ -147,17 +147,17 @@ pub(super) struct Read<'a> {
 /// The state that a read asks for.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum State {
-    /// The newest one. The client has already seen this height.
+    /// The newest state. The client has already seen this height.
     Newest(Height),
-    /// One that the request names, so that any proved answer is the right one.
+    /// A state at a height that the request names, so any proved answer is the right one.
     Pinned,
 }
 
 /// Returns the newest answer that members `prove`. If too few members are listed to confirm it,
-/// `is_in_contact` asks its member whether it is level with a quorum.
+/// `is_in_contact` asks its member whether it is in contact with a quorum.
 ///
-/// If no member proves anything, returns what the members said, with failed proofs first and
-/// refusals next.
+/// If no member proves anything, returns the members' errors, with failed proofs first and
+/// rejections next.
 pub(super) async fn read<T: Proved, F, C>(
     how: Read<'_>,
     prove: impl Fn(usize, Duration) -> F,

@@ -1,8 +1,7 @@
-//! Several members as one that answers: how programs and verbs read the ledger.
+//! Reads from several members as if they were one reliable server.
 //!
-//! In: addresses of members, questions. Out: answers; events without an end. Holds: one member that
-//! is frozen, cut off, damaged or behind keeps no caller waiting that has another one to ask.
-//! Elsewhere: when another is asked (`hedge`), events (`tail`), what an answer proves (`rules`).
+//! A member that hangs, lags or is partitioned does not block the caller as long as another one
+//! responds. `hedge` decides when another member is asked.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,16 +15,19 @@ use crate::api::EventFilter;
 use crate::committee::Sizes;
 use crate::crypto::Digest;
 
-/// The doors of several members of one ledger. Clones share what was learned of them.
+/// A read-only client for several members of one ledger, with automatic failover.
+///
+/// Unlike a [`Client`](super::Client), it needs no key. Clones share what they have learned about
+/// the members' response times.
 ///
 /// ```no_run
 /// # use std::time::Duration;
 /// # use consortium::client::{Api, Members};
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// let doors = [Api::new("http://127.0.0.1:7200")?, Api::new("http://127.0.0.1:7201")?];
-/// let members = Members::new(doors, Duration::from_secs(30));
-/// let asked = members.ask(|api, limit| async move { api.value(b"key", false, limit).await });
-/// let value = asked.await?;
+/// let apis = [Api::new("http://127.0.0.1:7200")?, Api::new("http://127.0.0.1:7201")?];
+/// let members = Members::new(apis, Duration::from_secs(30));
+/// let request = members.ask(|api, limit| async move { api.value(b"key", false, limit).await });
+/// let value = request.await?;
 /// # Ok(())
 /// # }
 /// ```
@@ -37,8 +39,8 @@ pub struct Members {
 }
 
 impl Members {
-    /// Members that are asked through `doors`, the first of them first; a question that nobody
-    /// answers is given up after `limit`.
+    /// Creates a client for the members' APIs in `doors`, which are tried in that order at first. A
+    /// request fails if no member responds within `limit`.
     pub fn new(doors: impl IntoIterator<Item = Api>, limit: Duration) -> Self {
         // An address that is listed twice must not confirm its own responses.
         let mut seen = BTreeSet::new();
@@ -51,11 +53,15 @@ impl Members {
         }
     }
 
-    /// The first answer to `question`, which is put to one member, and to another beside it when
-    /// that one is silent for longer than answers take, fails, or says no.
+    /// Returns the first successful response to `question`, without verifying it.
     ///
-    /// Errors: what the members said, a refusal before a failure; [`AskError::Silent`] after the
-    /// limit. A refusal stands once the others had time to say otherwise.
+    /// `question` is called with one member's API and the remaining time. It is called for further
+    /// members if the first one fails, rejects the request or takes unusually long.
+    ///
+    /// # Errors
+    ///
+    /// Returns the most informative error of any member, or [`AskError::Silent`] if none responds
+    /// in time. A rejection is returned only after the other members have had a chance to succeed.
     pub async fn ask<T, F>(&self, question: impl Fn(Api, Duration) -> F) -> Result<T, AskError>
     where
         F: Future<Output = Result<T, AskError>>,
@@ -65,8 +71,8 @@ impl Members {
         Ok(answer)
     }
 
-    /// What each member answers to `question`, in the order of the doors, asked side by side. Who
-    /// is silent well after the first answer is [`AskError::Silent`].
+    /// Asks all members concurrently, and returns their responses in the order in which the members
+    /// were listed. A member that takes much longer than the first gets [`AskError::Silent`].
     pub async fn ask_all<T, F>(
         &self,
         question: impl Fn(Api, Duration) -> F,
@@ -91,8 +97,8 @@ impl Members {
         self.hedge.until(enough, self.limit, asked).await
     }
 
-    /// Every executed transaction from ledger sequence `from` on, past and to come, from whichever
-    /// member has the next one. The events are that member's word unless you call
+    /// Follows all past and future executed transactions from the sequence `from`, and switches to
+    /// another member when one fails. The events are not verified unless you call
     /// [`Tail::verified`].
     pub fn events(&self, from: u64) -> Tail {
         Tail::new(
@@ -103,8 +109,11 @@ impl Members {
         )
     }
 
-    /// The answer that stands highest, by `height`, when as many are passed over as may lie about
-    /// it: one that is correct stands there, or above.
+    /// Returns the answer with the (f + 1)-th greatest `height`, or the lowest if there are fewer
+    /// answers.
+    ///
+    /// The f highest answers are skipped because faulty members may exaggerate. Given more than f
+    /// answers, at least one correct member has reached the height of the result.
     pub fn newest<T, K: Ord>(
         &self,
         answers: impl IntoIterator<Item = T>,

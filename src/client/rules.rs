@@ -1,10 +1,8 @@
-//! What makes an answer believable: the genesis document where it is given, and the views that
-//! follow from it.
+//! Verifies certificates, signed replies and proofs against the client's root of trust.
 //!
-//! Source: `docs/reference/formats.md`. In: answers, proofs. Out: whether they hold.
-//! Holds: with a genesis document nothing is believed that it does not lead to, and signed words
-//! count only from members of the newest view that is proved; without one, what f + 1 members say.
-//! Elsewhere: counting over a group (`result_quorum`), how views are learned (`views`).
+//! With a genesis file, the client accepts only what follows from it through the view chain, and
+//! counts signed replies only from members of the newest proved view. Without one, it can only
+//! compare the responses of f + 1 members. The formats are in `docs/reference/formats.md`.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -22,7 +20,9 @@ use crate::committee::{Certificate, Height, Kind, MemberId, Sizes, ViewId};
 use crate::consortium::OUTCOME_BYTES_MAX;
 use crate::crypto::{Digest, Domain, Verifier};
 
-/// The trust root of a client and what follows from it. Clones share what is learned.
+/// A client's root of trust: the genesis file, and the views that have been verified from it.
+///
+/// Clones share the verified views.
 #[derive(Clone, Debug)]
 pub struct Rules {
     chain: Digest,
@@ -31,19 +31,20 @@ pub struct Rules {
     checked: Checked,
 }
 
-/// What is behind rules.
 #[derive(Clone, Debug)]
 enum Trust {
-    /// The genesis document, and every view that was walked from there.
+    /// The genesis file and every view that has been verified from it.
     Proved(Arc<Mutex<ViewChain>>),
-    /// So many faulty members that are borne.
+    /// There is no genesis file. Contains the number of faulty members to tolerate.
     Unchecked(usize),
 }
 
 impl Rules {
-    /// Everything is checked against `genesis`.
+    /// Creates rules that verify every response against `genesis`.
     ///
-    /// Errors: [`ClientError::Unproved`] where it makes no view.
+    /// # Errors
+    ///
+    /// [`ClientError::Unproved`] if `genesis` does not define a valid first view.
     pub fn of(genesis: &Genesis) -> Result<Self, ClientError> {
         let views = ViewChain::of(genesis).map_err(unproved)?;
         Ok(Self {
@@ -54,7 +55,10 @@ impl Rules {
         })
     }
 
-    /// Nothing but the chain's name is known; answers are as good as the members asked.
+    /// Creates rules for a ledger whose genesis file is not available.
+    ///
+    /// No signature is verified, so responses are only as trustworthy as the members that give
+    /// them. The number of tolerated faults is derived from `members_count`.
     pub fn unchecked(chain: Digest, members_count: usize) -> Self {
         Self {
             chain,
@@ -64,13 +68,12 @@ impl Rules {
         }
     }
 
-    /// The chain.
+    /// Returns the chain ID.
     pub fn chain(&self) -> &Digest {
         &self.chain
     }
 
-    /// Faulty members that are borne in the newest view that is proved: what one more than these
-    /// say, a correct one says.
+    /// Returns f, the number of faulty members that the newest proved view tolerates.
     pub fn faults(&self) -> usize {
         match &self.trust {
             Trust::Proved(views) => locked(views).newest().view.sizes().f,
@@ -78,17 +81,17 @@ impl Rules {
         }
     }
 
-    /// Whether there is a genesis document behind this.
+    /// Returns whether responses are verified against a genesis file.
     pub fn is_checked(&self) -> bool {
         matches!(self.trust, Trust::Proved(_))
     }
 
-    /// The document that everything is checked against.
+    /// Returns the genesis file, if there is one.
     pub(crate) fn genesis(&self) -> Option<&Genesis> {
         self.genesis.as_deref()
     }
 
-    /// Every view that is proved; nothing without a genesis document.
+    /// Returns the views that have been verified, or `None` without a genesis file.
     pub fn proved(&self) -> Option<ViewChain> {
         match &self.trust {
             Trust::Proved(views) => Some(locked(views).clone()),
@@ -96,8 +99,8 @@ impl Rules {
         }
     }
 
-    /// Takes over a chain that was walked further than ours; walks start from ours, so it goes on
-    /// from there.
+    /// Adopts `walked` if it reaches a newer view. It must be an extension of a chain that
+    /// [`Rules::proved`] returned.
     pub(crate) fn learn(&self, walked: ViewChain) {
         if let Trust::Proved(views) = &self.trust {
             let mut views = locked(views);
@@ -107,7 +110,7 @@ impl Rules {
         }
     }
 
-    /// Whether `view` is later than what is proved.
+    /// Returns whether `view` is newer than the newest proved view.
     pub(super) fn is_behind(&self, view: ViewId) -> bool {
         match &self.trust {
             Trust::Proved(views) => locked(views).newest().view.id() < view,
@@ -115,7 +118,7 @@ impl Rules {
         }
     }
 
-    /// Whether `member` has a seat in the newest view, so that its word counts.
+    /// Returns whether `member` has a seat in the newest proved view, so that its replies count.
     pub(super) fn sits(&self, member: &MemberId) -> bool {
         match &self.trust {
             Trust::Proved(views) => locked(views).newest().view.seat_of(member).is_some(),
@@ -123,7 +126,7 @@ impl Rules {
         }
     }
 
-    /// Whether `certificate` makes everything up to `height` durable.
+    /// Checks that `certificate` is a valid block certificate for `height` or a later block.
     pub(crate) fn certifies(
         &self,
         certificate: &Certificate,
@@ -155,16 +158,18 @@ impl Rules {
         })
     }
 
-    /// As [`check_proof`], and cheaper for many proofs of one state: its certificate is checked
-    /// once.
+    /// Like [`check_proof`], but faster for many proofs of one state, because their certificate is
+    /// verified only once.
     ///
-    /// Errors: [`ClientError::Unproved`], also without a genesis document.
+    /// # Errors
+    ///
+    /// [`ClientError::Unproved`] if the proof is invalid or these rules have no genesis file.
     pub fn check_proof(&self, proof: &Proof) -> Result<Shown, ClientError> {
         let none = || unproved("a proof is checked against the genesis document: take Rules::of");
         shown(proof, self.genesis().ok_or_else(none)?, &self.checked)
     }
 
-    /// The state root in `proof`, once its certificate holds.
+    /// Verifies the certificate of `proof`, and returns the state root in its header.
     pub(super) fn certified_root(&self, proof: &StateProof) -> Result<Digest, ClientError> {
         let genesis = self
             .genesis()
@@ -172,9 +177,8 @@ impl Rules {
         certified_root(proof, genesis, &self.checked)
     }
 
-    /// What `proof` shows of the transaction that `parcel` holds and `told` is about.
-    ///
-    /// Errors: [`ClientError::Unproved`] where it shows another one, or nothing.
+    /// Checks that `proof` is for the transaction of `parcel` that `told` describes, and returns
+    /// `told` with the proved result.
     pub(crate) fn shows(
         &self,
         proof: &TransactionProof,
@@ -201,7 +205,8 @@ impl Rules {
             .map_err(unproved)?;
         let index = usize::try_from(receipt.index).unwrap_or(usize::MAX);
         let ours = ours.iter().find(|one| one.sequence == told.sequence);
-        // Another group may have had it before, with another expiry; the operation is the same.
+        // The transaction may have executed in an earlier group with a different expiry, so compare
+        // only the sequence and the operation.
         let is_ours = theirs.get(index).zip(ours).is_some_and(|(theirs, ours)| {
             theirs.sequence == ours.sequence && theirs.operation == ours.operation
         });
@@ -214,7 +219,8 @@ impl Rules {
             return Err(unproved("its proof is of something else"));
         }
         Ok(Submitted {
-            // Of a block below the certified one the proof does not name the digest.
+            // The proof contains only the certified header, so it does not prove the digest of an
+            // earlier block.
             block: match told.height == header.height {
                 true => Some(block),
                 false => told.block,
@@ -226,8 +232,11 @@ impl Rules {
         })
     }
 
-    /// The member that stands behind `submitted`, asked at door `door`: by its signature, or, where
-    /// a certificate covers the result and members sign nothing more, by the door alone.
+    /// Verifies the reply in `submitted`, and returns who claims what.
+    ///
+    /// The member is identified by its signature. If a certificate covers the result
+    /// (`is_covered`), members may omit the signature, and the index `door` of the address
+    /// identifies it instead.
     pub(crate) fn replier(
         &self,
         submitted: &Submitted,
@@ -279,25 +288,27 @@ impl Rules {
     }
 }
 
-/// Who says what about a transaction.
+/// One member's claim about a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Voice {
     pub(crate) who: MemberId,
-    /// Whether `who` signed it; else it is named after the door.
+    /// Whether `who` signed the claim. If not, `who` is derived from the index of the address.
     pub(crate) is_signed: bool,
-    /// Height, index, digest of the result.
+    /// The claimed height, index and result digest.
     pub(crate) says: (Height, u32, Digest),
-    /// Whether the result beside it is the one with that digest.
+    /// Whether the result in the response matches that digest, which a truncated result does not.
     pub(crate) is_whole: bool,
 }
 
-/// The digest of a result as it is shown; nothing where its form is not the one it names.
+/// Returns the digest of a result as it appears in a response, or `None` if its encoding is
+/// invalid.
 pub(crate) fn shown_digest(outcome: &Outcome) -> Option<Digest> {
     let bytes = outcome.encoding.read(&outcome.value)?;
     Some(outcome_digest(outcome.code, &bytes))
 }
 
-/// Whether it may be the beginning of a longer one, as members remember it.
+/// Returns whether the result has the length to which members truncate the results that they
+/// remember.
 fn is_cut(outcome: &Outcome) -> bool {
     let bytes = outcome.encoding.read(&outcome.value);
     bytes.is_some_and(|bytes| bytes.len() == OUTCOME_BYTES_MAX)
@@ -313,29 +324,32 @@ pub(crate) fn unproved(reason: impl ToString) -> ClientError {
     }
 }
 
-/// What a proof file shows.
+/// The statement that a valid proof establishes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shown {
-    /// What happened to a transaction, and where.
+    /// A transaction executed at a certain position with a certain result.
     Transaction(Proved),
-    /// What the state held under a key at a certified height.
+    /// A key had a certain value, or did not exist, at a certified height.
     State {
-        /// The key.
+        /// The key that the proof is about.
         key: Bytes,
-        /// Its value; none where it was absent.
+        /// Its value, or `None` if it did not exist.
         value: Option<Bytes>,
         /// The certified height.
         height: Height,
-        /// The certified header's digest.
+        /// The digest of the certified header.
         header: Digest,
-        /// The root of the map there.
+        /// The state root in that header.
         root: Digest,
     },
 }
 
-/// What `proof` shows under `genesis`; needs nothing else.
+/// Verifies `proof` offline against `genesis`, and returns what it proves.
 ///
-/// Errors: [`ClientError::Unproved`] where it shows nothing.
+/// # Errors
+///
+/// [`ClientError::Unproved`] if the proof is invalid, or if it is a state proof for an application
+/// that this program does not contain.
 pub fn check_proof(proof: &Proof, genesis: &Genesis) -> Result<Shown, ClientError> {
     shown(proof, genesis, &Checked::default())
 }
@@ -357,7 +371,8 @@ fn shown(proof: &Proof, genesis: &Genesis, checked: &Checked) -> Result<Shown, C
                 .verify(&root, &proof.key, &proof.map)
                 .map_err(unproved)?;
             if plugin.name == records::PLUGIN.name && proof.key.is_empty() {
-                // The application knows no heights; the certificate was checked above.
+                // The application cannot check a query's height against the header, so `Page::of`
+                // does. The certificate was already verified above.
                 let rules = Rules::unchecked(header.chain, 1);
                 Page::of(Proof::State(proof.clone()), &rules)?;
             }

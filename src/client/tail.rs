@@ -79,7 +79,7 @@ pub struct Tail {
     liars: Vec<Option<AskError>>,
     /// The member that was last asked whether it has more events.
     looked: usize,
-    /// Since when no stream has made progress.
+    /// The time since which no stream has made progress.
     stuck: Option<Instant>,
     /// The number of streams that failed since then.
     failures: usize,
@@ -153,7 +153,7 @@ impl Tail {
         }
     }
 
-    /// Delivers only the events that `filter` takes. The member passes over the others, and
+    /// Delivers only the events that match `filter`. The member skips the others, and
     /// [`Tail::position`] advances with them.
     ///
     /// A dishonest member can withhold an event from a filtered stream, even a verified one. To
@@ -213,7 +213,7 @@ impl Tail {
     }
 
     /// Like [`Tail::next`], but includes the time and the signer, and also reports how far events
-    /// were passed over. A reader that stores its position after each step reads nothing twice.
+    /// were skipped. A reader that stores its position after each step reads nothing twice.
     pub async fn step(&mut self) -> Result<Chosen, AskError> {
         loop {
             if let Some(step) = self.ready.pop_front() {
@@ -283,7 +283,7 @@ impl Tail {
             }
             Err(error) => error,
         };
-        // One member must not end the stream by refusing faster than the others respond.
+        // One member must not end the stream by rejecting faster than the others respond.
         let is_final = if is_no(&error) {
             let listed = self.hedge.count();
             let faults = self.verifier.as_ref().map_or(1, |it| it.faults());
@@ -305,7 +305,7 @@ impl Tail {
         if let Some(current) = self.current.take() {
             self.hedge.pass_over(current.member);
             self.failures += 1;
-            // Nothing was stuck before if this stream worked for a while, or the one before it did.
+            // Restart the timeout if this stream worked for a while, or replaced one that worked.
             let has_worked = current.is_replacement || current.opened.elapsed() > ROUND * 4;
             since = has_worked.then(Instant::now);
         }

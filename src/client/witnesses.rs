@@ -25,9 +25,9 @@ const LATER_PAGES_BYTES_MAX: usize = 512 << 20;
 pub(super) enum Vote {
     Agrees,
     Contradicts,
-    /// It has not come that far, and is asked again.
+    /// The member has not reached that height yet, and is asked again.
     Lags,
-    /// It cannot be reached, or has pruned the block.
+    /// The member cannot be reached, or has pruned the block.
     Abstains,
 }
 
