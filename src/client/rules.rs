@@ -134,7 +134,7 @@ impl Rules {
     ) -> Result<(), ClientError> {
         let ballot = &certificate.ballot;
         if ballot.kind != Kind::Persist || ballot.height < height {
-            return Err(unproved("its certificate is not of this height or above"));
+            return Err(unproved("its certificate does not cover this height"));
         }
         let Trust::Proved(views) = &self.trust else {
             return Ok(());
@@ -143,17 +143,17 @@ impl Rules {
             let views = locked(views);
             if ballot.view > views.newest().view.id() {
                 let view = ballot.view;
-                return Err(unproved(format!("view {view} is not proved to follow")));
+                return Err(unproved(format!("view {view} has not been verified")));
             }
             let certifier = views.certifier(ballot.view, ballot.height);
-            let other = || unproved("its certificate is of a height that its view did not certify");
+            let other = || unproved("its certificate is for a height outside its view");
             let view = &certifier.ok_or_else(other)?.view;
             certificate.checks(view).map_err(unproved)?
         };
         self.checked.once(certificate.digest(), || {
             match Verifier::ed25519().all_valid(&checks) {
                 true => Ok(()),
-                false => Err(unproved("a signature of its certificate does not hold")),
+                false => Err(unproved("its certificate has an invalid signature")),
             }
         })
     }
@@ -165,7 +165,7 @@ impl Rules {
     ///
     /// [`ClientError::Unproved`] if the proof is invalid or these rules have no genesis file.
     pub fn check_proof(&self, proof: &Proof) -> Result<Shown, ClientError> {
-        let none = || unproved("a proof is checked against the genesis document: take Rules::of");
+        let none = || unproved("verifying a proof needs the genesis file; use Rules::of");
         shown(proof, self.genesis().ok_or_else(none)?, &self.checked)
     }
 
@@ -189,7 +189,7 @@ impl Rules {
         let block = header.digest();
         if certificate.ballot.digest != block || certificate.ballot.height != header.height {
             return Err(unproved(
-                "its certificate is of another header than its proof",
+                "its certificate does not match the header in its proof",
             ));
         }
         self.certifies(certificate, told.height)?;
@@ -216,7 +216,7 @@ impl Rules {
             || receipt.group != proof.group.digest()
             || receipt.outcome != proof.outcome.digest()
         {
-            return Err(unproved("its proof is of something else"));
+            return Err(unproved("its proof does not match the request"));
         }
         Ok(Submitted {
             // The proof contains only the certified header, so it does not prove the digest of an
@@ -282,7 +282,7 @@ impl Rules {
         let place = (submitted.height, index);
         let statement = reply_statement(&self.chain, named, place, &outcome);
         if !Verifier::ed25519().is_valid(&identity, &statement, &reply.signature) {
-            return Err(unproved("the signature of its reply does not hold"));
+            return Err(unproved("its reply has an invalid signature"));
         }
         Ok(voice(reply.member, true))
     }
