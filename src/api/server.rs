@@ -126,7 +126,7 @@ async fn accept(
             () = &mut shutdown => break,
             Some(ended) = open.join_next() => {
                 if let Err(panic) = ended {
-                    error!(%panic, "a connection's task ended badly");
+                    error!(%panic, "an HTTP connection task panicked");
                 }
                 continue;
             }
@@ -135,7 +135,7 @@ async fn accept(
         let (stream, caller) = match accepted {
             Ok((stream, address)) => (undelayed(stream), Caller::from(address.ip())),
             Err(why) => {
-                warn!(%why, "no connection accepted");
+                warn!(%why, "cannot accept an HTTP connection");
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -165,7 +165,7 @@ async fn accept(
 
 fn undelayed(stream: TcpStream) -> TcpStream {
     if let Err(why) = stream.set_nodelay(true) {
-        debug!(%why, "a connection keeps its delay");
+        debug!(%why, "cannot set TCP_NODELAY on a connection");
     }
     stream
 }
@@ -250,7 +250,7 @@ async fn turn_away(mut stream: TcpStream, _place: OwnedSemaphorePermit, most: us
         Ok::<_, std::io::Error>(())
     };
     if !matches!(timeout(TURN_AWAY, told).await, Ok(Ok(()))) {
-        debug!("a connection that was turned away did not listen");
+        debug!("could not send the error to an excess connection");
     }
 }
 
