@@ -31,9 +31,6 @@ pub enum Command {
     /// Submits a client's group. The signed form goes into a batch, and the decoded form is used
     /// for the admission checks.
     Submit(Verified<(SignedGroup, Group)>),
-    /// Like [`Command::Submit`], for a group that is expected to read this many bytes of stored
-    /// values. They count towards its client's share of the pool.
-    SubmitReading(Verified<(SignedGroup, Group)>, usize),
     /// Responds to [`Event::Execute`] with the application's results.
     Executed(Execution),
     /// A connection to this member was established. Messages sent earlier may have been lost.

@@ -491,7 +491,6 @@ impl Consortium {
                 out.emit(Event::Settled(number));
             }
             Command::Submit(submission) => self.submit(now, submission, 0, out),
-            Command::SubmitReading(submission, bytes) => self.submit(now, submission, bytes, out),
             Command::Executed(execution) => self.on_executed(now, execution, out),
             Command::Connected(member) => {
                 self.overlay(now, OverlayInput::Reachable(member, true), out);

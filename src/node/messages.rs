@@ -5,7 +5,7 @@
 //!
 //! | Thread | Owns | Receives | From | If the queue is full |
 //! |---|---|---|---|---|
-//! | `replica` | the replica | [`Inputs`] | `verify-…`, `prefetched` | the sender waits |
+//! | `replica` | the replica | [`InboxItem`] | `verify-…`, `prefetched` | the sender waits |
 //! | | | | the network | `verify-votes` takes the frame |
 //! | | | [`ToReplica`] | all other threads | sized for every response |
 //! | `verify-votes`, `-bulk` | | frames | the network | that peer's frames wait |
@@ -33,7 +33,7 @@ use super::intake::pending_replies::{Promise, Refused, Settlement};
 use super::replica::save_barrier::GROUPS_MAX;
 use super::store::index::Kept;
 use crate::application::{self, Change};
-use crate::blocks::{Call, SignedGroup};
+use crate::blocks::{Call, Group, SignedGroup};
 use crate::checkpoint::assembler::ASKS_MAX;
 use crate::committee::{Height, MemberId, View};
 use crate::consortium::hosted::Job;
@@ -42,7 +42,7 @@ use crate::consortium::log_records::Name;
 use crate::consortium::{
     Answer, Applied, Command, Consortium, Event, Execute, Executed, Message, Standing, Wanted,
 };
-use crate::crypto::{Digest, PublicKey};
+use crate::crypto::{Digest, PublicKey, Verified};
 use crate::machine::Input;
 use crate::membership::register::Register;
 use crate::membership::{Notice, UserEvent};
@@ -50,6 +50,21 @@ use crate::storage::{LogError, Position};
 
 /// A batch of verified inputs for the replica.
 pub(crate) type Inputs = Vec<Input<Consortium>>;
+
+/// What the replica's inbox receives from peers and clients.
+pub(crate) enum InboxItem {
+    /// The inputs that result from peers' frames.
+    Inputs(Inputs),
+    /// Clients' groups.
+    Groups(Vec<CheckedGroup>),
+}
+
+/// A client's group whose signature and operations have been checked.
+pub(crate) struct CheckedGroup {
+    pub(crate) group: Verified<(SignedGroup, Group)>,
+    /// The size of the stored values that the group is expected to read.
+    pub(crate) read_bytes: usize,
+}
 
 /// The capacity of the replica's inbox, in batches. If it is full, the verifier threads wait.
 pub(crate) const INBOX_MAX: usize = 256;

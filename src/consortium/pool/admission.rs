@@ -34,6 +34,20 @@ impl Consortium {
         )
     }
 
+    /// Handles a submission like `Command::Submit`, for a group that is expected to read
+    /// `read_bytes` of stored values. They count towards its client's share of the pool.
+    pub(crate) fn submit_reading(
+        &mut self,
+        now: Time,
+        submission: Verified<(SignedGroup, Group)>,
+        read_bytes: usize,
+        out: &mut Out,
+    ) {
+        let before = self.ordering.normal_state();
+        self.submit(now, submission, read_bytes, out);
+        self.settle(now, before, out);
+    }
+
     pub(crate) fn submit(
         &mut self,
         now: Time,
@@ -66,7 +80,7 @@ impl Consortium {
         let ledger = &self.chain.ledger;
         if let Some(adopted) = self
             .pool
-            .admit(submission, read_bytes, ledger, now, patience)?
+            .admit_reading(submission, read_bytes, ledger, now, patience)?
         {
             self.see_to(now, adopted, out);
         }

@@ -55,7 +55,7 @@ fn who_sees_to_a_batch_that_nobody_else_may_have_spreads_it_once_others_could_ha
         }
         let again = Verified::vouch(group(1, 1, FAR, 10));
         let adopted = pool
-            .admit(again, 0, &ledger(), NOW, Span(0))
+            .admit(again, &ledger(), NOW, Span(0))
             .expect("it is under way");
         assert!(adopted.expect("it was not ours").is_saved);
         let soon = is_held.then_some(false);
@@ -72,7 +72,7 @@ fn a_group_inside_an_open_proposal_is_waited_for_and_outlives_the_proposal() {
     pool.ride(rider.clone());
     let again = Verified::vouch(group(1, 1, FAR, 10));
     let adopted = pool
-        .admit(again, 0, &ledger(), NOW, Span(0))
+        .admit(again, &ledger(), NOW, Span(0))
         .expect("it is under way");
     assert!(!adopted.expect("it was not ours").is_saved);
     assert!(flush(&mut pool).is_empty());

@@ -252,14 +252,23 @@ impl Pool {
     /// Admits a client's group and queues it for batching. If any member's batch in the pool
     /// already contains the group, we adopt that batch instead of queueing the group again.
     ///
-    /// `read_bytes` is the size of the stored values that the group is expected to read. It takes
-    /// up room in the pool like the group's own bytes.
-    ///
     /// Errors: [`Denied::NotListed`], [`Denied::Expired`], and [`Denied::Busy`] when the pool is
     /// full and the client has its fair share of it, or when it would wait longer than `patience`
     /// though clients are served in turn. With nothing of this member under way, or less than keeps
     /// the ledger busy, a group is never too late: the estimate cannot lock it out.
     pub fn admit(
+        &mut self,
+        group: Verified<(SignedGroup, Group)>,
+        ledger: &Ledger,
+        now: Time,
+        patience: Span,
+    ) -> Result<Option<Adopted>, Denied> {
+        self.admit_reading(group, 0, ledger, now, patience)
+    }
+
+    /// Like [`Pool::admit`], for a group that is expected to read `read_bytes` of stored values.
+    /// They take up room in the pool like the group's own bytes.
+    pub(crate) fn admit_reading(
         &mut self,
         group: Verified<(SignedGroup, Group)>,
         read_bytes: usize,

@@ -148,7 +148,7 @@ pub(super) fn admit_within(
     now: Time,
     patience: Span,
 ) -> Result<(), Denied> {
-    let admitted = pool.admit(Verified::vouch(group), 0, &ledger(), now, patience);
+    let admitted = pool.admit(Verified::vouch(group), &ledger(), now, patience);
     admitted.map(drop)
 }
 
@@ -692,7 +692,7 @@ fn expected_reads_use_up_their_clients_share_until_they_are_committed() {
         let mut pool = pool_among(members_count);
         let submit = |pool: &mut Pool, client, sequence, read_bytes| {
             let group = Verified::vouch(group(client, sequence, FAR, 6));
-            pool.admit(group, read_bytes, &ledger(), NOW, PATIENCE)
+            pool.admit_reading(group, read_bytes, &ledger(), NOW, PATIENCE)
                 .is_ok()
         };
         assert!(submit(&mut pool, 1, 0, 32 << 20));

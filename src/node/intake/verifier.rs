@@ -28,7 +28,9 @@ use crate::fsm;
 use crate::machine::Input;
 use crate::membership::register::{self, Act};
 use crate::net::{Inbound, Lane};
-use crate::node::messages::{FRAMES_MAX, Inputs, SUBMISSIONS_MAX, Submission};
+use crate::node::messages::{
+    CheckedGroup, FRAMES_MAX, InboxItem, Inputs, SUBMISSIONS_MAX, Submission,
+};
 use crate::node::replica::executor::Latest;
 use crate::node::replica::wakeup::WakingSender;
 
@@ -312,7 +314,7 @@ struct FrameQueue {
 /// The queues of the verifier threads.
 pub(crate) struct IntakeThreads {
     checks: Arc<Checks>,
-    inbox: WakingSender<Inputs>,
+    inbox: WakingSender<InboxItem>,
     votes: Vec<FrameQueue>,
     bulk: Vec<FrameQueue>,
     submissions: SyncSender<Submission>,
@@ -324,7 +326,7 @@ impl IntakeThreads {
     pub(crate) fn start(
         checks: &Arc<Checks>,
         pending_replies: &Arc<PendingReplies>,
-        inbox: &WakingSender<Inputs>,
+        inbox: &WakingSender<InboxItem>,
         threads: usize,
     ) -> std::io::Result<Self> {
         let mut lanes = [Vec::new(), Vec::new()];
@@ -376,7 +378,7 @@ impl IntakeThreads {
                 .hear([(MemberId(frame.from), frame.payload.clone())]);
             // The network must not wait for the replica. If the inbox is full, the verifier thread
             // takes over.
-            if inputs.is_empty() || self.inbox.try_send(inputs).is_ok() {
+            if inputs.is_empty() || self.inbox.try_send(InboxItem::Inputs(inputs)).is_ok() {
                 return;
             }
         }
@@ -412,14 +414,14 @@ fn listen(
     checks: &Checks,
     frames: &Receiver<Inbound>,
     open: &AtomicUsize,
-    inbox: &WakingSender<Inputs>,
+    inbox: &WakingSender<InboxItem>,
 ) {
     while let Ok(first) = frames.recv() {
         let more = frames.try_iter().take(FRAMES_AT_ONCE - 1);
         let mut count = 0;
         let frames = std::iter::once(first).chain(more).inspect(|_| count += 1);
         let inputs = checks.hear(frames.map(|frame| (MemberId(frame.from), frame.payload)));
-        if !inputs.is_empty() && inbox.send(inputs).is_err() {
+        if !inputs.is_empty() && inbox.send(InboxItem::Inputs(inputs)).is_err() {
             return;
         }
         open.fetch_sub(count, Ordering::AcqRel);
@@ -449,7 +451,7 @@ fn admit(
     checks: &Checks,
     waiting: &Mutex<Receiver<Submission>>,
     pending_replies: &PendingReplies,
-    inbox: &WakingSender<Inputs>,
+    inbox: &WakingSender<InboxItem>,
 ) {
     while let Some(submissions) = next_submissions(waiting) {
         let mut opened = Vec::new();
@@ -468,7 +470,7 @@ fn admit(
         let frame_checker = checks.frame_checker();
         let verifier = &frame_checker.verifier;
         let all = verifier.all_valid(&signatures);
-        let mut inputs: Inputs = Vec::with_capacity(opened.len());
+        let mut groups = Vec::with_capacity(opened.len());
         for ((submission, group), check) in opened.into_iter().zip(&signatures) {
             if !all && !verifier.is_valid(&check.key, &check.statement, &check.signature) {
                 submission.reply.send(Err(Refused::BadSignature)).ok();
@@ -479,11 +481,11 @@ fn admit(
             let (signed, promise) = (submission.group, submission.promise);
             if pending_replies.wait(&group, promise, submission.reply) {
                 let read_bytes = checks.read_bytes(&group);
-                let checked = Verified::vouch((signed, group));
-                inputs.push(Input::Command(Command::SubmitReading(checked, read_bytes)));
+                let group = Verified::vouch((signed, group));
+                groups.push(CheckedGroup { group, read_bytes });
             }
         }
-        if !inputs.is_empty() && inbox.send(inputs).is_err() {
+        if !groups.is_empty() && inbox.send(InboxItem::Groups(groups)).is_err() {
             return;
         }
     }

@@ -29,7 +29,9 @@ use crate::consortium::log_records::Name;
 use crate::consortium::{Command, Consortium, Event, Message, Timer};
 use crate::machine::{Input, Machine, Outbox, Output, Span, Time, To};
 use crate::membership::register::Register;
-use crate::node::messages::{ApplicationWork, Inputs, KeyWork, News, SyncRequest, ToReplica};
+use crate::node::messages::{
+    ApplicationWork, CheckedGroup, InboxItem, Inputs, KeyWork, News, SyncRequest, ToReplica,
+};
 use crate::node::status::SharedStatus;
 use crate::storage::LogError;
 
@@ -78,7 +80,7 @@ pub(crate) trait Ports {
 /// The driver's input queues.
 pub(crate) struct Sources {
     /// Verified frames and submissions.
-    pub(crate) inbox: Receiver<Inputs>,
+    pub(crate) inbox: Receiver<InboxItem>,
     /// Messages from our own threads.
     pub(crate) to_replica: Receiver<ToReplica>,
     /// Wakes the driver when either queue receives something.
@@ -208,9 +210,13 @@ impl<P: Ports> Driver<P> {
                 return Ok(Drained::of(count));
             }
             match sources.inbox.try_recv() {
-                Ok(inputs) => {
+                Ok(InboxItem::Inputs(inputs)) => {
                     count += inputs.len();
                     self.handle_all(inputs);
+                }
+                Ok(InboxItem::Groups(groups)) => {
+                    count += groups.len();
+                    groups.into_iter().for_each(|group| self.submit(group));
                 }
                 Err(TryRecvError::Disconnected) => return Ok(Drained::End),
                 Err(TryRecvError::Empty) => break,
@@ -256,6 +262,19 @@ impl<P: Ports> Driver<P> {
         inputs.into_iter().for_each(|input| self.handle(input));
     }
 
+    /// Passes a client's group to the replica, or responds from memory if it has already executed.
+    fn submit(&mut self, CheckedGroup { group, read_bytes }: CheckedGroup) {
+        if let Some(answers) = self.replica.recall(&group.1) {
+            self.barrier
+                .recall(group.1.digest, answers, &mut self.leaving);
+            return self.carry_out();
+        }
+        let now = self.clock.now();
+        self.replica
+            .submit_reading(now, group, read_bytes, &mut self.outbox);
+        self.obey(now);
+    }
+
     fn handle(&mut self, input: Input<Consortium>) {
         // The link of a former member still comes up, and its earlier frames may still be queued.
         if let Input::Message { from, .. }
@@ -263,16 +282,6 @@ impl<P: Ports> Driver<P> {
             && self.ports.is_former(from)
         {
             return;
-        }
-        if let Input::Command(Command::Submit(submission) | Command::SubmitReading(submission, _)) =
-            &input
-        {
-            let group = &submission.1;
-            if let Some(answers) = self.replica.recall(group) {
-                self.barrier
-                    .recall(group.digest, answers, &mut self.leaving);
-                return self.carry_out();
-            }
         }
         let now = self.clock.now();
         self.shared_status.lag.hear(Instant::now(), &input);

@@ -13,7 +13,7 @@ use crate::committee::MemberId;
 use crate::consortium::{Message, PrefetchedBlocks};
 use crate::net::Net;
 use crate::node::intake::verifier::Checks;
-use crate::node::messages::{BlockRequest, Inputs};
+use crate::node::messages::{BlockRequest, InboxItem};
 use crate::node::replica::outputs::send;
 use crate::node::replica::wakeup::WakingSender;
 use crate::node::status::SharedStatus;
@@ -31,7 +31,7 @@ const FRAMES_AT_ONCE: usize = 16;
 pub(crate) struct PrefetchedServer {
     pub(crate) deferred: PrefetchedBlocks,
     pub(crate) checks: Arc<Checks>,
-    pub(crate) inbox: WakingSender<Inputs>,
+    pub(crate) inbox: WakingSender<InboxItem>,
     pub(crate) net: Arc<Net>,
     pub(crate) shared_status: Arc<SharedStatus>,
 }
@@ -70,7 +70,7 @@ impl PrefetchedServer {
         for frames in found.chunks(FRAMES_AT_ONCE) {
             let inputs = self.checks.hear(frames.iter().cloned());
             if !inputs.is_empty() {
-                self.inbox.send(inputs).ok()?;
+                self.inbox.send(InboxItem::Inputs(inputs)).ok()?;
             }
         }
         Some(bytes)
