@@ -3,49 +3,96 @@
 //! A request of a few bytes can ask for a block or a list of several megabytes, and the response
 //! stays in memory until the client has read it. Large responses therefore share one budget. Only
 //! reads are subject to it, because a read that is rejected can simply be repeated.
+//!
+//! Half of the budget is reserved for callers that have no large response in progress, so one
+//! caller that reads slowly cannot lock the others out.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::body::{Body, HttpBody, to_bytes};
 use axum::http::header::CONTENT_LENGTH;
 use axum::response::Response;
 use futures_util::stream;
-use tokio::sync::Semaphore;
 
 use super::problem::Problem;
+use super::slots::Caller;
 
 /// The most bytes that all large responses hold together.
-const BUDGET_BYTES: u32 = 64 << 20;
+const BUDGET_BYTES: u64 = 64 << 20;
+/// The total up to which a caller may have more than one large response.
+const SHARED_BYTES: u64 = BUDGET_BYTES / 2;
 /// Responses up to this size are not counted. The number of connections bounds their memory.
 const SMALL_BYTES_MAX: u64 = 256 << 10;
 /// The size of the pieces that are handed to the connection, which may copy them.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// The budget of one server.
-#[derive(Clone, Debug)]
-pub(super) struct ResponseBudget(Arc<Semaphore>);
+/// The budget of one server: the bytes that each caller holds. Callers without any are not listed.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ResponseBudget(Arc<Mutex<BTreeMap<Caller, u64>>>);
+
+/// One response's part of the budget, which is released when it is dropped.
+struct Reservation {
+    budget: ResponseBudget,
+    caller: Caller,
+    bytes: u64,
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        let mut held = self.budget.held();
+        let own = held.entry(self.caller).or_default();
+        *own -= self.bytes;
+        if *own == 0 {
+            held.remove(&self.caller);
+        }
+    }
+}
 
 impl ResponseBudget {
-    pub(super) fn new() -> Self {
-        Self(Arc::new(Semaphore::new(BUDGET_BYTES as usize)))
+    fn held(&self) -> MutexGuard<'_, BTreeMap<Caller, u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts `response` against the budget until it has been sent.
-    pub(super) async fn charge(&self, response: Response) -> Result<Response, Problem> {
+    fn reserve(&self, caller: Caller, size: u64) -> Option<Reservation> {
+        // The charge is capped, so that any response can be sent and none takes the whole budget.
+        let bytes = size.min(SHARED_BYTES);
+        let mut held = self.held();
+        let limit = if held.contains_key(&caller) {
+            SHARED_BYTES
+        } else {
+            BUDGET_BYTES
+        };
+        if held.values().sum::<u64>() + bytes > limit {
+            return None;
+        }
+        *held.entry(caller).or_default() += bytes;
+        Some(Reservation {
+            budget: self.clone(),
+            caller,
+            bytes,
+        })
+    }
+
+    /// Counts `response` against the budget until it has been sent to `caller`.
+    pub(super) async fn charge(
+        &self,
+        caller: Caller,
+        response: Response,
+    ) -> Result<Response, Problem> {
         let size = response.body().size_hint().exact();
         let Some(size) = size.filter(|size| *size > SMALL_BYTES_MAX) else {
             return Ok(response);
         };
-        let charge = u32::try_from(size).unwrap_or(u32::MAX).min(BUDGET_BYTES);
-        let permit = Arc::clone(&self.0).try_acquire_many_owned(charge);
-        let permit = permit.map_err(|_| Problem::too_many_large_responses())?;
+        let reservation = self.reserve(caller, size);
+        let reservation = reservation.ok_or_else(Problem::too_many_large_responses)?;
         let (mut parts, body) = response.into_parts();
         let bytes = to_bytes(body, usize::MAX).await;
         let mut rest = bytes.expect("a body of known size is in memory");
         parts.headers.insert(CONTENT_LENGTH, size.into());
         let pieces = std::iter::from_fn(move || {
-            let _held_by_the_body = &permit;
+            let _held_by_the_body = &reservation;
             let piece = rest.split_to(rest.len().min(PIECE_BYTES));
             (!piece.is_empty()).then_some(Ok::<_, Infallible>(piece))
         });
@@ -56,22 +103,41 @@ impl ResponseBudget {
 
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
+
     use bytes::Bytes;
 
     use super::*;
 
+    fn caller(number: u8) -> Caller {
+        IpAddr::from([192, 0, 2, number]).into()
+    }
+
     #[tokio::test]
-    async fn unread_large_responses_exhaust_the_budget_but_small_ones_still_pass() {
-        let (budget, large) = (ResponseBudget::new(), Bytes::from(vec![7; 1 << 20]));
-        let respond = |bytes: Bytes| budget.charge(Response::new(bytes.into()));
+    async fn unread_large_responses_exhaust_a_callers_share_but_small_ones_still_pass() {
+        let (budget, large) = (ResponseBudget::default(), Bytes::from(vec![7; 1 << 20]));
+        let respond = |bytes: Bytes| budget.charge(caller(0), Response::new(bytes.into()));
         let mut unread = Vec::new();
         while let Ok(response) = respond(large.clone()).await {
             unread.push(response);
         }
-        assert_eq!(unread.len() * large.len(), BUDGET_BYTES as usize);
+        assert_eq!(unread.len() * large.len(), SHARED_BYTES as usize);
         assert!(respond(large.slice(..1000)).await.is_ok());
         let read = to_bytes(unread.remove(0).into_body(), usize::MAX).await;
         assert!(read.expect("a body") == large);
         assert!(respond(large).await.is_ok());
+    }
+
+    #[test]
+    fn one_caller_leaves_room_for_others_and_the_total_stays_bounded() {
+        for (size, expected) in [(4 << 20, 8), (24 << 20, 1), (100 << 20, 1)] {
+            let budget = ResponseBudget::default();
+            let first = Vec::from_iter(std::iter::from_fn(|| budget.reserve(caller(0), size)));
+            let others = (1..100).filter_map(|number| budget.reserve(caller(number), size));
+            let others = Vec::from_iter(others);
+            assert_eq!((first.len(), others.len()), (expected, expected), "{size}");
+            drop((first, others));
+            assert!(budget.held().is_empty());
+        }
     }
 }

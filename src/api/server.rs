@@ -114,7 +114,7 @@ async fn accept(
     let handler = Handler {
         router: over(closing.clone()),
         hosts,
-        budget: ResponseBudget::new(),
+        budget: ResponseBudget::default(),
     };
     let places = Slots::new(limits.connections_max);
     let turned_away = Arc::new(Semaphore::new(TURNED_AWAY_MAX));
@@ -179,12 +179,16 @@ struct Handler {
 }
 
 impl Handler {
-    async fn respond(self, request: Request<Incoming>) -> Result<Response, Problem> {
+    async fn respond(
+        self,
+        caller: Caller,
+        request: Request<Incoming>,
+    ) -> Result<Response, Problem> {
         self.hosts.check(request.method(), request.headers())?;
         let is_read = request.method().is_safe();
         let Ok(response) = TowerToHyperService::new(self.router).call(request).await;
         if is_read {
-            self.budget.charge(response).await
+            self.budget.charge(caller, response).await
         } else {
             Ok(response)
         }
@@ -202,7 +206,7 @@ async fn connection(
     let (idle, caller) = (read_timeout.idle, place.caller());
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(caller);
-        let response = handler.clone().respond(request);
+        let response = handler.clone().respond(caller, request);
         async move {
             Ok::<_, Infallible>(match response.await {
                 Ok(response) => response,
