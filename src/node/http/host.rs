@@ -9,9 +9,10 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use tokio::sync::Semaphore;
+use tokio::task::JoinError;
 
 use super::answers::{answers, is_old, proved, transaction};
+use super::block_readers::{BlockReaders, EVENTS, PAGES, TRANSACTIONS};
 use super::readiness::{behind, ready, refuse_if_removed, status};
 use super::signed_operations::sign;
 use super::values::{certified_value, present_value, state_proofs};
@@ -27,10 +28,6 @@ use crate::node::store::proofs::LookError;
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::host";
-
-/// Limits how many requests decode a whole block at once. A request of a few bytes can need tens
-/// of megabytes for that, and a server has hundreds of connections.
-static BLOCK_READERS: Semaphore = Semaphore::const_new(4);
 
 impl api::Host for Handle {
     fn about(&self) -> api::About {
@@ -67,7 +64,7 @@ impl api::Host for Handle {
             if is_old(&settlement) {
                 let handle = self.clone();
                 let look = move |_: &Parts| Ok(proved(&handle, &digest, settlement, wait));
-                return self.look(look).await;
+                return self.look_in_turn(&TRANSACTIONS, look).await;
             }
             Ok(proved(self, &digest, settlement, wait))
         })
@@ -111,11 +108,13 @@ impl api::Host for Handle {
     }
 
     fn block(&self, height: Height, page: api::Page) -> Answer<'_, api::Block> {
-        self.look_at_block(move |parts| responses::block(parts, height, page))
+        self.look_in_turn(&PAGES, move |parts| responses::block(parts, height, page))
     }
 
     fn detailed_block(&self, height: Height, page: api::Page) -> Answer<'_, api::DetailedBlock> {
-        self.look_at_block(move |parts| responses::detailed_block(parts, height, page))
+        self.look_in_turn(&PAGES, move |parts| {
+            responses::detailed_block(parts, height, page)
+        })
     }
 
     fn transaction(
@@ -134,7 +133,7 @@ impl api::Host for Handle {
                 transaction(parts, name, &executed, with_proof)
             };
             if with_proof {
-                self.look_at_block(look).await
+                self.look_in_turn(&TRANSACTIONS, look).await
             } else {
                 self.look(look).await
             }
@@ -247,21 +246,22 @@ impl api::Host for Handle {
 }
 
 impl Handle {
-    /// Like [`Handle::look`], for work that decodes the transactions or results of a whole block.
+    /// Like [`Handle::look`], for work that decodes a whole block to stream or prove its events.
     pub(crate) fn look_at_block<T: Send + 'static>(
         &self,
         look: impl FnOnce(&Parts) -> Result<T, Refusal> + Send + 'static,
     ) -> Answer<'_, T> {
-        Box::pin(async move {
-            let permit = BLOCK_READERS.acquire().await;
-            let permit = permit.expect("the semaphore is never closed");
-            // The work continues if the request times out, so the work holds the permit.
-            let look = move |parts: &Parts| {
-                let _permit = permit;
-                look(parts)
-            };
-            self.look(look).await
-        })
+        self.look_in_turn(&EVENTS, look)
+    }
+
+    /// Like [`Handle::look`], but waits for its turn in `queue`.
+    fn look_in_turn<T: Send + 'static>(
+        &self,
+        queue: &'static BlockReaders,
+        look: impl FnOnce(&Parts) -> Result<T, Refusal> + Send + 'static,
+    ) -> Answer<'_, T> {
+        let parts = Arc::clone(&self.parts);
+        Box::pin(async move { queue.run(move || look(&parts)).await.map_err(interrupted)? })
     }
 
     /// Runs `look`, which may read from disk, on a blocking thread.
@@ -272,12 +272,14 @@ impl Handle {
         let parts = Arc::clone(&self.parts);
         Box::pin(async move {
             let looked = tokio::task::spawn_blocking(move || look(&parts)).await;
-            looked.unwrap_or_else(|_| {
-                let reason = "a read from disk was interrupted".into();
-                Err(Refusal::Failed { reason })
-            })
+            looked.map_err(interrupted)?
         })
     }
+}
+
+fn interrupted(_: JoinError) -> Refusal {
+    let reason = "a read from disk was interrupted".into();
+    Refusal::Failed { reason }
 }
 
 /// Converts the API's persistence level to the replica's.

@@ -6,6 +6,7 @@
 pub(super) mod answers;
 pub(super) mod api_hosts;
 mod ballots;
+mod block_readers;
 mod event_proof;
 mod events;
 mod forgettable;

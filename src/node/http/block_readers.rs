@@ -1,0 +1,88 @@
+//! Limits how many requests decode a whole block at once.
+//!
+//! A request of a few bytes can need tens of megabytes for that, and a server has hundreds of
+//! connections. Each kind of request has its own queue, so that a flood of one kind does not delay
+//! the others. The limits apply to the process, like the memory that they protect.
+
+use tokio::sync::Semaphore;
+use tokio::task::{JoinError, JoinSet, spawn_blocking};
+
+/// The number of blocks that one queue decodes at once. With two, one large block does not hold up
+/// the whole queue.
+const READERS_MAX: usize = 2;
+
+/// The queue for pages of blocks.
+pub(super) static PAGES: BlockReaders = BlockReaders::new();
+/// The queue for event streams and proofs of events.
+pub(super) static EVENTS: BlockReaders = BlockReaders::new();
+/// The queue for proofs of transactions and responses to repeated groups.
+pub(super) static TRANSACTIONS: BlockReaders = BlockReaders::new();
+
+/// A queue of work that decodes blocks.
+pub(super) struct BlockReaders(Semaphore);
+
+impl BlockReaders {
+    const fn new() -> Self {
+        Self(Semaphore::const_new(READERS_MAX))
+    }
+
+    /// Runs `work` on a blocking thread when its turn comes. Dropping the future leaves the queue.
+    pub(super) async fn run<T: Send + 'static>(
+        &'static self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
+        // The server stops polling a stream whose client does not read. A semaphore grants permits
+        // to such waiters too, so a task of its own has to do the waiting.
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            let permit = self.0.acquire().await;
+            let permit = permit.expect("the semaphore is never closed");
+            // The work continues if the request times out, so the work holds the permit.
+            let work = move || {
+                let _permit = permit;
+                work()
+            };
+            spawn_blocking(work).await
+        });
+        task.join_next().await.expect("the set contains a task")?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures_util::FutureExt;
+    use tokio::sync::oneshot;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    const PATIENCE: Duration = Duration::from_secs(60);
+
+    #[tokio::test]
+    async fn readers_that_are_no_longer_polled_do_not_block_the_queue() {
+        static READERS: BlockReaders = BlockReaders::new();
+        let all = READERS.0.acquire_many(READERS_MAX as u32).await;
+        let mut parked = [(); READERS_MAX].map(|()| Box::pin(READERS.run(|| 1)));
+        for reader in &mut parked {
+            assert!(reader.now_or_never().is_none());
+        }
+        drop(all);
+        let next = timeout(PATIENCE, READERS.run(|| 2)).await;
+        assert_eq!(next.expect("its turn comes").expect("it runs"), 2);
+        for reader in parked {
+            assert_eq!(reader.await.expect("it runs"), 1);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_reader_that_gives_up_leaves_the_queue_without_running() {
+        static READERS: BlockReaders = BlockReaders::new();
+        let _all = READERS.0.acquire_many(READERS_MAX as u32).await;
+        let (tell, told) = oneshot::channel();
+        assert!(READERS.run(move || tell.send(())).now_or_never().is_none());
+        let told = timeout(PATIENCE, told).await;
+        assert!(told.expect("the work is dropped").is_err());
+    }
+}
