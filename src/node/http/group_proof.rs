@@ -77,7 +77,9 @@ fn leaves(parts: &Parts, group: &Digest, settlement: &Settlement) -> Vec<Leaf> {
     let leaf = |(at, (client_sequence, settled)): (u32, &(u64, Settled))| {
         let executed = executed(settled)?;
         // The client cannot rebuild the receipt if this member knows only part of the result.
-        parts.index.whole_result(executed).ok()??;
+        if !parts.index.has_whole_result(executed).ok()? {
+            return None;
+        }
         let receipt = Receipt {
             sequence: executed.sequence,
             height: executed.height.0,

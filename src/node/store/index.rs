@@ -12,6 +12,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::inline_results::InlineResults;
 use super::long_results::{self, LongResults, is_long, is_truncated};
 use super::receipt_log::ReceiptLog;
 use super::result_rows::decode_results;
@@ -32,7 +33,7 @@ use crate::storage::{
 const LOG_TARGET: &str = "consortium::node::index";
 
 /// The number of rows of results that are read at once. Each has up to 128 KiB.
-const RESULT_ROWS_AT_ONCE: usize = 64;
+pub(super) const RESULT_ROWS_AT_ONCE: usize = 64;
 
 /// The table that maps a height to its block's position in the log.
 pub(crate) const BLOCKS: &str = "blocks";
@@ -159,6 +160,7 @@ pub(crate) struct Index {
     /// The options that determine the sizes of the log files.
     files: LogOptions,
     recent: RwLock<Recent>,
+    inline_results: InlineResults,
     trail: Trail,
     receipts: ReceiptLog,
     snapshot_store: Arc<SnapshotStore>,
@@ -180,6 +182,7 @@ impl Index {
                 ..LogOptions::default()
             },
             recent: RwLock::default(),
+            inline_results: InlineResults::default(),
             trail: Trail::default(),
             receipts: ReceiptLog::default(),
             snapshot_store,
@@ -441,11 +444,17 @@ impl Index {
         if let Some(outcome) = long_results::load(&*self.tables, digest)? {
             return Ok(Some(outcome));
         }
-        // Earlier releases stored it in the rows of its block.
-        let kept = self.results(executed.height)?;
-        let mut all = kept.iter().map(|one| &one.executed);
-        let whole = all.find(|one| one.outcome_digest == *digest && is_long(&one.outcome));
-        Ok(whole.map(|one| one.outcome.clone()))
+        self.inline_results
+            .load(&*self.tables, executed.height, digest)
+    }
+
+    /// Returns whether [`Index::whole_result`] finds the result, if possible without loading it.
+    pub(crate) fn has_whole_result(&self, executed: &Executed) -> Result<bool, IndexError> {
+        let digest = &executed.outcome_digest;
+        let is_known = !is_truncated(executed) || self.read().long_results.contains_key(digest);
+        Ok(is_known
+            || long_results::last_height(&*self.tables, digest)?.is_some()
+            || self.whole_result(executed)?.is_some())
     }
 
     /// Returns the height of the block that executed the transaction at `sequence`. The caller must

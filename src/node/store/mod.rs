@@ -7,6 +7,7 @@
 pub(super) mod checkpointer;
 pub(super) mod disk_usage;
 pub(super) mod index;
+pub(super) mod inline_results;
 pub(super) mod long_results;
 pub(super) mod pack_flusher;
 pub(super) mod proofs;

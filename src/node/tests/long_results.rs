@@ -12,8 +12,11 @@ use crate::application::kv::Operation;
 use crate::blocks::proof::Proof;
 use crate::blocks::{Parameters, SignedGroup, Transaction, codec};
 use crate::committee::Height;
+use crate::consortium::{Executed, Outcome};
+use crate::crypto::Digest;
 use crate::node::recovery::TABLES;
-use crate::node::store::index::{LONG_RESULTS, RESULTS};
+use crate::node::store::index::{Kept, LONG_RESULTS, RESULTS};
+use crate::node::store::inline_results::InlineResults;
 use crate::node::store::long_results;
 use crate::node::store::result_rows::{decode_results, result_rows};
 use crate::node::{Handle, init};
@@ -171,6 +174,57 @@ async fn whole_results_in_the_rows_of_an_earlier_release_are_read_and_verified()
     });
     verified_in(init::member_dir(dir.path(), 0));
     run_member(dir.path(), None).await;
+}
+
+#[test]
+fn a_block_of_an_earlier_release_is_scanned_only_once() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let options = TableOptions {
+        tables: vec![RESULTS.into()],
+        cache_bytes: 1 << 20,
+    };
+    let tables = open_tables(dir.path(), "redb", &options).expect("tables");
+    let outcome = |position: usize| Outcome {
+        code: 0,
+        bytes: entry(position).1.into(),
+    };
+    let (heights, mut batch) = ([Height(1), Height(2)], Batch::new());
+    for height in heights {
+        let kept = [0, 1].map(|position| Kept {
+            client: client().public(),
+            client_sequence: position as u64,
+            executed: Executed {
+                height,
+                index: position as u32,
+                sequence: position as u64,
+                expiry: Height(1_000),
+                operation: Digest([0; 32]),
+                outcome: outcome(position),
+                outcome_digest: outcome(position).digest(),
+            },
+            place: None,
+        });
+        for (key, row) in result_rows(height, &kept) {
+            batch.put(RESULTS, key, row);
+        }
+    }
+    tables.commit(batch).expect("committed");
+    let results = InlineResults::default();
+    let load = |height, position| results.load(&*tables, height, &outcome(position).digest());
+    for height in heights {
+        assert!(load(height, 0).expect("readable") == Some(outcome(0)));
+    }
+    // Another scan would now fail at the first row of each block.
+    let mut batch = Batch::new();
+    for (key, _) in rows(&*tables, RESULTS).into_iter().step_by(2) {
+        batch.put(RESULTS, key, "damaged");
+    }
+    tables.commit(batch).expect("committed");
+    for height in heights {
+        assert!(load(height, 0).is_err());
+        assert!(load(height, 1).expect("readable") == Some(outcome(1)));
+    }
+    assert_eq!(load(Height(3), 1).expect("readable"), None);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
