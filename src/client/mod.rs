@@ -43,6 +43,7 @@ mod tail;
 mod transport;
 mod views;
 mod witnesses;
+mod writes;
 
 #[cfg(test)]
 mod tests;

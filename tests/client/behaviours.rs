@@ -371,8 +371,20 @@ fn a_plain_value_stays_out_of_a_recreated_space(scene: &mut Scene<'_>) {
     let rules = "--writers everybody --forgettable";
     scene.run(&format!("space create {space} {rules}"));
     let count = scene.settle();
-    let message = scene.fails(&write("transact", &key, "Ann Example"), "failed");
-    assert!(message.contains("nothing was sent"), "{message}");
+    let value = "Ann Example";
+    let cas = kv::Operation::CompareAndSet {
+        key: key.as_bytes(),
+        old: None,
+        new: value.as_bytes(),
+    };
+    for call in [
+        write("transact", &key, value),
+        put(&key, value),
+        submit(&cas),
+    ] {
+        let message = scene.fails(&call, "failed");
+        assert!(message.contains("nothing was sent"), "{message}");
+    }
     assert_eq!(scene.settle(), count);
 }
 

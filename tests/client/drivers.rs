@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium::api::{Chosen, EventFilter, Submitted, Wait};
+use consortium::application::kv::Operation;
 use consortium::application::records::Transaction;
 use consortium::blocks::Genesis;
 use consortium::blocks::proof::Proof;
@@ -172,7 +173,17 @@ impl Rust {
         match text("call") {
             "submit" => {
                 let operation = hex::decode(text("operation")).expect("hex");
-                outcome(client.submit(operation.into(), Wait::Durable).await?)
+                // In Rust, `put` and `cas` check the space and `submit` does not.
+                let decoded = Operation::from_bytes(&operation);
+                outcome(if let Ok(Operation::Put { key, value }) = decoded {
+                    client.put(key, value).await?
+                } else if let Ok(Operation::CompareAndSet { key, old, new }) = decoded {
+                    client.cas(key, old, new).await?
+                } else {
+                    client
+                        .submit(operation.clone().into(), Wait::Durable)
+                        .await?
+                })
             }
             "transact" => outcome(
                 client
