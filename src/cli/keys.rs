@@ -365,3 +365,28 @@ pub(crate) fn config(common: &Common, args: &ConfigArgs) -> Result<ExitCode, Fai
     }
     Ok(ExitCode::SUCCESS)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn joining_adds_api_hosts_to_new_settings_but_not_to_those_of_an_earlier_release() {
+        for earlier in [None, Some("name = \"erin\"")] {
+            let dir = tempfile::tempdir().expect("a directory");
+            let (dir, address) = (dir.path(), "127.0.0.1:7100");
+            node_access::generate_keys(dir, "erin", address).expect("keys");
+            let path = dir.join("member.toml");
+            if let Some(text) = earlier {
+                std::fs::write(&path, text).expect("written");
+            }
+            furnish(dir, "erin", address, None).expect("prepared");
+            let text = std::fs::read_to_string(path).expect("settings");
+            assert_eq!(
+                text.contains("\napi_hosts = []"),
+                earlier.is_none(),
+                "{text}"
+            );
+        }
+    }
+}

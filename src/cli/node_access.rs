@@ -221,7 +221,11 @@ pub(crate) fn make_newcomer(dir: &Path, genesis: Option<&Path>) -> Result<(), Fa
             overlay if overlay == OverlaySettings::default() => text,
             overlay => overlay.and(&text),
         };
-        write_whole(&path, load_hosts(dir)?.and(&text).as_bytes())?;
+        let mut hosts = load_hosts(dir)?;
+        if !has_settings(dir) {
+            hosts = hosts.for_new_file();
+        }
+        write_whole(&path, hosts.and(&text).as_bytes())?;
     }
     if keys::held(dir)
         .map_err(NodeError::from)?

@@ -83,6 +83,12 @@ impl ApiHosts {
         )
     }
 
+    /// Returns the setting for a new `member.toml`, which always contains the key.
+    pub(crate) fn for_new_file(self) -> Self {
+        let api_hosts = Some(self.api_hosts.unwrap_or_default());
+        Self { api_hosts }
+    }
+
     /// Returns the check that the HTTP server applies.
     pub(crate) fn allowed(self) -> AllowedHosts {
         AllowedHosts::new(self.api_hosts)
