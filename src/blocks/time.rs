@@ -94,6 +94,9 @@ impl<'a> Fields<'a> {
             let (clock, suffix) = word.split_at(end.unwrap_or(word.len()));
             set(&mut self.clock, clock)?;
             self.add(suffix)
+        } else if let Some(date) = word.strip_suffix('Z').filter(|date| is_numeric(date)) {
+            self.add_date(date);
+            self.add("Z")
         } else {
             self.add_date(word);
             Some(())
@@ -207,6 +210,7 @@ mod tests {
             assert_eq!(read(text), Some(MIDNIGHT + 1110 * MINUTE), "{text}");
         }
         assert_eq!(read("2026-12-25"), Some(MIDNIGHT));
+        assert_eq!(read("2026-12-25Z"), Some(MIDNIGHT));
         assert_eq!(read("12/25/2026 12:05 AM"), Some(MIDNIGHT + 5 * MINUTE));
         assert_eq!(read("2026-12-25 00:00:00.25"), Some(MIDNIGHT + 250_000));
         assert_eq!(read("04/04/2026"), read("2026-04-04"));
