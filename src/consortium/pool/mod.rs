@@ -252,10 +252,12 @@ impl Pool {
     /// Admits a client's group and queues it for batching. If any member's batch in the pool
     /// already contains the group, we adopt that batch instead of queueing the group again.
     ///
-    /// Errors: [`Denied::NotListed`], [`Denied::Expired`], and [`Denied::Busy`] when the pool is
-    /// full and the client has its fair share of it, or when it would wait longer than `patience`
-    /// though clients are served in turn. With nothing of this member under way, or less than keeps
-    /// the ledger busy, a group is never too late: the estimate cannot lock it out.
+    /// # Errors
+    ///
+    /// - [`Denied::NotListed`] or [`Denied::Expired`] if the ledger does not accept the group.
+    /// - [`Denied::Busy`] if the pool is full and the client already has its fair share, or if the
+    ///   group is expected to wait longer than `patience`. The expected wait is ignored while this
+    ///   member has little in flight, so that a wrong estimate cannot lock clients out.
     pub fn admit(
         &mut self,
         group: Verified<(SignedGroup, Group)>,
