@@ -70,7 +70,7 @@ pub enum Input<M: Machine + ?Sized> {
     },
     /// A timer has fired. The machine ignores it if it is no longer relevant.
     Timer(M::Timer),
-    /// A request from the host, or its response to an earlier event.
+    /// A request from the code that drives the machine, or its response to an earlier event.
     Command(M::Command),
 }
 
@@ -95,7 +95,7 @@ pub enum Output<M: Machine + ?Sized> {
     },
     /// Cancel a timer if it is pending.
     Cancel(M::Timer),
-    /// Report an event to the host, which may respond with a command.
+    /// Report an event to the code that drives the machine, which may respond with a command.
     Emit(M::Event),
 }
 
@@ -121,11 +121,11 @@ pub trait Machine {
     type Heard: Clone + fmt::Debug + PartialEq + Eq;
     /// The identity of a timer.
     type Timer: Clone + fmt::Debug + PartialEq + Eq + Ord;
-    /// A request from the host.
+    /// A request from the code that drives the machine.
     type Command: Clone + fmt::Debug + PartialEq + Eq;
     /// A record for the durable log.
     type Record: Clone + fmt::Debug + PartialEq + Eq;
-    /// A notification for the host.
+    /// A notification for the code that drives the machine.
     type Event: Clone + fmt::Debug + PartialEq + Eq;
 
     /// Processes one input at time `now` and appends the resulting effects to `out`. It never fails
@@ -173,7 +173,7 @@ impl<M: Machine + ?Sized> Outbox<M> {
         self.outputs.push(Output::Cancel(timer));
     }
 
-    /// Reports `event` to the host.
+    /// Reports `event` to the code that drives the machine.
     pub fn emit(&mut self, event: M::Event) {
         self.outputs.push(Output::Emit(event));
     }

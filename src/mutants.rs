@@ -38,22 +38,25 @@ plants! {
     BlindAccept = "blind-accept",
     /// Locks are not restored after a crash.
     LockLost = "lock-lost",
-    /// The installed regency is not restored after a crash.
+    /// The current leader term is not restored after a crash.
     RegencyForgotten = "regency-forgotten",
-    /// A SYNC binds a height to the lock of the lowest regency instead of the highest.
+    /// A leader change selects the lock from the earliest leader term at a height, instead of the
+    /// latest.
     LowestLock = "lowest-lock",
     /// A claimed lock is accepted without its certificate.
     UnprovedLock = "unproved-lock",
-    /// A SYNC contains only n − f − 1 STOP-DATA messages.
+    /// A new leader's SYNC contains reports from only n − f − 1 members instead of n − f.
     ShortSync = "short-sync",
-    /// The leader and the followers ignore the values that a SYNC binds.
+    /// The leader and the followers ignore the values that a leader change requires to be proposed
+    /// again.
     BoundIgnored = "bound-ignored",
     /// WRITE votes are not restored after a crash, so a member can sign a second one in the same
-    /// regency.
+    /// leader term.
     WriteTwice = "write-twice",
-    /// A STOP-DATA is accepted for a later regency than its own.
+    /// A member's report to a new leader (STOP-DATA) is accepted for a later leader term than the
+    /// one it was signed for.
     StopDataReused = "stop-data-reused",
-    /// A WRITE certificate from a lower regency can replace a lock.
+    /// A WRITE certificate from an earlier leader term can replace a lock.
     LockLowered = "lock-lowered",
     /// A member sends WRITE without first making the proposal durable.
     LateBytes = "late-bytes",
@@ -67,7 +70,7 @@ plants! {
     FlatTimeout = "flat-timeout",
     /// The progress timeout never decreases.
     TrustLost = "trust-lost",
-    /// STOP is never retransmitted.
+    /// A request for a leader change (STOP) is never retransmitted.
     StopOnce = "stop-once",
     /// A member joins a leader change after one STOP instead of f + 1.
     EagerJoin = "eager-join",
@@ -89,19 +92,22 @@ plants! {
     NoWindow = "no-window",
     /// The signatures of votes are not verified.
     UncheckedVote = "unchecked-vote",
-    /// A fresh key that was created for another assemble block is accepted.
+    /// A fresh consensus key is accepted even if it was created for a different announcement of the
+    /// next committee.
     AnyCall = "any-call",
     /// A leader proposes a reconfiguration with only n − f − 1 fresh keys.
     FewFreshKeys = "few-fresh-keys",
     /// A reconfiguration takes effect even if its member list is wrong.
     AnyList = "any-list",
-    /// A reconfiguration takes effect even if it refers to an outdated assemble block.
+    /// A reconfiguration takes effect even if it refers to an outdated announcement of the next
+    /// committee.
     AnyAssemble = "any-assemble",
     /// A member keeps signing in a view after the block that ends it is certified.
     EndIgnored = "end-ignored",
     /// A bootstrapping member accepts a segment that does not match the manifest.
     AnySegment = "any-segment",
-    /// A bootstrapping member accepts an anchor whose header differs from the signed one.
+    /// A bootstrapping member accepts a peer's report of its latest block even if the header
+    /// differs from the signed one.
     AnyAnchor = "any-anchor",
     /// A lagging member switches to fetching a checkpoint on the advice of a single peer.
     LoneHint = "lone-hint",

@@ -24,11 +24,11 @@ use crate::crypto::{Digest, Domain, Hasher, PublicKey, SignBytes, Signature, Tag
 /// The maximum number of batches in one block.
 pub const BLOCK_BATCHES_MAX: usize = 256;
 
-/// The maximum size of a threshold public key or a compact signature, in bytes.
+/// The maximum size of a threshold public key or a threshold signature over a snapshot, in bytes.
 pub const THRESHOLD_BYTES_MAX: usize = 16 << 10;
 
-/// A defect in a control body that can be detected without any state. The leader that proposed it
-/// is faulty.
+/// A defect in the body of a control block, such as a reconfiguration, that can be detected without
+/// any state. The leader that proposed the block is faulty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
     /// A genesis body was proposed. It can only be derived from the genesis document.
@@ -40,7 +40,7 @@ pub enum BodyError {
         /// The name of the field.
         field: &'static str,
     },
-    /// A seat, member or key appears twice.
+    /// A committee position, a member or a key appears twice.
     #[error("the same {field} appears twice")]
     Repeated {
         /// The kind of item that is repeated.
@@ -67,7 +67,8 @@ impl BatchRef {
     }
 }
 
-/// A control body that fixes the member list from which the next committee is sampled.
+/// The body of a freeze block, which fixes the member list from which the next committee is
+/// sampled.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Freeze {
     /// The ID of the next view.
@@ -80,9 +81,9 @@ pub struct Freeze {
 /// frozen, so members cannot change the list to influence the sample.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Beacon {
-    /// The freeze block that fixed the list.
+    /// The block that froze the member list.
     pub freeze: Link,
-    /// The current committee's threshold signature over the freeze block.
+    /// The current committee's threshold signature over the block that froze the member list.
     pub signature: Bytes,
 }
 
@@ -102,8 +103,8 @@ impl Beacon {
     }
 }
 
-/// A control body that announces the next committee, whose members then create fresh consensus
-/// keys.
+/// The body of an assemble block, which announces the next committee. That committee's members then
+/// create fresh consensus keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assemble {
     /// The ID of the next view.
@@ -111,9 +112,9 @@ pub struct Assemble {
     /// The beacon from which `seed` is derived. It is `None` if no sample is drawn, because all
     /// members are on the committee or the current committee is retained.
     pub beacon: Option<Beacon>,
-    /// The seed that determines the seats.
+    /// The random seed from which the committee is sampled.
     pub seed: Digest,
-    /// The members of the next committee, in seat order.
+    /// The members of the next committee, in order.
     pub committee: Vec<MemberId>,
 }
 
@@ -128,31 +129,32 @@ pub struct Listed {
     pub address: String,
     /// The member's weight when a committee is sampled.
     pub weight: u32,
-    /// The consensus key that the chain has certified for the member. It votes with this key if its
-    /// seat has no fresh one.
+    /// The consensus key that the chain has certified for the member. The member votes with this
+    /// key if it joins the next committee without a fresh key.
     pub admitted: KeyProof,
 }
 
-/// One seat on the committee of the next view.
+/// One member of the next view's committee.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NextSeat {
-    /// The member that occupies the seat.
+    /// The member's ID.
     pub member: MemberId,
-    /// The fresh consensus key, or `None` if the member carries over [`Listed::admitted`].
+    /// The member's fresh consensus key, or `None` if it keeps using its existing key,
+    /// [`Listed::admitted`].
     pub fresh: Option<KeyProof>,
 }
 
-/// A control body that ends the current view and defines the membership and committee of the next
-/// one.
+/// The body of a reconfiguration block, which ends the current view and defines the membership and
+/// committee of the next one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reconfiguration {
     /// The ID of the view that this block starts.
     pub next: ViewId,
-    /// The height and header digest of the assemble block that announced the committee.
+    /// The height and header digest of the block that announced the next committee.
     pub assemble: (Height, Digest),
-    /// All members, including those without a seat.
+    /// All members, including those outside the committee.
     pub members: Vec<Listed>,
-    /// The next committee, in seat order.
+    /// The next committee, in order.
     pub seats: Vec<NextSeat>,
     /// The next committee's threshold public key, if it generated one.
     pub threshold: Option<Bytes>,
@@ -166,7 +168,7 @@ impl Reconfiguration {
         writer.0.finish()
     }
 
-    /// Checks the size limits, and that no seat, member or key appears twice.
+    /// Checks the size limits, and that no committee position, member or key appears twice.
     pub(super) fn check(&self) -> Result<(), BodyError> {
         check_seats(self.seats.iter().map(|seat| &seat.member))?;
         check_key_material("threshold", &self.threshold)?;
@@ -183,14 +185,14 @@ impl Reconfiguration {
         check_distinct("member", self.members.iter().map(|member| member.identity))?;
         let keys = self.seats.iter().filter_map(|seat| seat.fresh.as_ref());
         let identities = self.members.iter().map(|member| member.identity);
-        // Checking both kinds of key together ensures that no identity key is used for voting and
-        // that no two seats share a key.
+        // Checking identity keys and consensus keys together ensures that no identity key is used
+        // for voting and that no two committee members share a key.
         check_distinct("key", identities.chain(keys.map(|proof| proof.key)))
     }
 }
 
-/// A control body that certifies a snapshot of the state, so that the blocks up to the snapshot can
-/// be pruned.
+/// The body of a checkpoint block, which certifies a snapshot of the state, so that the blocks up
+/// to the snapshot can be pruned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     /// The height of the snapshot, which is below the height of this block.
@@ -205,9 +207,9 @@ pub struct Checkpoint {
     pub bytes: u64,
     /// The number of segments in the snapshot.
     pub segments: u32,
-    /// The seats that voted for the snapshot.
+    /// The committee members that voted for the snapshot.
     pub signers: SeatSet,
-    /// The signatures of their CHECKPOINT votes, in seat order.
+    /// The signatures of the CHECKPOINT votes, in the same order as the signers.
     pub votes: Vec<Signature>,
     /// Reserved for a threshold signature over the snapshot. [`Checkpoint::checks`] rejects a body
     /// that has one.
@@ -266,7 +268,8 @@ pub enum Body {
     Reconfiguration(Reconfiguration),
     /// Certifies a snapshot.
     Checkpoint(Checkpoint),
-    /// Batches in execution order. The list is empty if the block only fills a height.
+    /// Batches in execution order. The list is empty if the block was proposed only to fill a gap
+    /// in the heights.
     Transactions(Vec<BatchRef>),
 }
 
@@ -283,13 +286,13 @@ impl Body {
         }
     }
 
-    /// Returns whether this is a control body. A control block is always sealed, which means that
-    /// it gets its own block certificate.
+    /// Returns whether this is the body of a control block, such as a reconfiguration or a
+    /// checkpoint. A control block always gets its own block certificate.
     pub fn is_control(&self) -> bool {
         !matches!(self, Body::Transactions(_))
     }
 
-    /// Returns the batches in order. A control body has none.
+    /// Returns the batches in order. A control block, such as a reconfiguration, has none.
     pub fn batches(&self) -> impl Iterator<Item = &BatchRef> {
         match self {
             Body::Transactions(batches) => batches.iter(),
@@ -301,8 +304,8 @@ impl Body {
         }
     }
 
-    /// Checks that a control body is within its size limits and contains no duplicates. Signatures
-    /// are not checked here.
+    /// Checks that the body of a control block, such as a reconfiguration, is within its size
+    /// limits and contains no duplicates. Signatures are not checked here.
     pub fn check(&self) -> Result<(), BodyError> {
         match self {
             Body::Genesis(_) => Err(BodyError::Genesis),
@@ -447,5 +450,6 @@ impl Writer {
     }
 }
 
-/// The certificate of a sealed block: a quorum of PERSIST votes over its header digest.
+/// The certificate of a block: a quorum of PERSIST votes over its header digest. A member sends
+/// PERSIST after it has executed and stored the block.
 pub type BlockCertificate = Certificate;

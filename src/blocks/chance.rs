@@ -1,4 +1,4 @@
-//! The error bound of a group engine with probabilistic finality, such as `snowball`.
+//! The error bound of a consensus engine with probabilistic finality, such as `snowball`.
 //!
 //! Responses and proofs of such a ledger end with the JSON fields `finality` and `chance`. Other
 //! ledgers omit both fields. Each engine computes its own bound.

@@ -2,7 +2,8 @@
 //!
 //! A checkpoint body contains a quorum of CHECKPOINT votes for one snapshot. Those signatures alone
 //! make it valid, so a member can vote for the proposal without having the snapshot.
-//! `consortium::ledger` checks later whether the snapshot is the one that was due.
+//! `consortium::ledger` checks later whether the snapshot is the one that the checkpoint schedule
+//! requires.
 
 use super::body::Checkpoint;
 use crate::committee::{CheckpointVote, Seat, Taken, View};
@@ -11,7 +12,7 @@ use crate::crypto::{Check, Signature, Verified};
 /// The reason why a checkpoint body is invalid. The leader that proposed it is faulty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CheckpointError {
-    /// Fewer than a quorum of seats signed.
+    /// Fewer than a quorum of committee members signed.
     #[error("the checkpoint has {have} votes, but a quorum is {need}")]
     NoQuorum {
         /// The number of distinct signers.
@@ -22,15 +23,15 @@ pub enum CheckpointError {
     /// The number of signatures differs from the number of signers.
     #[error("the checkpoint lists {signers} signers but has {votes} votes")]
     Malformed {
-        /// The number of seats in the signer bitmap.
+        /// The number of signers in the signer bitmap.
         signers: usize,
         /// The number of signatures.
         votes: usize,
     },
-    /// A signer is not a seat of the view, or its seat has no key.
+    /// A signer is not on the view's committee, or has no consensus key.
     #[error("seat {seat} has no key in this view")]
     NoSeat {
-        /// The seat that the bitmap names.
+        /// The signer's index in the committee.
         seat: Seat,
     },
     /// The reserved field for a threshold signature is set.
@@ -40,7 +41,7 @@ pub enum CheckpointError {
 
 impl Checkpoint {
     /// Builds a checkpoint body from verified votes, or returns `None` if they come from fewer than
-    /// a quorum of the seats of `view`.
+    /// a quorum of the committee of `view`.
     ///
     /// All votes must be for the same snapshot.
     pub fn assemble<'a>(
@@ -85,8 +86,8 @@ impl Checkpoint {
     ///
     /// # Errors
     ///
-    /// Fails if the body does not contain exactly one vote from each of a quorum of seats, or if it
-    /// has a compact signature.
+    /// Fails if the body does not contain exactly one vote from each of a quorum of committee
+    /// members, or if it has a signature in the reserved field `compact`.
     pub fn checks(&self, view: &View) -> Result<Vec<Check>, CheckpointError> {
         let (signers, votes) = (self.signers.count(), self.votes.len());
         if signers != votes {

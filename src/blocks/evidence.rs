@@ -21,11 +21,13 @@ use crate::crypto::{Check, Verifier};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FaultKind {
-    /// Two votes of the same kind, regency and height have different digests.
+    /// Two votes of the same kind, leader term and height have different digests.
     Equivocation,
-    /// Two different STOP-DATA messages were signed for the same regency.
+    /// A member signed two different STOP-DATA messages (its reports to a new leader) for the same
+    /// leader change.
     Claims,
-    /// A STOP-DATA omits a lock that an earlier ACCEPT from the same seat implies.
+    /// A member's report to a new leader (STOP-DATA) omits a lock. An earlier ACCEPT vote from that
+    /// member proves that it held the lock.
     Amnesia,
     /// A leader signed a proposal that fails the stateless validity checks.
     BadProposal,
@@ -59,15 +61,16 @@ impl FaultKind {
     }
 }
 
-/// Signed messages that prove that a seat misbehaved.
+/// Signed messages that prove that a committee member misbehaved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Evidence {
-    /// Two votes with the same seat, kind, regency and height, but different digests.
+    /// Two votes with the same signer, kind, leader term and height, but different digests.
     Votes(Vote, Vote),
-    /// Two different STOP-DATA messages from one seat for the same regency.
+    /// Two different STOP-DATA messages from one committee member for the same leader term.
     Claims(StopData, StopData),
-    /// An ACCEPT, and a STOP-DATA from the same seat for a later regency that reports neither that
-    /// lock, a later lock nor a decision for the height.
+    /// An ACCEPT vote, and the same member's report (STOP-DATA) in a later leader change. The
+    /// report should contain that vote's lock, a later lock or a decision for the height, but
+    /// contains none of them.
     Amnesia(Vote, StopData),
     /// A PROPOSE and the encoding of the invalid proposal that it signs.
     Proposal(Vote, Bytes),
@@ -75,7 +78,7 @@ pub enum Evidence {
     Header(Vote, Certificate),
 }
 
-/// The reason why evidence was rejected. It says nothing about the accused seat.
+/// The reason why evidence was rejected. It says nothing about the accused committee member.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EvidenceError {
     /// The evidence, or the proposal in it, could not be decoded.
@@ -84,7 +87,7 @@ pub enum EvidenceError {
     /// The messages do not violate any rule.
     #[error("the messages do not violate any rule")]
     Innocent,
-    /// The messages belong to another view or name a seat that the view does not have.
+    /// The messages belong to another view or name a signer that is not on the view's committee.
     #[error("the messages belong to another view or to an unknown seat")]
     OtherView,
     /// A signature is invalid.
@@ -106,7 +109,7 @@ pub struct Law<'a> {
 }
 
 impl Evidence {
-    /// Verifies the evidence and returns the faulty seat and the kind of fault.
+    /// Verifies the evidence and returns the faulty committee member and the kind of fault.
     ///
     /// # Errors
     ///
@@ -143,7 +146,7 @@ impl Evidence {
         })
     }
 
-    /// Returns the accused seat.
+    /// Returns the accused committee member.
     pub fn accused(&self) -> Seat {
         match self {
             Evidence::Votes(vote, _)
@@ -165,7 +168,7 @@ impl Evidence {
         }
     }
 
-    /// Returns the view to which the accused seat belongs.
+    /// Returns the view to which the accused committee member belongs.
     pub fn view(&self) -> ViewId {
         match self {
             Evidence::Votes(vote, _)
@@ -176,8 +179,8 @@ impl Evidence {
         }
     }
 
-    /// Returns the height and regency of the fault. For conflicting STOP-DATA, the height is the
-    /// base of the first message.
+    /// Returns the height and leader term of the fault. For conflicting STOP-DATA, the height is
+    /// that of the block certificate in the first message.
     pub fn place(&self) -> (Height, Regency) {
         match self {
             Evidence::Votes(vote, _)
@@ -221,8 +224,8 @@ fn is_twice(a: &Vote, b: &Vote) -> bool {
 /// `vote`.
 pub fn forgets(vote: &Vote, data: &StopData) -> bool {
     let ballot = vote.ballot;
-    // A lock need not be reported if the base certificate covers its height. A decision or a later
-    // lock may be reported in its place.
+    // A member need not report a lock at or below `base`, the height of its latest block
+    // certificate. It may also report a decision or a later lock instead.
     let is_due = vote.seat == data.seat
         && ballot.kind == Kind::Accept
         && ballot.view == data.view

@@ -27,14 +27,15 @@ use crate::crypto::{Digest, Domain, PublicKey, SignBytes, Tag, Verifier, sha256}
 /// operations. Both versions use [`FORMAT_VERSION`] for headers and frames.
 pub const GENESIS_VERSION: u8 = 2;
 
-/// The upper limit for `ahead_max`. This many blocks, each with the maximum of inline batches, fit
-/// in one extent (a run of blocks that ends with a certificate).
+/// The upper limit for `ahead_max`. A lagging member must receive a range of blocks together with
+/// the certificate that ends it. This many blocks fit in one such range, even if each has the
+/// maximum of inline batches.
 const AHEAD_MAX: u32 = 90;
 /// The latest founding time (the start of the year 10000), which leaves block timestamps room to
 /// increase.
 const FOUNDED_US_MAX: u64 = 253_402_300_800_000_000;
 /// The maximum number of members if the committee engine is leaderless. The member list must fit in
-/// one seat's contribution, and all contributions must fit in one encoded value.
+/// one committee member's contribution, and all contributions must fit in one encoded value.
 const LEADERLESS_MEMBERS_MAX: usize = 64;
 /// The maximum number of participants in the `honeybadger` engine.
 pub(crate) const HONEYBADGER_MEMBERS_MAX: usize = 128;
@@ -147,8 +148,8 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// Returns the maximum size of an encoded group, which must fit in a batch together with its
-    /// key and signature.
+    /// Returns the maximum size of a client's encoded group of transactions, which must fit in a
+    /// batch together with its key and signature.
     pub fn group_bytes_max(&self) -> usize {
         let most = GROUP_OVERHEAD_BYTES + GROUP_TRANSACTIONS_MAX * self.transaction_bytes_max;
         most.min(self.batch_bytes_max.saturating_sub(128))
@@ -169,9 +170,9 @@ impl Parameters {
         }
     }
 
-    /// Returns the member limit that the engines impose, if it is lower than the register's own
-    /// limit. The ledger enforces it, because a larger view could never order the reconfiguration
-    /// that ends it.
+    /// Returns the member limit that the engines impose, if it is lower than the general limit on
+    /// the membership. The ledger enforces it, because a larger view could never order the
+    /// reconfiguration that ends it.
     pub(crate) fn members_max(&self) -> Option<usize> {
         let bounds = [
             (&self.committee_engine, LEADERLESS_MEMBERS_MAX),
@@ -200,7 +201,7 @@ pub struct Founder {
     pub name: String,
     /// The member's permanent identity key.
     pub identity: PublicKey,
-    /// The member's consensus key for view 0, with its proofs. Without one, the seat cannot vote
+    /// The member's consensus key for view 0, with its proofs. Without one, the founder cannot vote
     /// until the next view.
     pub consensus: Option<KeyProof>,
     /// The `host:port` at which other members connect to it. If it is empty, `member.toml` can
@@ -223,7 +224,7 @@ pub struct Genesis {
     /// The parameters that all members share.
     #[serde(default)]
     pub parameters: Parameters,
-    /// The members of view 0, in seat order.
+    /// The members of view 0, in committee order.
     pub founders: Vec<Founder>,
     /// The ledger whose state this one inherits, if it replaces a ledger that permanently lost its
     /// quorum.
@@ -461,7 +462,7 @@ impl Genesis {
         Ok(())
     }
 
-    /// Returns view 0, in which every founder has a seat, in the order of the document.
+    /// Returns view 0, in which every founder is on the committee, in the order of the document.
     pub fn view(&self) -> Result<View, ViewError> {
         let seats = self.founders.iter().map(|founder| SeatKey {
             member: MemberId::of(&founder.identity),

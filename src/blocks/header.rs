@@ -48,8 +48,8 @@ pub struct Header {
     pub body: Digest,
     /// The state of the receipt log after this block.
     pub receipts: ReceiptRoot,
-    /// The root of the application's authenticated map. It is present only at sealed heights, and
-    /// only if the application has such a map.
+    /// The root of the application's authenticated map. It is present only in blocks that get their
+    /// own certificate, and only if the application has such a map.
     pub state: Option<Digest>,
     /// The block time in microseconds since the Unix epoch. It strictly increases along the chain.
     pub timestamp_us: u64,
@@ -138,8 +138,8 @@ impl Header {
             digest: *parent_digest,
         };
         let same_log = self.receipts == parent.receipts;
-        // A header cannot contain its own digest, so a back link either stays the same or moves to
-        // the parent.
+        // A header cannot contain its own digest, so its links to the latest checkpoint and
+        // reconfiguration either equal the parent's links or point to the parent itself.
         let moves = |link: &Link, held: &Link| *link == *held || *link == before;
         // The view changes exactly after a reconfiguration block.
         let is_next_view = self.view == parent.view.next()

@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-/// The most characters of a field's name that an error repeats.
+/// The maximum number of characters of a field name that an error message quotes.
 const SHOWN_CHARS_MAX: usize = 80;
 
 /// Parses `json` like [`serde_json::from_slice`], but fails if any object repeats a field.

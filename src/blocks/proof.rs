@@ -27,11 +27,11 @@ use super::view_chain::{Step, ViewChain, ViewChainError};
 use crate::committee::{Certificate, CertificateError, Height, Kind, ViewError, ViewId};
 use crate::crypto::{Digest, PublicKey, Verified, Verifier};
 
-/// The maximum size of a proof file. It has room for the largest group in hex and thousands of view
-/// changes.
+/// The maximum size of a proof file. It has room for the largest signed group of transactions in
+/// hex and thousands of view changes.
 pub const PROOF_BYTES_MAX: usize = 64 << 20;
-/// The maximum total size of the encoded view-chain steps in a proof. They take twice as much in
-/// the file, which stores them as hex.
+/// The maximum total size of the encoded reconfiguration blocks in a proof. They take twice as much
+/// in the file, which stores them as hex.
 pub const PROOF_STEPS_BYTES_MAX: usize = 24 << 20;
 
 /// A proof file. The JSON field `proof` identifies the kind of proof and its format version.
@@ -182,8 +182,8 @@ impl Proof {
     /// Parses a proof file like [`Proof::from_json`], and also returns the error bound that it
     /// states.
     ///
-    /// No signature covers the bound. Compare it with the bound that the group engine computes for
-    /// [`Proof::members_count`].
+    /// No signature covers the bound. Compare it with the bound that the ledger's finality engine
+    /// (`group_engine`) computes for [`Proof::members_count`].
     pub fn from_json_with_chance(text: &str) -> Result<(Self, Option<Chance>), ProofError> {
         #[derive(Deserialize)]
         struct Named {

@@ -24,8 +24,8 @@ use crate::crypto::{Check, Digest, Domain, Hasher};
 
 /// The format version of proposals, headers and bodies.
 pub const FORMAT_VERSION: u8 = 1;
-/// The maximum size of an encoded proposal. It fits in one frame of the network's vote lane, with
-/// room for the envelope.
+/// The maximum size of an encoded proposal. It fits in one network frame of the kind that carries
+/// votes, with room for the envelope.
 pub const PROPOSAL_BYTES_MAX: usize = 960 << 10;
 
 /// The maximum total size of the inline batches in one proposal. Larger batches are disseminated
@@ -64,11 +64,13 @@ pub enum ProposalError {
         /// The total size of the inline batches.
         bytes: usize,
     },
-    /// The control body is malformed, or is a genesis body.
+    /// The body of a control block, such as a reconfiguration, is malformed, or the body is a
+    /// genesis body.
     #[error("body: {0}")]
     Body(#[from] BodyError),
-    /// The carried certificate is not a block certificate for a lower height of this view or for
-    /// the block that started the view. It may be absent only in view 0.
+    /// The certificate included in the proposal is missing or is for the wrong block. It must
+    /// certify a lower height of this view or the block that started the view, and may be absent
+    /// only in view 0.
     #[error("the carried certificate is not a block certificate of an earlier height")]
     Carried,
     /// The carried certificate is invalid.
@@ -77,7 +79,8 @@ pub enum ProposalError {
     /// An inline batch is invalid.
     #[error("an inline batch: {0}")]
     Batch(#[from] GroupError),
-    /// The control body is not allowed in this view or at this height.
+    /// This control block, such as a reconfiguration, is not allowed in this view or at this
+    /// height.
     #[error("this control body is not allowed in this view or at this height")]
     Control,
     /// The checkpoint body is invalid.
@@ -86,7 +89,7 @@ pub enum ProposalError {
     /// The reconfiguration body is invalid.
     #[error("reconfiguration: {0}")]
     Reconfiguration(#[from] ReconfigurationError),
-    /// The proposal is too far above the certificate that it carries.
+    /// The proposal's height is too far above that of the block certificate that it includes.
     #[error("the carried certificate for height {carried} is more than {most} heights old")]
     TooFarAhead {
         /// The height of the carried certificate.
@@ -160,8 +163,8 @@ impl Proposal {
     }
 
     /// Runs all stateless checks, including [`Proposal::check`], and returns the signatures that
-    /// the caller must verify: those of the control body, the carried certificate and the inline
-    /// batches.
+    /// the caller must verify: those of a control block's body, the carried certificate and the
+    /// inline batches.
     pub fn checks(
         &self,
         view: &View,
@@ -185,8 +188,8 @@ impl Proposal {
         Ok(checks)
     }
 
-    /// Checks that a control body is allowed at `height` in `view`, and returns the signatures in
-    /// it that the caller must verify.
+    /// Checks that a control block, such as a reconfiguration, is allowed at `height` in `view`,
+    /// and returns the signatures in it that the caller must verify.
     pub(crate) fn control_checks(
         body: &Body,
         view: &View,

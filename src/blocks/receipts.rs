@@ -145,7 +145,8 @@ pub enum ReceiptError {
         /// The version byte of the input.
         got: u8,
     },
-    /// A frontier has the wrong number of nodes for its size.
+    /// A frontier (the right edge of the Merkle tree) has the wrong number of nodes for the tree's
+    /// size.
     #[error("a frontier of {size} leaves must have {need} nodes, not {have}")]
     Edge {
         /// The stated number of leaves.

@@ -23,19 +23,20 @@ use super::body::{Listed, NextSeat, Reconfiguration};
 use crate::committee::{KeyProof, MemberId, Opening, SeatKey, Sizes, View, ViewError, ViewId};
 use crate::crypto::{Check, Digest, PublicKey};
 
-/// An assemble block's request for fresh keys. Each key's proofs are bound to it.
+/// A request for fresh consensus keys, made by the block that announces the next committee. Each
+/// key's proofs sign this request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Call {
     /// The ID of the next view.
     pub next: ViewId,
-    /// The digest of the assemble block's header.
+    /// The header digest of the block that announced the next committee.
     pub assemble: Digest,
 }
 
 /// A member's fresh consensus key for the next view, which it sends to the current committee.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NextKey {
-    /// The request for which the key was created.
+    /// The request for fresh keys that this key answers.
     pub call: Call,
     /// The member's identity key.
     pub identity: PublicKey,
@@ -67,7 +68,7 @@ pub enum ReconfigurationError {
         /// The successor of the current view.
         want: ViewId,
     },
-    /// A seat is assigned to a member that is not in the block's member list.
+    /// A member of the next committee is not in the block's member list.
     #[error("member {member} has a seat but is not in the member list")]
     Unlisted {
         /// The unlisted member.
@@ -81,15 +82,16 @@ pub enum ReconfigurationError {
         /// The required number, n − f.
         need: usize,
     },
-    /// Too many members of the ending committee carry over their keys.
+    /// Too many members of the outgoing committee keep their old consensus keys.
     #[error("{carried} members of the ending view carry over keys, but the limit is {most}")]
     TooManyCarried {
-        /// The number of such members.
+        /// The number of members that keep their old keys.
         carried: usize,
-        /// The limit, which is f of the smaller committee.
+        /// The limit, which is the fault threshold f of the outgoing or the next committee,
+        /// whichever is smaller.
         most: usize,
     },
-    /// The seats do not form a valid committee.
+    /// The listed members and keys do not form a valid committee.
     #[error(transparent)]
     View(#[from] ViewError),
 }
@@ -111,15 +113,16 @@ impl Reconfiguration {
         ids.zip(&self.members).collect()
     }
 
-    /// Returns the members of the next committee in seat order. Unlisted members are skipped here
-    /// and rejected by [`Reconfiguration::view`].
+    /// Returns the members of the next committee in order. Unlisted members are skipped here and
+    /// rejected by [`Reconfiguration::view`].
     pub fn seated(&self) -> impl Iterator<Item = &Listed> {
         let listed = self.listed();
         let seats = self.seats.iter();
         seats.filter_map(move |seat| listed.get(&seat.member).copied())
     }
 
-    /// Returns whether `member` has a seat and carries over its certified key.
+    /// Returns whether `member` is on the next committee and keeps its existing key instead of a
+    /// fresh one.
     pub fn carries(&self, member: &MemberId) -> bool {
         let is_it = |seat: &NextSeat| seat.member == *member && seat.fresh.is_none();
         self.seats.iter().any(is_it)
@@ -130,7 +133,7 @@ impl Reconfiguration {
     ///
     /// # Errors
     ///
-    /// Fails if a seated member is not listed or the seats do not form a valid committee.
+    /// Fails if a committee member is not in the member list, or the committee is invalid.
     pub fn view(&self, chain: &Digest, opening: Opening) -> Result<View, ReconfigurationError> {
         let listed = self.listed();
         let mut seats = Vec::with_capacity(self.seats.len());
@@ -151,8 +154,8 @@ impl Reconfiguration {
     ///
     /// # Errors
     ///
-    /// Fails if the block does not start the next view, or violates the rules for seats and fresh
-    /// keys.
+    /// Fails if the block does not start the next view, or violates the rules for the committee and
+    /// its fresh keys.
     pub fn checks(&self, ending: &View) -> Result<Vec<Check>, ReconfigurationError> {
         let (got, want) = (self.next, ending.id().next());
         if got != want {

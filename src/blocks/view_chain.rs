@@ -28,7 +28,8 @@ use crate::crypto::{Check, Digest, PublicKey, Verifier};
 /// The maximum number of steps in one call to [`ViewChain::walk`]. Verify a longer chain in several
 /// calls.
 pub const STEPS_MAX: usize = 16_384;
-/// The maximum size of an encoded step: the largest body, plus a header and a certificate.
+/// The maximum size of an encoded step (a certified reconfiguration block): the largest body, plus
+/// a header and a certificate.
 pub const STEP_BYTES_MAX: usize = PROPOSAL_BYTES_MAX + (64 << 10);
 /// The number of signatures that are collected before they are verified as a batch.
 const GROUP: usize = 512;
@@ -135,17 +136,17 @@ pub enum StepError {
 pub struct Seated {
     /// The committee and its consensus keys.
     pub view: View,
-    /// The members' identity keys and names, in seat order.
+    /// The members' identity keys and names, in committee order.
     pub members: Vec<(PublicKey, String)>,
 }
 
 impl Seated {
-    /// Returns the identity key of `member` if it has a seat in this view.
+    /// Returns the identity key of `member` if it is on this view's committee.
     pub fn identity(&self, member: &MemberId) -> Option<PublicKey> {
         Some(self.at(self.view.seat_of(member)?)?.0)
     }
 
-    /// Returns the identity key and name of the member in `seat`.
+    /// Returns the identity key and name of the committee member at index `seat`.
     pub fn at(&self, seat: Seat) -> Option<(PublicKey, &str)> {
         let (identity, name) = self.members.get(seat.index())?;
         Some((*identity, name))
@@ -159,7 +160,7 @@ pub struct ViewChain {
     genesis: Link,
     /// Indexed by view ID and never empty.
     seated: Vec<Seated>,
-    /// The number of members in the newest view, including those without a seat.
+    /// The number of members in the newest view, including those outside the committee.
     members_count: usize,
     signatures: u64,
 }
@@ -213,7 +214,7 @@ impl ViewChain {
         self.newest().view.chain()
     }
 
-    /// Returns the number of members in the newest view, including those without a seat.
+    /// Returns the number of members in the newest view, including those outside the committee.
     pub fn members_count(&self) -> usize {
         self.members_count
     }
@@ -289,8 +290,8 @@ impl ViewChain {
         group.settle(verifier)
     }
 
-    /// Runs the structural checks on `step`. Returns the view that follows `ending` and the
-    /// signatures that remain to be verified.
+    /// Runs the structural checks on the reconfiguration block `step`. Returns the view that
+    /// follows `ending` and the signatures that remain to be verified.
     fn look(&self, ending: &View, step: &Step) -> Result<(Seated, StepChecks), StepError> {
         let Step {
             header,
@@ -345,13 +346,13 @@ impl ViewChain {
     }
 }
 
-/// The signatures in one step.
+/// The signatures in one certified reconfiguration block.
 struct StepChecks {
     votes: Vec<Check>,
     keys: Vec<Check>,
 }
 
-/// The signatures of several steps, collected for batch verification.
+/// The signatures of several reconfiguration blocks, collected for batch verification.
 #[derive(Default)]
 struct Group {
     /// For each step in `checks`: its view, its number of votes and its number of key proofs.

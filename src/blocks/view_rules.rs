@@ -21,7 +21,7 @@ pub struct ViewRules {
     /// Start a new view, with fresh keys, after this many blocks. 0 disables periodic rotation.
     pub rotation_blocks: u32,
     /// The number of blocks for which to wait for the next committee's keys. If too few keys have
-    /// arrived by then, a new assemble block is ordered.
+    /// arrived by then, a new block announces the next committee again.
     pub assemble_blocks: u32,
     /// The assumed fractions of faulty members and the accepted probability of a bad committee.
     /// They determine the size of a sampled committee.

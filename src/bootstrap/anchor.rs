@@ -24,16 +24,16 @@ use crate::mutants::{self, Mutant};
 const PATIENCE: Span = Span::from_ms(1_000);
 /// The maximum number of times that the timeout doubles.
 const DOUBLINGS_MAX: u32 = 5;
-/// The retransmission interval within an attempt. It is longer than the interval at which a seat is
-/// willing to answer one newcomer.
+/// The retransmission interval within an attempt. It is longer than the interval at which a
+/// committee member answers requests from the same joining member.
 const AGAIN: Span = Span::from_ms(300);
 
-/// One attempt to collect a quorum of anchors.
+/// One attempt to have a quorum of the committee report their latest certified blocks.
 #[derive(Debug)]
 pub(super) struct Seek {
     view: ViewId,
     nonce: Nonce,
-    /// The verified response of each seat.
+    /// The verified response of each committee member.
     words: BTreeMap<Seat, Fresh>,
     until: Time,
     again: Time,
@@ -56,7 +56,8 @@ impl Bootstrap {
         self.seek_round(now, out);
     }
 
-    /// Retransmits the request, or returns to the walk if the attempt has timed out.
+    /// Retransmits the request, or goes back to fetching the view chain if the attempt has timed
+    /// out.
     pub(super) fn seek_on(&mut self, now: Time, out: &mut Out) {
         let State::Anchor(seek) = &mut self.state else {
             return;
@@ -82,7 +83,7 @@ impl Bootstrap {
         }
     }
 
-    /// Sends the request to `who` if it has a seat and has not responded.
+    /// Sends the request to `who` if it is on the committee and has not responded.
     pub(super) fn seek_from(&mut self, _now: Time, who: MemberId, out: &mut Out) {
         let State::Anchor(seek) = &self.state else {
             return;
@@ -95,7 +96,8 @@ impl Bootstrap {
         }
     }
 
-    /// Handles a seat's anchor, and starts the next stage once there is a quorum.
+    /// Handles a committee member's signed report of its latest block, and starts the next stage
+    /// once a quorum has reported.
     pub(super) fn on_anchor(&mut self, now: Time, from: MemberId, anchor: Anchor, out: &mut Out) {
         let State::Anchor(seek) = &self.state else {
             return; // The stage is over.
@@ -129,8 +131,8 @@ impl Bootstrap {
         self.begin_find(now, highest, out);
     }
 
-    /// Returns the number of responses that make a quorum, counting our own seat if we still have
-    /// its key.
+    /// Returns the number of responses needed for a quorum. We count as one of the quorum if we are
+    /// on the committee and still have our consensus key.
     fn anchors_needed(&self) -> usize {
         let view = &self.chain.newest().view;
         let seat = view.seat_of(&self.options.me);
@@ -139,7 +141,8 @@ impl Bootstrap {
         (view.sizes().q - usize::from(is_own)).max(1)
     }
 
-    /// Verifies an anchor. The error is a description of the defect.
+    /// Verifies a committee member's signed report of its latest block. The error is a description
+    /// of the defect.
     fn examine_anchor(&self, from: &MemberId, anchor: Anchor) -> Result<Fresh, &'static str> {
         let Anchor {
             vote,

@@ -1,4 +1,5 @@
-//! The checkpoint stage: fetches the checkpoint block to which the anchor's header links.
+//! The checkpoint stage: fetches the checkpoint block to which the header of the anchor (a recent
+//! certified block) links.
 //!
 //! The link contains the block's digest, so the block can come from any peer and needs no
 //! certificate of its own.
@@ -19,7 +20,7 @@ use crate::machine::{Span, Time};
 const WIDTH: usize = 2;
 /// The delay before further peers are asked.
 const AGAIN: Span = Span::from_ms(400);
-/// How long to search before starting again from the walk.
+/// How long to search before starting again by fetching the view chain.
 const PATIENCE: Span = Span::from_ms(10_000);
 /// The number of earlier requests that are remembered, so that a late response is not mistaken for
 /// a wrong one.
@@ -29,7 +30,7 @@ const SOUGHT_MAX: usize = 8;
 #[derive(Debug)]
 pub(super) struct Find {
     anchor: Fresh,
-    /// The peers that have been asked. Cleared when all have been.
+    /// The peers that have been asked. The set is cleared once every peer has been asked.
     asked: BTreeSet<MemberId>,
     again: Time,
     until: Time,

@@ -77,16 +77,16 @@ pub struct Options {
     /// The height up to which the local ledger is certified, or 0 if there is none.
     pub local: Height,
     /// The consensus keys for which this member still has both the secret and the vote log. If one
-    /// of them has our seat in the newest verified view, we count towards the anchor quorum. As
-    /// long as we have not erased that key, attackers cannot hold a quorum of the view's keys, so
-    /// the anchor may be old but cannot be forged.
+    /// of them is our key in the newest verified view, we count towards the quorum that reports a
+    /// recent block. As long as we have not erased that key, attackers cannot hold a quorum of the
+    /// view's keys, so the reported block may be old but cannot be forged.
     pub own: BTreeSet<PublicKey>,
 }
 
 /// The state saved by an earlier, interrupted bootstrap.
 #[derive(Debug, Default)]
 pub struct Held {
-    /// The steps of the view chain, starting with the one into view 1.
+    /// The saved reconfiguration blocks, in order, beginning with the one that started view 1.
     pub steps: Vec<Step>,
     /// The snapshot that was being downloaded, if one had been chosen.
     pub target: Option<Box<Target>>,
@@ -102,10 +102,12 @@ pub enum HeldError {
     /// The founders in the genesis document do not form a valid committee.
     #[error("the genesis document: {0}")]
     Genesis(#[from] crate::committee::ViewError),
-    /// The saved steps are invalid. They have been modified or belong to another ledger.
+    /// The saved reconfiguration blocks are invalid. They have been modified or belong to another
+    /// ledger.
     #[error("the view chain on disk: {0}")]
     Steps(#[from] ViewChainError),
-    /// The saved steps contradict the pin. The caller should discard them and start again.
+    /// The saved reconfiguration blocks contradict the view that the operator pinned. The caller
+    /// should discard them and start again.
     #[error("the view chain on disk starts view {view} with a block that does not match the pin")]
     OtherRoot {
         /// The pinned view.
@@ -113,7 +115,7 @@ pub enum HeldError {
     },
 }
 
-/// The goal of a download: an anchor and the checkpoint to which it links.
+/// The goal of a download: a recent certified block, and the checkpoint to which its header links.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
     /// The recent certified block.
@@ -134,7 +136,7 @@ impl Target {
 /// An anchor: the highest certified block that a quorum of the newest view reported for our nonce.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fresh {
-    /// The view whose seats responded.
+    /// The view whose committee responded.
     pub view: ViewId,
     /// The header of the block.
     pub header: Header,
@@ -159,8 +161,8 @@ pub enum Command {
 /// Progress that is saved so that it need not be fetched again after a restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
-    /// The next verified step. If a different step is stored for the same view, that step and all
-    /// later ones contradict the pin and must be discarded.
+    /// The next verified reconfiguration block. If a different one is stored for the same view,
+    /// that block and all later ones contradict the pinned view and must be discarded.
     Step(Bytes),
     /// The snapshot to download, replacing any earlier target.
     Target(Box<Target>),
@@ -172,13 +174,13 @@ pub enum Record {
 /// are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// The timer of the walk stage.
+    /// The timer of the stage that fetches the view chain.
     Walk(u64),
-    /// The timer of the anchor stage.
+    /// The timer of the stage that asks the committee for a recent block.
     Anchor(u64),
     /// The timer of the checkpoint stage.
     Checkpoint(u64),
-    /// The timer of the gather stage.
+    /// The timer of the stage that downloads the snapshot.
     Gather(u64),
 }
 
@@ -270,12 +272,13 @@ pub enum Event {
     Banned(MemberId, Misdeed),
     /// Another member sent a request, which the driver may answer with [`super::snapshot_source`].
     Serve(MemberId, Ask),
-    /// Too few seats of the newest verified view sent an anchor. Either a newer view exists or too
-    /// many seats are unreachable, and the walk resumes.
+    /// Too few committee members of the newest verified view reported their latest block. Either a
+    /// newer view exists or too many members are unreachable, so the bootstrap looks for newer
+    /// views again.
     NotFresh {
         /// The view that was asked.
         view: ViewId,
-        /// The number of seats that responded.
+        /// The number of committee members that responded.
         have: usize,
         /// The number of responses required.
         need: usize,
@@ -283,8 +286,9 @@ pub enum Event {
     /// The snapshot is no longer available, so the bootstrap looks for a newer one. Downloaded
     /// segments are kept.
     Gone(Taken),
-    /// One committee certified two different reconfigurations, because more than f seats were
-    /// faulty or old keys were not erased. An operator must pin the correct view and restart.
+    /// One committee certified two different reconfigurations, because more than f committee
+    /// members were faulty or old keys were not erased. An operator must pin the correct view and
+    /// restart.
     Forked {
         /// The view that both blocks start.
         view: ViewId,
@@ -299,17 +303,17 @@ pub enum Event {
     /// downloaded.
     Void(Taken, ManifestError),
     /// No snapshot is needed, because there is none above the local ledger. Fetch and replay blocks
-    /// at least up to this anchor.
+    /// at least up to this recent certified block.
     Replay(Box<Fresh>),
     /// All segments have been delivered or were already held. Make them durable, restore the
-    /// snapshot, and replay blocks at least up to the anchor.
+    /// snapshot, and replay blocks at least up to the recent certified block in the target.
     Assembled(Box<Assembled>),
 }
 
 /// A completely downloaded snapshot and the blocks that authenticate it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assembled {
-    /// The anchor and the checkpoint block.
+    /// The recent certified block and the checkpoint block to which it links.
     pub target: Target,
     /// The ordered list of segments, whose contents are stored on disk by digest.
     pub manifest: Arc<Manifest>,
@@ -321,16 +325,17 @@ pub enum Misdeed {
     /// A message exceeds a limit or cannot be decoded.
     #[error("a malformed or oversized message")]
     Malformed,
-    /// A step of the view chain is invalid.
+    /// A reconfiguration block in the view chain is invalid.
     #[error("an invalid view chain: {0}")]
     Step(#[from] ViewChainError),
-    /// A step into the pinned view or an earlier one contradicts the pin.
+    /// A reconfiguration block that starts the pinned view, or an earlier view, contradicts the
+    /// operator's pin.
     #[error("a view chain that starts view {view} with a block that contradicts the pin")]
     OtherRoot {
-        /// The view that the step starts.
+        /// The view that the block starts.
         view: ViewId,
     },
-    /// An anchor is invalid.
+    /// A committee member's report of its latest block is invalid.
     #[error("an anchor {0}")]
     Anchor(&'static str),
     /// A block is not the requested checkpoint.

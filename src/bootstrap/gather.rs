@@ -22,7 +22,8 @@ use crate::machine::{Span, Time};
 
 /// How often to poll the peers that have not reported a complete snapshot.
 const HOLDING: Span = Span::from_ms(1_000);
-/// How often to poll all peers, which renews our leases.
+/// How often to poll all peers. Each poll also renews our request that the peer not prune the
+/// snapshot.
 const RENEW: Span = Span::from_ms(10_000);
 /// How long the snapshot may be unavailable before we look for another one.
 const GONE: Span = Span::from_ms(5_000);
@@ -38,13 +39,14 @@ pub(super) struct Gather {
     target: Box<Target>,
     holding: Time,
     renew: Time,
-    /// The last time at which the snapshot may have been available from some peer.
+    /// The last time at which some peer had the snapshot or had not yet said whether it does.
     hope: Time,
     /// The last time at which we received useful data or had no peers.
     pub(super) progress: Time,
     /// The time of the last tick.
     looked: Time,
-    /// The seats that last reported having none of the snapshot, and this member.
+    /// The committee members that last reported having no part of the snapshot. The set also
+    /// contains this member.
     bare: BTreeSet<MemberId>,
 }
 
@@ -57,8 +59,8 @@ impl Gather {
         self.looked = now;
     }
 
-    /// Returns whether at most f seats of `view` still claim to have the snapshot. They may all be
-    /// faulty, and could prolong the download indefinitely.
+    /// Returns whether at most f committee members of `view` still claim to have the snapshot. So
+    /// few members may all be faulty, and could prolong the download indefinitely.
     fn is_stale(&self, view: &View) -> bool {
         let seats = view.seats().iter();
         let bare = seats.filter(|seat| self.bare.contains(&seat.member));
@@ -187,7 +189,8 @@ impl Bootstrap {
         })));
     }
 
-    /// Abandons an unavailable snapshot and returns to the walk, keeping the downloaded segments.
+    /// Abandons an unavailable snapshot and goes back to fetching the view chain, keeping the
+    /// downloaded segments.
     fn gone(&mut self, now: Time, out: &mut Out) {
         let state = std::mem::replace(&mut self.state, State::Done);
         if let State::Gather(gather) = state {
@@ -226,8 +229,8 @@ impl Bootstrap {
         self.settle(now, from, said, out);
     }
 
-    /// Tracks which seats have none of the snapshot. Other members are ignored, which bounds the
-    /// set.
+    /// Tracks which committee members have none of the snapshot. Other members are ignored, which
+    /// bounds the set.
     fn note_bare(&mut self, from: MemberId, holding: &Holding) {
         let is_seat = self.chain.newest().view.seat_of(&from).is_some();
         if let State::Gather(gather) = &mut self.state {
@@ -258,7 +261,8 @@ impl Bootstrap {
         self.settle(now, from, said, out);
     }
 
-    /// Records useful data from a peer, which also overrides any suspicion from the overlay.
+    /// Records that a peer sent useful data. The peer is then no longer treated as unreachable,
+    /// even if the failure detector suspected it.
     fn progressed(&mut self, now: Time, from: &MemberId) {
         self.suspected.remove(from);
         if let State::Gather(gather) = &mut self.state {

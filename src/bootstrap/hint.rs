@@ -14,7 +14,7 @@ use crate::machine::{Outbox, Span, Time};
 /// only source.
 const DOUBT: Span = Span::from_ms(2_000);
 
-/// Unverified information from the overlay.
+/// Unverified information from the overlay (the gossip and failure detection layer).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Hint {
@@ -48,7 +48,7 @@ impl Bootstrap {
     }
 
     /// Returns the peers that have nothing to offer and can be replaced. Committee members are
-    /// kept, because we may need their anchors.
+    /// kept, because we may need them to report their latest blocks.
     fn idle(&self) -> Vec<MemberId> {
         let State::Gather(gather) = &self.state else {
             return Vec::new();

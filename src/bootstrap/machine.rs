@@ -27,7 +27,7 @@ use crate::machine::{Input, Machine, Outbox, Span, Time, To};
 /// The maximum number of active peers. Up to [`MEMBERS_MAX`] more can wait for a slot.
 pub const PEERS_MAX: usize = 256;
 /// A peer is banned when its unsolicited responses exceed its solicited ones by more than this.
-/// Some are tolerated, because a connection may deliver a response twice.
+/// Some unsolicited responses are tolerated, because a connection may deliver a response twice.
 pub const STRAYS_MAX: u32 = 64;
 /// The interval at which a stage checks its timeouts.
 const TICK: Span = Span::from_ms(100);
@@ -40,7 +40,8 @@ pub(super) struct Peer {
     /// The number of solicited responses that it has sent.
     answers: u32,
     strays: u32,
-    /// The view and time of our outstanding request for steps.
+    /// Our outstanding request to this peer for reconfiguration blocks: the view after which they
+    /// start, and when we asked.
     pub(super) steps: Option<(ViewId, Time)>,
     /// The highest certified height that it has claimed.
     seen: Height,
@@ -49,7 +50,7 @@ pub(super) struct Peer {
 /// The current stage and its data.
 pub(super) enum State {
     Idle,
-    /// The part of the walk that searches for a chain to the pinned view.
+    /// Searching for a chain of views that leads from genesis to the pinned view.
     Guide(Box<Guide>),
     Walk(Walk),
     Anchor(Seek),
@@ -64,11 +65,13 @@ pub(super) type Out = Outbox<Bootstrap>;
 /// The state machine that brings a new or lagging member up to a recent snapshot.
 pub struct Bootstrap {
     pub(super) options: Options,
-    /// The verified views. If the saved steps do not reach the pin, this starts again from view 0.
+    /// The verified views. If the saved views do not reach the one that the operator pinned, this
+    /// starts again from view 0.
     pub(super) chain: ViewChain,
-    /// The views up to the pin, once a peer has shown them.
+    /// The views from genesis to the pinned view, once a peer has supplied them.
     pub(super) trail: Option<ViewChain>,
-    /// Saved views below the pin, set aside until they are known to lead to it.
+    /// Saved views that precede the pinned view. They are not used until they are known to lead to
+    /// it.
     pub(super) aside: Option<ViewChain>,
     pub(super) contacts: Vec<Contact>,
     pub(super) peers: BTreeMap<MemberId, Peer>,
@@ -85,7 +88,7 @@ pub struct Bootstrap {
     pub(super) state: State,
     /// Increases with each new stage, to identify stale timers.
     pub(super) round: u64,
-    /// The number of consecutive failed anchor attempts.
+    /// The number of consecutive failed attempts to get a recent block from the committee.
     pub(super) tries: u32,
     /// The digests of the stored segments. The assembler owns them during a download.
     pub(super) held: BTreeSet<Digest>,
@@ -128,7 +131,8 @@ impl Bootstrap {
             true => (root, Some(chain)),
             false => (chain, None),
         };
-        // Discard a target from a view before the pin, whose keys may have been compromised.
+        // Discard a saved download if its view precedes the pinned view, because that view's keys
+        // may have been compromised.
         let is_led = |target: &Target| options.pin.is_none_or(|pin| target.anchor.view >= pin.view);
         let target = held.target.filter(|target| is_led(target));
         Ok(Self {
@@ -181,8 +185,8 @@ impl Bootstrap {
         }
     }
 
-    /// Returns the download in progress, so that the driver can serve its segments to other
-    /// newcomers.
+    /// Returns the download in progress, so that the driver can serve its segments to other joining
+    /// members.
     pub fn gathering(&self) -> Option<&crate::checkpoint::Assembler> {
         match &self.state {
             State::Gather(gather) => Some(&gather.assembler),
@@ -208,7 +212,7 @@ impl Bootstrap {
         self.peers.len() + self.waiting.len() + self.away.len() + self.banned.len()
     }
 
-    /// Sends a request to the peer `who` and gives it credit for the responses.
+    /// Sends a request to the peer `who` and records how many responses to expect from it.
     pub(super) fn ask(&mut self, who: MemberId, ask: Ask, out: &mut Out) {
         let answers = match &ask {
             Ask::Segments(_, segments) => u32::try_from(segments.len()).unwrap_or(u32::MAX),
@@ -319,8 +323,8 @@ impl Bootstrap {
             self.wait(who);
             return;
         }
-        // Keep its credit, because responses to requests from before the disconnection may still
-        // arrive.
+        // Keep the peer's count of expected responses, because responses to requests from before
+        // the disconnection may still arrive.
         let peer = self.peers.remove(&who).or_else(|| self.away.remove(&who));
         let mut peer = peer.unwrap_or_default();
         peer.steps = None;
@@ -336,12 +340,13 @@ impl Bootstrap {
             }
             State::Idle | State::Done | State::Stuck => return,
         }
-        // This peer missed the walk, and may know of a newer view or a fork.
+        // This peer connected after we fetched the view chain, and may know of a newer view or a
+        // fork.
         self.ask_steps(now, who, self.chain.newest().view.id(), out);
     }
 
-    /// Returns whether `who` can have a slot. A committee member displaces a peer without a seat,
-    /// because only seats can send anchors.
+    /// Returns whether `who` can become an active peer. A committee member displaces a peer outside
+    /// the committee, because only committee members can vouch for a recent block.
     fn has_place(&mut self, now: Time, who: MemberId, out: &mut Out) -> bool {
         if self.peers.len() < PEERS_MAX || self.peers.contains_key(&who) {
             return true;
@@ -377,7 +382,7 @@ impl Bootstrap {
         }
     }
 
-    /// Starts the walk, or resumes a saved download.
+    /// Starts fetching the view chain, or resumes a saved download.
     fn start(&mut self, now: Time, out: &mut Out) {
         if !matches!(self.state, State::Idle) {
             return;
@@ -412,10 +417,12 @@ impl Bootstrap {
             }
             Some(_) | None => {
                 self.stray(now, from, out);
+                // A duplicate may have been counted in place of this response, so the assembler
+                // decides whether to accept a segment or page.
                 let is_light = matches!(answer, Answer::Segment(..) | Answer::Page(..));
                 if !is_light || !self.peers.contains_key(&from) {
                     return;
-                } // A duplicate may have used up the credit, so let the assembler decide.
+                }
             }
         }
         match answer {

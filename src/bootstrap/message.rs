@@ -13,9 +13,9 @@ use crate::checkpoint::{Holding, MANIFEST_LEAVES_MAX, PAGE_LEAVES, Page};
 use crate::committee::{AnchorVote, Certificate, Height, Nonce, ViewId};
 use crate::crypto::Digest;
 
-/// The maximum number of view-chain steps in one response.
+/// The maximum number of reconfiguration blocks in one response.
 pub const ANSWER_STEPS_MAX: usize = 64;
-/// No more steps are added to a response once it has reached this size.
+/// No more reconfiguration blocks are added to a response once it has reached this size.
 pub const ANSWER_STEPS_BYTES: usize = 2 << 20;
 /// The maximum number of batches in one request.
 pub const ASK_BATCHES_MAX: usize = 256;
@@ -25,26 +25,27 @@ pub const PATH_NODES_MAX: usize = (MANIFEST_LEAVES_MAX / PAGE_LEAVES).ilog2() as
 /// A message of the bootstrap protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// A request from a newcomer.
+    /// A request from a joining member.
     Ask(Ask),
-    /// A response to a newcomer.
+    /// A response to a joining member.
     Answer(Answer),
 }
 
-/// A request from a newcomer.
+/// A request from a joining member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ask {
-    /// Requests the steps after this view, which the block with this digest started. A peer with a
-    /// different block sends its own steps up to that view instead, so that the fork can be
-    /// located.
+    /// Requests the reconfiguration blocks that follow this view. The digest identifies the block
+    /// that started the view. If the peer has a different block there, it sends its own blocks up
+    /// to that view instead, so that the fork can be located.
     Steps(ViewId, Digest),
-    /// Requests an anchor for this nonce from a seat of this view. A peer in a later view sends the
-    /// steps that lead there instead.
+    /// Asks a committee member of this view to sign its latest certified block together with this
+    /// nonce. A peer in a later view instead sends the reconfiguration blocks that lead to its
+    /// view.
     Anchor(ViewId, Nonce),
     /// Requests the checkpoint block with this height and digest.
     Checkpoint(Link),
-    /// Asks which segments of this manifest the peer has. It also takes or renews a lease on the
-    /// snapshot.
+    /// Asks which segments of this manifest the peer has. It also asks the peer not to prune the
+    /// snapshot for a while.
     Holding(Digest),
     /// Requests a page of this manifest.
     Page(Digest, u32),
@@ -56,12 +57,13 @@ pub enum Ask {
     Batches(Vec<Digest>),
 }
 
-/// A response to a newcomer.
+/// A response to a joining member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// Encoded steps in order. The list is empty if the peer knows of no later view.
+    /// Encoded reconfiguration blocks, in order. The list is empty if the peer knows of no later
+    /// view.
     Steps(Vec<Bytes>),
-    /// A seat's latest certified block.
+    /// A committee member's latest certified block.
     Anchor(Box<Anchor>),
     /// The header and body of a checkpoint block.
     Checkpoint(Box<(Header, Checkpoint)>),
@@ -84,7 +86,8 @@ pub enum Lacking {
     Segments(Vec<u32>),
 }
 
-/// A seat's signed report of its latest block, with the proof that the block is certified.
+/// A committee member's signed report of its latest block, with the proof that the block is
+/// certified.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Anchor {
     /// The signed report, which includes the nonce.
@@ -107,7 +110,8 @@ impl Message {
 }
 
 impl Ask {
-    /// Returns the number of requested items, by which the quota charges for the request.
+    /// Returns the number of items requested. The bandwidth quota charges a minimum amount for each
+    /// item.
     pub fn things(&self) -> usize {
         match self {
             Ask::Segments(_, segments) => segments.len(),
@@ -151,7 +155,7 @@ impl Answer {
         }
     }
 
-    /// Decodes the steps in a response, or returns `None` if any is malformed.
+    /// Decodes the reconfiguration blocks in a response, or returns `None` if any is malformed.
     pub(super) fn decode_steps(steps: &[Bytes]) -> Option<Vec<Step>> {
         let steps = steps.iter().map(|bytes| Step::from_bytes(bytes).ok());
         steps.collect()

@@ -21,9 +21,10 @@ use crate::blocks::{Step, ViewChain};
 use crate::committee::{MEMBERS_MAX, MemberId};
 use crate::machine::{Span, Time};
 
-/// A guide's time limit for one response in the first round. It is also the pause between rounds.
+/// The time limit for one response from the peer that supplies the view chain, in the first round
+/// of attempts. It is also the pause between rounds.
 const PULL: Span = Span::from_ms(1_000);
-/// A guide's time limit for the whole chain in the first round.
+/// The time limit for one peer to supply the whole view chain, in the first round of attempts.
 const LEASE: Span = Span::from_ms(10_000);
 /// The maximum number of times that the limits double.
 const DOUBLINGS_MAX: u32 = 10;
@@ -31,14 +32,14 @@ const DOUBLINGS_MAX: u32 = 10;
 /// The state of the search for the pinned view.
 pub(super) struct Guide {
     pin: Pin,
-    /// The views that the current guide has supplied.
+    /// The views that the current peer has supplied.
     shown: ViewChain,
-    /// The current guide.
+    /// The peer that is currently supplying the view chain, called the guide.
     who: Option<MemberId>,
     /// The peers that have failed in this round. Reconnecting does not give a peer another turn.
     tried: BTreeSet<MemberId>,
     rounds: u32,
-    /// The deadline for the guide's next response, or the end of the pause between rounds.
+    /// The deadline for the current peer's next response, or the end of the pause between rounds.
     until: Time,
     /// The deadline for the whole chain.
     lease: Time,
@@ -50,7 +51,7 @@ impl Guide {
         Span(first.0 << self.rounds.min(DOUBLINGS_MAX))
     }
 
-    /// Ends the current guide's turn.
+    /// Stops asking the current peer for the view chain, so that another peer gets a turn.
     fn give_up(&mut self) {
         if self.tried.len() >= MEMBERS_MAX {
             self.tried.clear(); // Keep the set bounded, as if a new round had started.
@@ -67,7 +68,7 @@ impl Guide {
 }
 
 impl Bootstrap {
-    /// Returns whether there is a pin that the verified views have not reached.
+    /// Returns whether the operator pinned a view that the verified views have not yet reached.
     pub(super) fn is_below_pin(&self) -> bool {
         let newest = self.chain.newest().view.id();
         self.options.pin.is_some_and(|pin| newest < pin.view)
@@ -87,7 +88,8 @@ impl Bootstrap {
         self.guide_on(now, out);
     }
 
-    /// Chooses a new guide if there is none or the current one has timed out.
+    /// Chooses a new peer to supply the view chain, if there is none or the current one has timed
+    /// out.
     pub(super) fn guide_on(&mut self, now: Time, out: &mut Out) {
         let State::Guide(guide) = &mut self.state else {
             return;
@@ -113,7 +115,7 @@ impl Bootstrap {
         self.ask_guide(now, out);
     }
 
-    /// Asks the guide for the next steps.
+    /// Asks the current peer for the next reconfiguration blocks.
     fn ask_guide(&mut self, now: Time, out: &mut Out) {
         let State::Guide(guide) = &mut self.state else {
             return;
@@ -126,13 +128,13 @@ impl Bootstrap {
         }
     }
 
-    /// Handles steps that arrive during the search.
+    /// Handles reconfiguration blocks that arrive during the search for the pinned view.
     pub(super) fn on_way(&mut self, now: Time, from: MemberId, steps: &[Bytes], out: &mut Out) {
         let State::Guide(guide) = &mut self.state else {
             return;
         };
         if guide.who != Some(from) {
-            return; // The sender is no longer the guide.
+            return; // We have moved on to another peer.
         }
         let Some(steps) = Answer::decode_steps(steps) else {
             self.ban(now, from, Misdeed::Malformed, out);
@@ -169,7 +171,8 @@ impl Bootstrap {
         self.ask_guide(now, out);
     }
 
-    /// Starts the walk after reaching the pin, and reuses the saved steps if they lie on the trail.
+    /// Starts fetching and saving the view chain, now that a chain to the pinned view is known.
+    /// Previously saved views are reused if they lie on that chain.
     fn arrive(&mut self, now: Time, out: &mut Out) {
         let State::Guide(guide) = &self.state else {
             return;

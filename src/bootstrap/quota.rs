@@ -10,29 +10,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::committee::{Height, MemberId};
 use crate::machine::{Span, Time};
 
-/// The maximum number of newcomers with a token bucket. Others must wait until one is released.
+/// The maximum number of joining members with a token bucket. Others must wait until one is
+/// released.
 pub const QUOTA_PEERS_MAX: usize = 256;
-/// The maximum number of leases. Further newcomers are served without one, so their snapshot may be
-/// pruned.
+/// The maximum number of leases, which protect a snapshot from pruning during a download. Further
+/// joining members are served without a lease, so their snapshot may be pruned.
 pub const LEASES_MAX: usize = 64;
-/// The minimum duration of a lease after the last request. Large snapshots get additional time for
-/// restoring.
+/// The minimum time for which a snapshot is protected from pruning after a joining member's last
+/// request. Large snapshots get additional time for restoring.
 pub const LEASE: Span = Span::from_ms(60_000);
-/// The assumed minimum speed at which a newcomer restores a snapshot, in bytes per second.
+/// The assumed minimum speed at which a joining member restores a snapshot, in bytes per second.
 const RESTORED_PER_SECOND: u64 = 16 << 20;
-/// The maximum total time for which one snapshot can be leased.
+/// The maximum total time for which one snapshot can be protected from pruning for joining members.
 pub const LEASE_TOTAL_MAX: Span = Span::from_ms(6 * 3_600_000);
 
 /// The minimum charge for each requested item, because even a request for missing data causes work.
 pub const ASK_BYTES: usize = 4 << 10;
 
-/// The bandwidth limits for serving newcomers.
+/// The bandwidth limits for serving joining members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaOptions {
-    /// The approximate limit for one newcomer, in bytes per second.
+    /// The approximate limit for one joining member, in bytes per second.
     pub bytes_per_second: u64,
-    /// The approximate limit for all newcomers together, in bytes per second. The active ones share
-    /// it equally.
+    /// The approximate limit for all joining members together, in bytes per second. The active ones
+    /// share it equally.
     pub total_bytes_per_second: u64,
     /// The capacity of each token bucket in bytes. It is capped at a quarter of
     /// `total_bytes_per_second`.
@@ -49,14 +50,14 @@ impl Default for QuotaOptions {
     }
 }
 
-/// A newcomer's token bucket. A large response can make the balance negative.
+/// A joining member's token bucket. A large response can make the balance negative.
 #[derive(Clone, Copy, Debug)]
 struct Share {
     bytes: i64,
     at: Time,
 }
 
-/// The token buckets of all active newcomers.
+/// The token buckets of all active joining members.
 #[derive(Debug)]
 pub struct Quota {
     options: QuotaOptions,
@@ -65,7 +66,7 @@ pub struct Quota {
 }
 
 impl Quota {
-    /// Creates a quota with no active newcomers.
+    /// Creates a quota with no active joining members.
     pub fn new(options: QuotaOptions) -> Self {
         Self {
             options,
@@ -74,7 +75,7 @@ impl Quota {
     }
 
     /// Checks whether `who` may be served now. The error is the time to wait. The caller may delay
-    /// the request or drop it, because the newcomer retries.
+    /// the request or drop it, because the joining member retries.
     pub fn admit(&mut self, now: Time, who: MemberId) -> Result<(), Span> {
         self.refill(now);
         if !self.shares.contains_key(&who) && self.shares.len() >= QUOTA_PEERS_MAX {
@@ -102,13 +103,13 @@ impl Quota {
         }
     }
 
-    /// Returns the number of newcomers that have a token bucket.
+    /// Returns the number of joining members that have a token bucket.
     pub fn count(&self) -> usize {
         self.shares.len()
     }
 
     /// Returns the refill rate of each bucket in bytes per second. It is an equal share, so a
-    /// greedy newcomer cannot starve the others.
+    /// greedy joining member cannot starve the others.
     fn rate(&self) -> u64 {
         let part = self.options.total_bytes_per_second / self.shares.len().max(1) as u64;
         part.min(self.options.bytes_per_second).max(1)
@@ -134,21 +135,21 @@ impl Quota {
     }
 }
 
-/// Returns the duration of a lease on a snapshot of size `bytes`. It includes the time to restore
-/// the snapshot, during which the newcomer sends no requests but still needs the later blocks to be
-/// retained.
+/// Returns how long a snapshot of size `bytes` is protected from pruning after a request. This
+/// includes the time to restore the snapshot, during which the joining member sends no requests but
+/// still needs the later blocks to be retained.
 fn lasting(bytes: u64) -> Span {
     let restored = Span::from_ms(bytes.saturating_mul(1_000) / RESTORED_PER_SECOND);
     Span(LEASE.0.saturating_add(restored.0)).min(LEASE_TOTAL_MAX)
 }
 
-/// One newcomer's lease on a snapshot.
+/// A promise to one joining member that the snapshot it is downloading will not be pruned.
 #[derive(Clone, Copy, Debug)]
 struct Lease {
     height: Height,
     since: Time,
     last: Time,
-    /// The duration of the lease after the last request.
+    /// How long the snapshot is retained after the member's last request.
     lasts: Span,
 }
 
@@ -158,15 +159,15 @@ impl Lease {
     }
 }
 
-/// The snapshots that must be retained for newcomers.
+/// The snapshots that must be retained for joining members.
 #[derive(Debug, Default)]
 pub struct Leases {
     held: BTreeMap<MemberId, Lease>,
-    /// When each snapshot height was first leased. The total limit runs from then, so members
-    /// cannot extend it by taking turns.
+    /// When each snapshot, identified by its height, was first protected from pruning. The total
+    /// time limit runs from then, so members cannot extend it by taking turns.
     first: BTreeMap<Height, Time>,
-    /// The highest height evicted from `first`. Evicted heights cannot be leased again, because
-    /// that would restart their limit.
+    /// The highest snapshot height that was evicted from `first`. An evicted snapshot cannot be
+    /// protected from pruning again, because that would restart its total time limit.
     spent: Height,
 }
 
@@ -176,9 +177,9 @@ impl Leases {
         Self::default()
     }
 
-    /// Takes or renews a lease for `who` on the local snapshot with the given height and size, and
-    /// returns whether the lease is in force. A lease on a higher snapshot replaces the previous
-    /// one.
+    /// Takes or renews a lease for `who`, which protects the local snapshot with the given height
+    /// and size from pruning. Returns whether the lease is in force. A lease on a higher snapshot
+    /// replaces the member's previous lease.
     pub fn hold(&mut self, now: Time, who: MemberId, (height, bytes): (Height, u64)) -> bool {
         // A lease that has exceeded the total limit stays in the table for as long as it is
         // renewed.
@@ -203,8 +204,8 @@ impl Leases {
         lease.is_alive(now)
     }
 
-    /// Returns when `height` was first leased, recording `now` if it is new. Returns `None` if it
-    /// was evicted or there is no room.
+    /// Returns when the snapshot at `height` was first protected from pruning, recording `now` if
+    /// it is new. Returns `None` if it was evicted or there is no room.
     fn since(&mut self, now: Time, height: Height) -> Option<Time> {
         if let Some(since) = self.first.get(&height) {
             return Some(*since);
@@ -223,8 +224,8 @@ impl Leases {
         Some(now)
     }
 
-    /// Returns the height of the lowest leased snapshot. It and all later blocks must not be
-    /// pruned.
+    /// Returns the height of the lowest snapshot that a joining member still needs. It and all
+    /// later blocks must not be pruned.
     pub fn floor(&self, now: Time) -> Option<Height> {
         let alive = self.held.values().filter(|lease| lease.is_alive(now));
         alive.map(|lease| lease.height).min()

@@ -19,18 +19,19 @@ use crate::crypto::Digest;
 
 /// No more segments are read for a request once the response has reached this size.
 pub const ANSWER_SEGMENTS_BYTES: usize = 2 << 20;
-/// The maximum number of our own steps that are sent to a newcomer that is on another fork.
+/// The maximum number of our own reconfiguration blocks that are sent to a joining member that is
+/// on another fork.
 const EARLIER_STEPS: u64 = 32;
 
-/// Read access to the data that a member serves to newcomers.
+/// Read access to the data that a member serves to joining members.
 pub trait SnapshotSource {
-    /// Returns the newest view whose step is stored, or view 0 if there is none.
+    /// Returns the newest view whose reconfiguration block is stored, or view 0 if there is none.
     fn newest(&self) -> ViewId;
 
     /// Returns the header digest of the block that started `view`, which is genesis for view 0.
     fn opened(&self, view: ViewId) -> Option<Digest>;
 
-    /// Returns the encoded step that started `view`.
+    /// Returns the encoded reconfiguration block that started `view`.
     fn step(&self, view: ViewId) -> Option<Bytes>;
 
     /// Returns the header at `height`.
@@ -53,8 +54,9 @@ pub trait SnapshotSource {
 pub fn answer(source: &dyn SnapshotSource, ask: &Ask) -> Vec<Message> {
     let answers = match ask {
         Ask::Steps(view, opened) => vec![steps_for(source, *view, opened)],
-        // The replica signs anchors for the current view. For an older view, send the steps since
-        // then, including the one into that view so that the newcomer can detect a fork.
+        // The replica itself answers this request for the current view. For an older view, send the
+        // reconfiguration blocks since then. Include the block that started that view, so that the
+        // joining member can detect a fork.
         Ask::Anchor(view, _) if *view < source.newest() => {
             vec![steps(source, ViewId(view.0.max(1)), source.newest())]
         }
@@ -93,8 +95,8 @@ pub fn anchor(
     }))))
 }
 
-/// Returns the steps after `view`. If a different block started that view here, returns our steps
-/// up to it instead.
+/// Returns the reconfiguration blocks after `view`. If the requester names a different starting
+/// block for that view than ours, returns our blocks up to that view instead.
 fn steps_for(source: &dyn SnapshotSource, view: ViewId, opened: &Digest) -> Answer {
     if source.opened(view) == Some(*opened) {
         return steps(source, view.next(), source.newest());

@@ -21,17 +21,18 @@ use crate::machine::{Span, Time};
 
 /// How long to wait for one peer before asking the next.
 const PULL: Span = Span::from_ms(1_000);
-/// How long to wait for the responses to the cross-check.
+/// How long to wait for responses after asking all peers for newer or conflicting views.
 const CROSS: Span = Span::from_ms(1_000);
 /// How long a request is outstanding before it may be repeated to the same peer.
 const STALE: Span = Span::from_ms(900);
 
-/// The state of a walk.
+/// The state of the stage that fetches and verifies the view chain.
 #[derive(Debug)]
 pub(super) struct Walk {
-    /// The peer that is being asked for the next steps, or `None` during the cross-check.
+    /// The peer that is being asked for the next reconfiguration blocks, or `None` while all peers
+    /// are being asked.
     puller: Option<MemberId>,
-    /// Whether the cross-check is running.
+    /// Whether all peers are being asked for newer or conflicting views, as a cross-check.
     is_cross: bool,
     /// The connected peers that have had their turn.
     tried: BTreeSet<MemberId>,
@@ -60,17 +61,18 @@ impl Walk {
     }
 }
 
-/// The result of comparing a peer's steps with our chain.
+/// The result of comparing a peer's reconfiguration blocks with our chain.
 enum Found {
-    /// They contain nothing new.
+    /// The peer's blocks contain nothing new.
     Nothing,
-    /// They extended our chain.
+    /// The peer's blocks extended our chain.
     Walked,
-    /// The chains diverge at or before this view, so earlier steps must be requested.
+    /// The chains diverge at or before this view, so earlier reconfiguration blocks must be
+    /// requested.
     Earlier(ViewId),
-    /// They are invalid, and the sender is faulty.
+    /// The peer's blocks are invalid, so the peer is faulty.
     Lie(Misdeed),
-    /// This step is valid but conflicts with ours.
+    /// This reconfiguration block is valid but conflicts with ours.
     Fork(Box<Step>),
 }
 
@@ -85,7 +87,8 @@ impl Bootstrap {
         self.walk_on(now, out);
     }
 
-    /// Sends the next request, or starts the anchor stage once the cross-check is complete.
+    /// Sends the next request. Once all peers have been checked for newer views, starts asking the
+    /// committee for a recent block instead.
     pub(super) fn walk_on(&mut self, now: Time, out: &mut Out) {
         let State::Walk(walk) = &mut self.state else {
             return;
@@ -130,7 +133,7 @@ impl Bootstrap {
         }
     }
 
-    /// Asks `who` for the next steps.
+    /// Asks `who` for the next reconfiguration blocks.
     fn pull(&mut self, now: Time, who: MemberId, out: &mut Out) {
         if let State::Walk(walk) = &mut self.state {
             walk.puller = Some(who);
@@ -140,7 +143,7 @@ impl Bootstrap {
         self.ask_steps(now, who, self.chain.newest().view.id(), out);
     }
 
-    /// Starts the cross-check by asking all peers for newer or conflicting steps.
+    /// Starts the cross-check by asking all peers for newer or conflicting reconfiguration blocks.
     fn cross(&mut self, now: Time, out: &mut Out) {
         let State::Walk(walk) = &mut self.state else {
             return;
@@ -158,7 +161,8 @@ impl Bootstrap {
         self.walk_on(now, out);
     }
 
-    /// Asks `who` for the steps after `view`, unless a recent request to it is outstanding.
+    /// Asks `who` for the reconfiguration blocks after `view`, unless a recent request to it is
+    /// outstanding.
     pub(super) fn ask_steps(&mut self, now: Time, who: MemberId, view: ViewId, out: &mut Out) {
         let Some(opened) = self.chain.opened(view) else {
             return;
@@ -173,7 +177,7 @@ impl Bootstrap {
         self.ask(who, Ask::Steps(view, opened.digest), out);
     }
 
-    /// Handles steps in any stage, because they may reveal a newer view or a fork.
+    /// Handles reconfiguration blocks in any stage, because they may reveal a newer view or a fork.
     pub(super) fn on_steps(&mut self, now: Time, from: MemberId, steps: &[Bytes], out: &mut Out) {
         if matches!(self.state, State::Guide(_)) {
             self.on_way(now, from, steps, out);
@@ -181,7 +185,8 @@ impl Bootstrap {
         }
         let asked = self.peers.get_mut(&from).and_then(|peer| peer.steps.take());
         let Some((asked, _)) = asked else {
-            // These steps answer an anchor request, or are late.
+            // These blocks are either a late response, or a response to our request for a recent
+            // block.
             self.take_steps(now, from, (self.chain.newest().view.id(), steps), out);
             return;
         };
@@ -216,7 +221,8 @@ impl Bootstrap {
         }
     }
 
-    /// Compares our chain with a peer's response to a request for the steps after view `asked`.
+    /// Compares our chain with a peer's response to a request for the reconfiguration blocks after
+    /// view `asked`.
     fn judge(&mut self, asked: ViewId, steps: &[Bytes], out: &mut Out) -> Found {
         let Some(steps) = Answer::decode_steps(steps) else {
             return Found::Lie(Misdeed::Malformed);
@@ -232,20 +238,20 @@ impl Bootstrap {
         let newest = self.chain.newest().view.id();
         let makes = first.header.view.next();
         if makes > newest.next() && self.is_below_pin() {
-            return Found::Nothing; // This is a late response from a former guide.
+            return Found::Nothing; // This is a late response from the search for the pinned view.
         }
         if makes > newest {
             return self.follow(&steps[common..], out);
         }
-        // Our chain leads to the pin, so it is the correct one up to that view.
+        // Our chain leads to the pinned view, so it is the correct one up to that view.
         let pinned = self.options.pin;
         if pinned.is_some_and(|pin| makes <= pin.view) {
             return Found::Lie(Misdeed::OtherRoot { view: makes });
         }
         match self.chain.examine(first, &self.options.verifier) {
             Ok(()) => Found::Fork(Box::new(first.clone())),
-            // The step may be valid on a chain that diverged earlier, unless the peer also sent a
-            // preceding step that matches ours.
+            // The block may be valid on a chain that diverged from ours earlier. That is ruled out
+            // if the peer also sent a preceding block that matches ours.
             Err(_) if common == 0 && makes <= asked && makes > ViewId(1) => {
                 Found::Earlier(ViewId(makes.0 - 1))
             }
@@ -253,7 +259,7 @@ impl Bootstrap {
         }
     }
 
-    /// Verifies, appends and saves steps that extend our chain.
+    /// Verifies, appends and saves reconfiguration blocks that extend our chain.
     fn follow(&mut self, steps: &[Step], out: &mut Out) -> Found {
         let strays = |step: &&Step| {
             let trail = self.trail.as_ref();
@@ -291,8 +297,8 @@ impl Bootstrap {
         }
     }
 
-    /// Restarts the walk from the new view. Other peers are asked before `from`, because a faulty
-    /// peer could otherwise delay us by slowly supplying one step at a time.
+    /// Continues fetching the view chain from the new view. Other peers are asked before `from`,
+    /// because a faulty peer could otherwise delay us by slowly supplying one view at a time.
     fn walked(&mut self, now: Time, from: MemberId, out: &mut Out) {
         self.fill_places(now, out);
         let mut next = Walk::new();
@@ -302,7 +308,7 @@ impl Bootstrap {
         match &mut self.state {
             State::Walk(walk) => *walk = next,
             State::Anchor(_) => self.enter(State::Walk(next), out),
-            State::Checkpoint(_) | State::Gather(_) => return, // Our anchor is recent enough.
+            State::Checkpoint(_) | State::Gather(_) => return, // Our target is recent enough.
             State::Idle | State::Guide(_) | State::Done | State::Stuck => return,
         }
         self.walk_on(now, out);

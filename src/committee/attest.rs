@@ -1,4 +1,5 @@
-//! Signed statements that are not consensus votes: checkpoint votes and anchors.
+//! Signed statements that are not consensus votes: checkpoint votes, and anchors (reports of the
+//! signer's latest block to a joining member).
 //!
 //! Neither constrains how the signer votes later. They can therefore be signed repeatedly, and need
 //! no log record before they are sent.
@@ -46,14 +47,14 @@ pub struct CheckpointVote {
     pub view: ViewId,
     /// The description of the snapshot.
     pub taken: Taken,
-    /// The signer's seat.
+    /// The signer's index in the committee.
     pub seat: Seat,
-    /// The signature by that seat's consensus key.
+    /// The signature by the signer's consensus key.
     pub signature: Signature,
 }
 
 impl CheckpointVote {
-    /// Returns the signature to verify, or `None` if the vote is for another view or the seat has
+    /// Returns the signature to verify, or `None` if the vote is for another view or the signer has
     /// no key.
     pub fn check(&self, view: &View) -> Option<Check> {
         let statement = self.taken.statement(view.chain(), self.view);
@@ -61,7 +62,7 @@ impl CheckpointVote {
     }
 }
 
-/// A random challenge from a bootstrapping member, which prevents the replay of old anchors.
+/// A random challenge from a bootstrapping member, which prevents the replay of old responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Nonce(pub [u8; 32]);
 
@@ -76,9 +77,9 @@ pub struct AnchorVote {
     pub height: Height,
     /// The digest of that block's header.
     pub digest: Digest,
-    /// The signer's seat.
+    /// The signer's index in the committee.
     pub seat: Seat,
-    /// The signature by that seat's consensus key.
+    /// The signature by the signer's consensus key.
     pub signature: Signature,
 }
 
@@ -91,8 +92,8 @@ impl AnchorVote {
             .digest(&self.digest)
     }
 
-    /// Returns the signature to verify, or `None` if the report is for another view or the seat has
-    /// no key.
+    /// Returns the signature to verify, or `None` if the report is for another view or the signer
+    /// has no key.
     pub fn check(&self, view: &View) -> Option<Check> {
         let statement = self.statement(view.chain());
         check(view, self.view, self.seat, statement, self.signature)

@@ -19,7 +19,8 @@ pub enum Kind {
     Write,
     /// The signer has locked on a quorum of WRITEs (PBFT's commit).
     Accept,
-    /// The signer has executed and durably stored the block. The regency of this vote is always 0.
+    /// The signer has executed and durably stored the block. This vote does not depend on a leader,
+    /// so its term number is always 0.
     Persist,
 }
 
@@ -62,7 +63,7 @@ pub struct Ballot {
     pub kind: Kind,
     /// The view in which the vote is cast.
     pub view: ViewId,
-    /// The regency in which the vote is cast, or 0 for PERSIST.
+    /// The leader term in which the vote is cast, or 0 for PERSIST.
     pub regency: Regency,
     /// The height to which the vote applies.
     pub height: Height,
@@ -71,8 +72,8 @@ pub struct Ballot {
 }
 
 impl Ballot {
-    /// Returns whether the ballot is well formed: its height is above 0, and a PERSIST has
-    /// regency 0.
+    /// Returns whether the ballot is well formed: its height is above 0, and a PERSIST has leader
+    /// term 0.
     pub fn is_canonical(&self) -> bool {
         let is_regency_right = self.kind != Kind::Persist || self.regency == Regency(0);
         is_regency_right && self.height > Height(0)
@@ -88,20 +89,20 @@ impl Ballot {
     }
 }
 
-/// A ballot signed by one seat.
+/// A ballot signed by one committee member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote {
     /// The content of the vote.
     pub ballot: Ballot,
-    /// The signer's seat.
+    /// The signer's index in the committee.
     pub seat: Seat,
-    /// The signature by that seat's consensus key.
+    /// The signature by the signer's consensus key.
     pub signature: Signature,
 }
 
 impl Vote {
     /// Returns the signature to verify, or `None` if the ballot is malformed, the view differs or
-    /// the seat has no key.
+    /// the signer has no key.
     pub fn check(&self, view: &View) -> Option<Check> {
         if self.ballot.view != view.id() || !self.ballot.is_canonical() {
             return None;

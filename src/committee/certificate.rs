@@ -9,11 +9,11 @@ use super::{Ballot, Kind, SEATS_MAX, Seat, View, Vote};
 use crate::crypto::{Check, Digest, Domain, Hasher, SIGN_VERSION, Signature, Verified, Verifier};
 use crate::mutants::{self, Mutant};
 
-/// A set of seats, stored as a bitmap with the least significant bit first. Text formats encode it
-/// as hex.
+/// A set of seats (committee indexes), stored as a bitmap with the least significant bit first.
+/// Text formats encode it as hex.
 ///
-/// Deserialization rejects trailing zero bytes and seats beyond the maximum committee size, so each
-/// set has one encoding.
+/// Deserialization rejects trailing zero bytes and indexes beyond the maximum committee size, so
+/// each set has one encoding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SeatSet(Vec<u8>);
 
@@ -36,12 +36,12 @@ impl SeatSet {
             .is_some_and(|byte| byte & (1 << (seat.index() % 8)) != 0)
     }
 
-    /// Returns the number of seats in the set.
+    /// Returns the number of committee members in the set.
     pub fn count(&self) -> usize {
         self.0.iter().map(|byte| byte.count_ones() as usize).sum()
     }
 
-    /// Returns the seats in ascending order.
+    /// Returns the committee indexes in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = Seat> + '_ {
         let seats = (0..self.0.len() * 8).filter_map(|index| u16::try_from(index).ok());
         seats.map(Seat).filter(|seat| self.contains(*seat))
@@ -105,7 +105,7 @@ pub enum CertificateError {
         /// The view against which it was checked.
         want: super::ViewId,
     },
-    /// Fewer than a quorum of seats signed.
+    /// Fewer than a quorum of committee members signed.
     #[error("it has {have} signatures, but a quorum is {need}")]
     NoQuorum {
         /// The number of distinct signers.
@@ -116,15 +116,15 @@ pub enum CertificateError {
     /// The numbers of signers and signatures differ, or the bitmap or ballot is not canonical.
     #[error("it is malformed ({signers} signers, {signatures} signatures)")]
     Malformed {
-        /// The number of seats in the bitmap.
+        /// The number of signers in the bitmap.
         signers: usize,
         /// The number of signatures.
         signatures: usize,
     },
-    /// A signer is not a seat of the view, or its seat has no key.
+    /// A signer is not on the view's committee, or has no consensus key.
     #[error("seat {seat} has no key in this view")]
     NoSeat {
-        /// The seat that the bitmap names.
+        /// The signer's index in the committee.
         seat: Seat,
     },
     /// A signature is invalid.
@@ -137,9 +137,9 @@ pub enum CertificateError {
 pub struct Certificate {
     /// The ballot that all signers signed.
     pub ballot: Ballot,
-    /// The seats that signed.
+    /// The committee members that signed.
     pub signers: SeatSet,
-    /// One signature for each signer, in seat order.
+    /// One signature for each signer, in committee order.
     pub signatures: Vec<Signature>,
 }
 

@@ -18,7 +18,8 @@ pub const MEMBERS_MAX: usize = 4096;
 /// The maximum weight of one member.
 pub const WEIGHT_MAX: u32 = 256;
 
-/// The maximum total weight of all members, which is the number of positions on a ring.
+/// The maximum total weight of all members. Sampling hashes one position for each unit of weight,
+/// so this bounds its cost.
 pub const POSITIONS_MAX: usize = 8 * MEMBERS_MAX;
 
 /// A member that is eligible for the committee.
@@ -26,8 +27,8 @@ pub const POSITIONS_MAX: usize = 8 * MEMBERS_MAX;
 pub struct Candidate {
     /// The member's ID.
     pub member: MemberId,
-    /// The number of positions that the member has on each ring. A member with weight 0 is never
-    /// selected.
+    /// The member's sampling weight, to which its probability of selection is proportional. A
+    /// member with weight 0 is never selected.
     pub weight: u32,
 }
 

@@ -20,7 +20,7 @@ use crate::crypto::Digest;
 pub enum Promised {
     /// A PROPOSE, WRITE, ACCEPT or PERSIST.
     Vote(Ballot),
-    /// A STOP-DATA for the given regency.
+    /// A report to a new leader (STOP-DATA) for the given leader term.
     StopData(Regency),
 }
 
@@ -46,7 +46,7 @@ impl fmt::Display for Promised {
 /// signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lapse {
-    /// The seat that presented the statement.
+    /// The committee member that showed us our own statement.
     pub holder: Seat,
     /// The statement that the log lacks.
     pub promise: Promised,
@@ -103,7 +103,7 @@ impl Memory {
         newest.is_some_and(|own| own == named || own.regency > named.regency)
     }
 
-    /// Returns whether our own STOP-DATA is recorded or belongs to a regency below the installed
+    /// Returns whether our own STOP-DATA is recorded or belongs to a leader term before the current
     /// one.
     pub fn knows_stop_data(&self, data: &StopData) -> bool {
         data.regency < self.installed || self.stopped.as_ref() == Some(data)

@@ -24,7 +24,7 @@ pub struct Promise {
     pub lock: Option<Certificate>,
 }
 
-/// All promises that a member has made in one view.
+/// The votes and locks of one member in one view, which it must never contradict.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Promises {
     pub(super) installed: Regency,
@@ -87,8 +87,8 @@ impl Promises {
         }
     }
 
-    /// Discards the promises below `height`, which a block certificate must cover. The voter never
-    /// signs at those heights again.
+    /// Discards the recorded votes and locks below `height`, which a block certificate must cover.
+    /// The voter never signs at those heights again.
     pub fn forget_below(&mut self, height: Height) {
         self.floor = self.floor.max(height);
         let height = self.floor;

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{Candidates, SEATS_MAX, Sizes};
 
 /// By default, all members form the committee if there are fewer than this, because a safe sample
-/// would hardly be smaller.
+/// would be almost as large as the whole membership.
 pub const EVERYONE_BELOW: u32 = 100;
 
 /// The denominator for parts per million.

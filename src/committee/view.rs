@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{Height, MemberId, Regency, Seat, Sizes, ViewId, ring_order};
 use crate::crypto::{Check, Digest, PublicKey, SecretKey, SignBytes, Signature, Tag};
 
-/// The maximum number of seats on a committee.
+/// The maximum number of members on a committee.
 pub const SEATS_MAX: usize = 256;
 
 /// A consensus key, with a proof of possession and an endorsement by the member's identity key.
@@ -85,34 +85,35 @@ impl KeyProof {
     }
 }
 
-/// The member and consensus key of one seat.
+/// One committee member and its consensus key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeatKey {
-    /// The member that occupies the seat.
+    /// The member's ID.
     pub member: MemberId,
-    /// The seat's consensus key. A seat without one cannot vote, but still counts towards n.
+    /// The member's consensus key. A member without one cannot vote, but still counts towards the
+    /// committee size n.
     pub key: Option<PublicKey>,
 }
 
-/// The reason why a list of seats is not a valid committee.
+/// The reason why a list of members and keys is not a valid committee.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ViewError {
-    /// There are no seats, or more than [`SEATS_MAX`].
+    /// The committee is empty or has more than [`SEATS_MAX`] members.
     #[error("a view must have 1 to {SEATS_MAX} seats, not {seats}")]
     Size {
-        /// The number of seats.
+        /// The number of committee members.
         seats: usize,
     },
-    /// Two seats have the same member or the same key.
+    /// The same member or the same key appears twice in the committee.
     #[error("seat {seat} repeats the member or the key of an earlier one")]
     Repeated {
-        /// The later of the two seats.
+        /// The committee index of the second occurrence.
         seat: Seat,
     },
-    /// More than f seats have no key.
+    /// More than f committee members have no key.
     #[error("{dead} seats have no key, but the limit is {most}")]
     TooManyDead {
-        /// The number of seats without a key.
+        /// The number of committee members without a key.
         dead: usize,
         /// The limit, which is f.
         most: usize,
@@ -136,7 +137,7 @@ pub struct View {
     chain: Digest,
     opening: Opening,
     seats: Vec<SeatKey>,
-    /// The seats that have a key, in the order in which they lead.
+    /// The committee members that have a key, in the order in which they lead.
     leaders: Vec<Seat>,
 }
 
@@ -207,22 +208,23 @@ impl View {
         Sizes::of(self.seats.len())
     }
 
-    /// Returns the seats in order.
+    /// Returns the committee members and their keys in order.
     pub fn seats(&self) -> &[SeatKey] {
         &self.seats
     }
 
-    /// Returns the consensus key of `seat`, or `None` if the seat has no key or does not exist.
+    /// Returns the consensus key of `seat`, or `None` if that committee index has no key or does
+    /// not exist.
     pub fn key(&self, seat: Seat) -> Option<PublicKey> {
         self.seats.get(seat.index())?.key
     }
 
-    /// Returns the member in `seat`.
+    /// Returns the committee member at index `seat`.
     pub fn member(&self, seat: Seat) -> Option<MemberId> {
         Some(self.seats.get(seat.index())?.member)
     }
 
-    /// Returns the seat of `member`, if it is on the committee.
+    /// Returns the index of `member` in the committee, if it is on it.
     pub fn seat_of(&self, member: &MemberId) -> Option<Seat> {
         self.seats
             .iter()
@@ -230,8 +232,8 @@ impl View {
             .map(seat_at)
     }
 
-    /// Returns the leader of `regency`. The seats that have a key take turns in a pseudorandom
-    /// order that is fixed for the view.
+    /// Returns the leader of `regency`. The committee members that have a key take turns in a
+    /// pseudorandom order that is fixed for the view.
     pub fn leader(&self, regency: Regency) -> Seat {
         assert!(
             !self.leaders.is_empty(),

@@ -26,18 +26,18 @@ use crate::crypto::threshold::{Party, Terms};
 use crate::crypto::{Check, Digest, PublicKey, SecretKey, SignBytes, Signature, Tag, Verified};
 use crate::mutants::{self, Mutant};
 
-/// A proposal digest and the regency in which it was voted for.
+/// A proposal digest and the leader term in which it was voted for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lock {
-    /// The regency of the vote.
+    /// The leader term of the vote.
     pub regency: Regency,
     /// The digest of the proposal.
     pub digest: Digest,
 }
 
-/// The maximum number of claims in one STOP-DATA. It exceeds `ahead_max + window` for all valid
-/// genesis parameters. The limit matters because each claim makes the receiver verify a
-/// certificate.
+/// The maximum number of claims (locks and decisions) in one report to a new leader. It exceeds
+/// `ahead_max + window` for all valid genesis parameters. The limit matters because each claim
+/// makes the receiver verify a certificate.
 pub const CLAIMS_MAX: usize = 512;
 
 /// A member's report, in a leader change, of its decision or lock at one height.
@@ -47,7 +47,7 @@ pub struct Claim {
     pub height: Height,
     /// `true` if the member has a quorum of ACCEPTs, and `false` if it only has a lock.
     pub is_decided: bool,
-    /// The regency and digest of the decision or lock.
+    /// The leader term and digest of the decision or lock.
     pub lock: Lock,
 }
 
@@ -58,7 +58,7 @@ pub struct Claim {
 pub struct StopData {
     /// The view in which the leader changes.
     pub view: ViewId,
-    /// The new regency. The report is valid for no other.
+    /// The new leader term. The report is valid only for that term.
     pub regency: Regency,
     /// The height of the signer's latest block certificate, or of the block that started the view.
     pub base: Height,
@@ -69,9 +69,9 @@ pub struct StopData {
     /// One claim for each height above `base` that has a decision or a lock, in ascending order.
     /// There are at most [`CLAIMS_MAX`].
     pub claims: Vec<Claim>,
-    /// The signer's seat.
+    /// The signer's index in the committee.
     pub seat: Seat,
-    /// The signature by that seat's consensus key.
+    /// The signature by the signer's consensus key.
     pub signature: Signature,
 }
 
@@ -99,8 +99,9 @@ impl StopData {
         self.regency == regency || (mutants::is(Mutant::StopDataReused) && self.regency < regency)
     }
 
-    /// Returns whether the claims are within their limit, have strictly ascending heights above the
-    /// base, and come from earlier regencies.
+    /// Returns whether the claims are well formed. There must be at most [`CLAIMS_MAX`], their
+    /// heights must be strictly ascending and above `base`, and they must come from earlier leader
+    /// terms.
     pub fn is_canonical(&self) -> bool {
         let floor = [self.base];
         let heights = self.claims.iter().map(|claim| claim.height);
@@ -114,7 +115,7 @@ impl StopData {
     }
 
     /// Returns the signature to verify, or `None` if the claims are malformed, the view differs or
-    /// the seat has no key.
+    /// the signer has no key.
     pub fn check(&self, view: &View) -> Option<Check> {
         if self.view != view.id() || !self.is_canonical() {
             return None;
@@ -132,7 +133,7 @@ impl StopData {
 /// A change to the voter's state, which must be durable before the associated vote is sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VoterRecord {
-    /// A regency was installed, so nothing more is signed for lower regencies.
+    /// The member entered a new leader term, so it signs nothing more for earlier terms.
     Installed(Regency),
     /// A PROPOSE was signed.
     Proposed(Height, Lock),
@@ -145,7 +146,8 @@ pub enum VoterRecord {
     /// A STOP-DATA was signed. Its certificates are stored too, because they may have been
     /// superseded by the time it must be retransmitted.
     Stopped(StopData, Vec<Certificate>),
-    /// The promises below this height were discarded, so nothing more is signed there.
+    /// The recorded votes and locks below this height were discarded, so nothing more is signed
+    /// there.
     Forgotten(Height),
     /// The log was found to be rolled back, so nothing more is signed.
     Lapsed(Lapse),
@@ -154,12 +156,12 @@ pub enum VoterRecord {
 /// The reason why the voter refused to sign. Its state is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// The request is for a regency below the installed one.
+    /// The request is for a leader term before the current one.
     #[error("regency {regency} is below the installed regency {installed}")]
     OldRegency {
-        /// The requested regency.
+        /// The requested leader term.
         regency: Regency,
-        /// The installed regency.
+        /// The current leader term.
         installed: Regency,
     },
     /// The vote would conflict with one that was already signed.
@@ -168,12 +170,13 @@ pub enum Refused {
         /// The height of the conflict.
         height: Height,
     },
-    /// A block certificate covers the height, and the promises there have been discarded.
+    /// A block certificate covers the height, and the votes and locks recorded for it have been
+    /// discarded.
     #[error("height {height} is already certified; votes are only kept from height {floor}")]
     Forgotten {
         /// The requested height.
         height: Height,
-        /// The lowest height for which promises are retained.
+        /// The lowest height for which votes and locks are retained.
         floor: Height,
     },
     /// The claims fail [`StopData::is_canonical`], which is a bug in the caller.
@@ -187,7 +190,8 @@ pub enum Refused {
     NoWriteCertificate,
 }
 
-/// The consensus key of one seat in one view, together with the promises made with it.
+/// The consensus key of one committee member in one view, together with the record of the votes
+/// signed with that key.
 #[derive(Debug)]
 pub struct Voter {
     chain: Digest,
@@ -201,8 +205,8 @@ pub struct Voter {
 type Signed = (Vec<VoterRecord>, Verified<Vote>);
 
 impl Voter {
-    /// Creates a voter without any promises, or returns `None` if `secret` is not the key of a seat
-    /// in `view`.
+    /// Creates a voter that has signed nothing, or returns `None` if `secret` is not the key of a
+    /// committee member in `view`.
     pub fn new(view: &View, secret: SecretKey) -> Option<Self> {
         let public = secret.public();
         let index = view
@@ -218,12 +222,12 @@ impl Voter {
         })
     }
 
-    /// Returns the voter with the promises that were replayed from the log.
+    /// Returns the voter with the votes and locks that were replayed from the log.
     pub fn resumed(self, kept: Promises) -> Self {
         Self { kept, ..self }
     }
 
-    /// Returns the voter's seat.
+    /// Returns the voter's index in the committee.
     pub fn seat(&self) -> Seat {
         self.seat
     }
@@ -233,8 +237,8 @@ impl Voter {
         self.secret.public()
     }
 
-    /// Returns this seat's threshold signature share for `statement`. `place` is its index among
-    /// the receivers. Returns `None` if a dealing is malformed.
+    /// Returns this committee member's threshold signature share for `statement`. `place` is its
+    /// index among the receivers in the key generation. Returns `None` if a dealing is malformed.
     pub fn share<'d>(
         &self,
         terms: &Terms<'_>,
@@ -246,7 +250,7 @@ impl Voter {
         Some(share.sign(statement.as_slice()))
     }
 
-    /// Returns the installed regency.
+    /// Returns the current leader term.
     pub fn installed(&self) -> Regency {
         self.kept.installed
     }
@@ -277,7 +281,7 @@ impl Voter {
             .map(|(height, digest)| (*height, *digest))
     }
 
-    /// Returns the lowest height for which promises are retained.
+    /// Returns the lowest height for which votes and locks are retained.
     pub fn floor(&self) -> Height {
         self.kept.floor
     }
@@ -297,8 +301,8 @@ impl Voter {
         self.kept.resume(record);
     }
 
-    /// Discards the promises below `height`, which a block certificate must cover. The voter never
-    /// signs at those heights again.
+    /// Discards the recorded votes and locks below `height`, which a block certificate must cover.
+    /// The voter never signs at those heights again.
     pub fn forget_below(&mut self, height: Height) {
         self.kept.forget_below(height);
     }
@@ -308,8 +312,8 @@ impl Voter {
         self.kept.records()
     }
 
-    /// Signs PROPOSE and installs `regency`. Repeating a call returns the same vote without new
-    /// records.
+    /// Signs PROPOSE and enters the leader term `regency`. Repeating a call returns the same vote
+    /// without new records.
     pub fn propose(
         &mut self,
         regency: Regency,
@@ -324,8 +328,8 @@ impl Voter {
         self.vote_once(Kind::Propose, regency, height, digest, earlier)
     }
 
-    /// Signs WRITE and installs `regency`. Repeating a call returns the same vote without new
-    /// records.
+    /// Signs WRITE and enters the leader term `regency`. Repeating a call returns the same vote
+    /// without new records.
     pub fn write(
         &mut self,
         regency: Regency,
@@ -417,16 +421,17 @@ impl Voter {
         Ok(self.sign(records, Kind::Persist, Regency(0), height, header))
     }
 
-    /// Installs `regency` after a valid SYNC. Returns no records if it or a higher one is already
-    /// installed.
+    /// Enters the leader term `regency` after a valid SYNC (the new leader's new-view message).
+    /// Returns no records if we are already in that term or a later one.
     pub fn install(&mut self, regency: Regency) -> Vec<VoterRecord> {
         let records = self.install_records(regency).unwrap_or_default();
         records.iter().for_each(|record| self.kept.apply(record));
         records
     }
 
-    /// Signs STOP-DATA for `regency` and installs it. `proofs` contains the certificates for the
-    /// base and the claims. A second call for the same regency returns the original message.
+    /// Signs STOP-DATA for `regency` and enters that leader term. `proofs` contains the
+    /// certificates for our latest certified block and for each claimed lock or decision. A second
+    /// call for the same term returns the original message.
     pub fn stop(
         &mut self,
         regency: Regency,
@@ -484,9 +489,9 @@ impl Voter {
         })
     }
 
-    /// Signs an anchor for a bootstrapping member. The height and digest must be those of the
-    /// latest durable block certificate. This is allowed after a rollback, because it makes no
-    /// promise.
+    /// Signs a report of our latest block for a bootstrapping member. The height and digest must be
+    /// those of the latest durable block certificate. This is allowed after a rollback, because it
+    /// makes no promise.
     pub fn vouch_anchor(&self, nonce: Nonce, (height, digest): (Height, Digest)) -> AnchorVote {
         let mut vote = AnchorVote {
             view: self.view,

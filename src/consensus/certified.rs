@@ -18,11 +18,12 @@ use crate::blocks::codec;
 use crate::crypto::Digest;
 use crate::machine::Time;
 
-/// The maximum size of a payload. Larger ones are ignored. A certificate of 256 seats is 17 KiB.
+/// The maximum size of a payload. Larger ones are ignored. A certificate with 256 signatures is 17
+/// KiB.
 pub const PAYLOAD_BYTES_MAX: usize = 64 << 10;
 
-/// The number of recent emissions that are remembered to detect conflicts. Items for older places
-/// are ignored.
+/// The number of recently finalized blocks that are remembered to detect conflicts. Certificates
+/// for older heights are ignored.
 pub const RECENT_PLACES_MAX: usize = 64;
 
 /// This engine's entry in the registry.
@@ -37,16 +38,16 @@ pub(super) static PLUGIN: EnginePlugin = EnginePlugin {
     make: |setup| Ok(Box::new(Certified::new(&setup)?)),
 };
 
-/// Evidence of a fork: two items with different digests at one place.
+/// Evidence of a fork: two items (certified blocks) with different digests at one height.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conflict {
-    /// The place of both items.
+    /// The block height of both items.
     pub place: u64,
     /// The digest that was emitted first, which remains in effect. If an engine saw both items
     /// before emitting either, this is the one that it saw first.
     pub emitted: Digest,
     /// The first item's payload. It is empty if the item was emitted before the last restart, in
-    /// which case the host has it.
+    /// which case the replica has stored it.
     pub emitted_payload: Bytes,
     /// The digest of the second item.
     pub other: Digest,
@@ -55,7 +56,7 @@ pub struct Conflict {
 }
 
 impl Conflict {
-    /// Decodes the evidence of a dead view, or the journal record of one.
+    /// Decodes the evidence of a fork, as found in a fault report or a journal record.
     ///
     /// # Errors
     ///
@@ -103,7 +104,7 @@ impl Certified {
                 Some((digest, payload)) if digest != item.digest => {
                     self.die(item, digest, payload, out);
                 }
-                // A duplicate, or already covered by a later emission.
+                // This is a duplicate, or a later block has already been finalized.
                 Some(_) | None => self.ignored += 1,
             }
         }

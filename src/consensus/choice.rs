@@ -91,8 +91,8 @@ impl<'a> EngineChoice<'a> {
         })
     }
 
-    /// Returns the engine's finality for a group of `members`. If the engine cannot be created
-    /// without a key, returns the plugin's default.
+    /// Returns the engine's finality for a ledger with `members` members. If the engine cannot be
+    /// created without a key, returns the plugin's default.
     ///
     /// # Errors
     ///
@@ -111,8 +111,8 @@ impl<'a> EngineChoice<'a> {
 }
 
 impl Finality {
-    /// Returns the error bound that responses and proofs state for a group of `members`, or `None`
-    /// if finality is deterministic.
+    /// Returns the error bound that responses and proofs state for a ledger with `members` members,
+    /// or `None` if finality is deterministic.
     pub fn chance(self, members: usize) -> Option<Chance> {
         match self {
             Self::Certificate => None,

@@ -64,9 +64,10 @@ pub struct Item {
 /// An input to an engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EngineInput {
-    /// The host is ready. The engine starts, or resumes from its journal.
+    /// The host (the replica that drives the engine) is ready. The engine starts, or resumes from
+    /// its journal.
     Start,
-    /// The host has validated this item and wants it to be agreed.
+    /// The replica has validated this item, usually a certified block, and wants it to be agreed.
     Submit(Item),
     /// A message from another participant.
     Message {
@@ -79,7 +80,7 @@ pub enum EngineInput {
     Timer(u64),
 }
 
-/// An action that an engine requests. The host performs actions in order.
+/// An action that an engine requests. The replica performs actions in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EngineOutput {
     /// Append a record to the journal, and make it durable before performing any later action.
@@ -109,19 +110,21 @@ pub enum EngineOutput {
 /// A record in an engine's journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalRecord {
-    /// The host may delete the record once it has durably stored an emission at this place or
-    /// above. Use `u64::MAX` to keep the record forever.
+    /// The replica may delete the record once it has durably stored an agreed item at this height
+    /// or above. Use `u64::MAX` to keep the record forever.
     pub place: u64,
     /// The data that the engine gets back in [`EngineSetup::journal`] after a restart.
     pub bytes: Bytes,
 }
 
-/// An emission: an agreed item, which also settles the places since the previous emission.
+/// An emission, which is the engine's output: an agreed item. It also finalizes all heights since
+/// the previous emission.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Agreed {
-    /// The lowest place covered, which is one above the previous emission's place.
+    /// The lowest block height that this item finalizes, which is one above the previous agreed
+    /// item.
     pub from: u64,
-    /// The agreed item. Its place is the highest one covered.
+    /// The agreed item. Its height is the highest one that is finalized.
     pub item: Item,
 }
 
@@ -139,8 +142,8 @@ pub struct EngineFault {
 /// The kinds of misbehaviour that engines detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EngineFaultKind {
-    /// Two different items exist at one place, so more than f committee members are faulty and the
-    /// view cannot continue. The engine emits nothing above that place.
+    /// Two different items exist at one height, so more than f committee members are faulty and the
+    /// view cannot continue. The engine emits nothing above that height.
     DeadView,
     /// A participant sent contradictory messages.
     Equivocation,
@@ -148,12 +151,13 @@ pub enum EngineFaultKind {
     BadMessage,
 }
 
-/// The guarantee that an emission carries. It affects only responses, proofs and bootstrap.
+/// The guarantee that comes with an engine's decision. It affects only responses, proofs and
+/// bootstrap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finality {
-    /// Deterministic finality: the certificate proves the emission to anyone.
+    /// Deterministic finality: the certificate proves the decision to anyone.
     Certificate,
-    /// The emission is wrong with a bounded probability.
+    /// The decision is wrong with a bounded probability.
     Probabilistic {
         /// The probability is at most `2^-error_bits`.
         error_bits: u32,
@@ -169,10 +173,10 @@ pub struct Participant {
     pub key: Option<PublicKey>,
 }
 
-/// The last emission that the host has durably stored.
+/// The last agreed item that the replica has durably stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
-    /// The emission's place. Place 0 is the genesis block.
+    /// The item's block height. Height 0 is the genesis block.
     pub place: u64,
     /// The digest of the emitted item.
     pub digest: Digest,
@@ -185,17 +189,17 @@ pub struct EngineSetup {
     pub chain: Digest,
     /// The participants, sorted by id and without duplicates.
     pub participants: Vec<Participant>,
-    /// This participant, or `None` for an engine that only watches.
+    /// This participant, or `None` for an engine that only observes and does not vote.
     pub me: Option<MemberId>,
     /// This participant's signing key, for engines that sign.
     pub secret: Option<SecretKey>,
     /// The scheme used to verify signatures.
     pub verifier: Verifier,
-    /// The seed for all of the engine's randomness, chosen by the host.
+    /// The seed for all of the engine's randomness, chosen by the replica.
     pub seed: [u8; 32],
-    /// The last emission that the host has durably stored. The engine resumes above it.
+    /// The last agreed item that the replica has durably stored. The engine resumes above it.
     pub emitted: Mark,
-    /// Every saved record that the host has not deleted, in order.
+    /// Every saved record that the replica has not deleted, in order.
     pub journal: Vec<Bytes>,
 }
 
@@ -233,7 +237,7 @@ pub trait Engine: Send {
     /// Returns the name under which the engine is registered.
     fn name(&self) -> &'static str;
 
-    /// Returns the guarantee that its emissions carry.
+    /// Returns the finality guarantee of the engine's decisions.
     fn finality(&self) -> Finality;
 
     /// Returns whether the engine is CPU-intensive, in which case the node runs it on its own
@@ -251,19 +255,19 @@ pub trait Engine: Send {
     /// Returns the number of inputs that were ignored.
     fn ignored(&self) -> u64;
 
-    /// Receives, before the engine starts, the host's validator for items that come from other
-    /// participants.
+    /// Gives the engine a function that validates items from other participants. This is called
+    /// before the engine starts.
     ///
-    /// Items that the host submits are already valid, so an engine that emits only those can keep
-    /// the default implementation.
+    /// Items that the replica submits are already valid, so an engine that emits only those can
+    /// keep the default implementation.
     fn judge_by(&mut self, judge: ItemJudge) {
         drop(judge);
     }
 
-    /// Returns whether the engine reaches agreement with its peers before it emits. If so, the host
-    /// follows the contract in the module documentation.
+    /// Returns whether the engine reaches agreement with its peers before it emits. If so, the
+    /// replica follows the contract in the module documentation.
     ///
-    /// Otherwise the host creates the engine once per process start, with the founders as
+    /// Otherwise the replica creates the engine once per process start, with the founders as
     /// participants and no key, and submits the certificates of locally executed blocks.
     fn agrees(&self) -> bool {
         false
@@ -287,7 +291,7 @@ pub trait Engine: Send {
         None
     }
 
-    /// Estimates the memory used for undecided places. The conformance suite checks that it is
+    /// Estimates the memory used for undecided heights. The conformance suite checks that it is
     /// bounded.
     fn held_bytes(&self) -> usize {
         0
@@ -305,8 +309,8 @@ pub struct EngineProfile {
     pub costs: &'static str,
 }
 
-/// Decides whether a correct host could have submitted an item. The result must depend only on the
-/// item, so that all participants get the same one.
+/// Decides whether a correct replica could have submitted an item. The result must depend only on
+/// the item, so that all participants get the same one.
 pub type ItemJudge = Arc<dyn Fn(&Item) -> bool + Send + Sync>;
 
 /// The roles for which an engine can be chosen.

@@ -61,7 +61,8 @@ pub enum Domain {
     Outcome,
     /// A node, leaf or key of the authenticated map.
     Map,
-    /// A member's position on a ring, or a seed for such positions.
+    /// A member's position in a pseudorandom ordering (a ring) for leader rotation or committee
+    /// sampling, or a seed for such positions.
     Ring,
     /// A complete application state.
     State,

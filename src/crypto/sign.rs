@@ -26,9 +26,11 @@ pub enum Tag {
     Persist,
     /// A STOP-DATA, which reports a member's locks and decisions in a leader change.
     StopData,
-    /// Reserved for STOP, which is currently authenticated only by the connection.
+    /// Reserved for STOP (a request for a leader change), which is currently authenticated only by
+    /// the connection.
     Stop,
-    /// Reserved for SYNC, which currently needs no signature of its own.
+    /// Reserved for SYNC (the message that starts a leader's term), which currently needs no
+    /// signature of its own.
     Sync,
     /// A client's group of transactions.
     Group,

@@ -15,8 +15,9 @@ use crate::committee::{Regency, Voter};
 use crate::machine::Span;
 use crate::mutants::{self, Mutant};
 
-/// For this many timeouts, new blocks do not retract a complaint about censorship or a slow leader.
-/// That gives the other seats time to notice the same problem.
+/// After we complain about censorship or a slow leader, new blocks do not retract the complaint for
+/// this many timeout periods. That gives the other committee members time to notice the same
+/// problem.
 const COMPLAINT_TIMEOUTS: u64 = 8;
 
 impl RegencyChange {
@@ -83,12 +84,12 @@ impl RegencyChange {
             .arm(Timer::Progress(context.core.regency), after);
     }
 
-    /// Returns the duration of one half of the progress timer. The timer runs twice as fast while
-    /// the leader is disconnected.
+    /// Returns the duration of one half of the progress timer, which runs in two halves before we
+    /// ask for a new leader. The timer runs twice as fast while the leader is disconnected.
     ///
-    /// This does not endanger a working leader. A change needs f + 1 seats, and a leader that has
-    /// lost f + 1 seats has no quorum if n is 3f + 1 or 3f + 2. If n is 3f + 3 it may have exactly
-    /// a quorum left, and may be replaced early.
+    /// This does not endanger a working leader. A change needs f + 1 committee members, and a
+    /// leader that has lost f + 1 members has no quorum if n is 3f + 1 or 3f + 2. If n is 3f + 3 it
+    /// may have exactly a quorum left, and may be replaced early.
     fn half(&self, context: &Scene<'_>) -> Span {
         let is_lost = context.core.presence.has_lost(context.core.leader());
         let parts = if is_lost { 4 } else { 2 };
@@ -99,7 +100,8 @@ impl RegencyChange {
     /// extend it again, so a leader gains no time from a flapping connection.
     pub(super) fn hurry(&mut self, context: &mut Scene<'_>) {
         if self.watch == Watch::Off {
-            self.pace.earn(context.now); // Apply the decay so far before pausing it.
+            // Apply the timeout's idle decay up to now, before pausing it.
+            self.pace.earn(context.now);
         }
         self.pace.doubt(context.now);
         let is_on = self.watch != Watch::Off && context.core.seat().is_some();
@@ -108,9 +110,9 @@ impl RegencyChange {
         }
     }
 
-    /// Handles the end of one half of the timer and starts the next half. After the first half, it
-    /// asks all seats for their status, in case we only missed messages. Returns whether it was the
-    /// first half.
+    /// Handles the end of one half of the progress timer and starts the next half. After the first
+    /// half, it asks all committee members for their status, in case we only missed messages.
+    /// Returns whether it was the first half.
     pub(super) fn pass_half(&mut self, context: &mut Scene<'_>) -> bool {
         let is_first = self.watch == Watch::First;
         if is_first {
@@ -126,7 +128,7 @@ impl RegencyChange {
         is_first
     }
 
-    /// Asks for a leader change because of censorship or slowness, at most once in a regency.
+    /// Asks for a leader change because of censorship or slowness, at most once in a leader term.
     pub(super) fn complain(&mut self, context: &mut Scene<'_>) -> Outcome<State> {
         if !self.insist(context) {
             return Handled;
@@ -160,7 +162,8 @@ impl RegencyChange {
         Transition(State::Steady {})
     }
 
-    /// Broadcasts STOP for the regency that we want, and counts it as our own vote.
+    /// Broadcasts STOP (a request for a leader change) for the leader term that we want, and counts
+    /// it as our own vote.
     pub(super) fn say_stop(&mut self, context: &mut Scene<'_>) {
         let Some(seat) = context.core.seat() else {
             return;
@@ -182,8 +185,8 @@ impl RegencyChange {
         self.say_stop_data(context);
     }
 
-    /// Sends our stored STOP-DATA to the leader. A retransmission must be identical, or it would be
-    /// equivocation.
+    /// Sends our stored report of locks and decisions (STOP-DATA) to the leader. A retransmission
+    /// must be identical, or it would be equivocation.
     pub(super) fn say_stop_data(&mut self, context: &mut Scene<'_>) {
         let leader = context.core.leader();
         let own = context.core.seat().filter(|own| *own != leader);
@@ -193,8 +196,8 @@ impl RegencyChange {
         }
     }
 
-    /// Joins a leader change that f + 1 seats want. At least one of them is correct, so faulty
-    /// seats cannot start a change alone.
+    /// Joins a leader change that f + 1 committee members want. At least one of them is correct, so
+    /// faulty members cannot start a change alone.
     pub(super) fn join(&mut self, context: &mut Scene<'_>) {
         let f1 = match mutants::is(Mutant::EagerJoin) {
             true => 1,
@@ -207,8 +210,8 @@ impl RegencyChange {
         }
     }
 
-    /// Installs the highest regency that q seats want. If there is none, moves to `otherwise` or
-    /// stays in the current state.
+    /// Enters the highest leader term that a quorum has requested. If there is none, moves to the
+    /// state `otherwise` or stays in the current state.
     pub(super) fn count(
         &mut self,
         context: &mut Scene<'_>,
@@ -216,7 +219,8 @@ impl RegencyChange {
     ) -> Outcome<State> {
         let q = context.core.view.sizes().q;
         let wanted = self.stops.wanted_by(q, None, context.now);
-        // STOP-DATA is a promise, so it must wait for the rollback check.
+        // Signing STOP-DATA commits us to the new leader term, so it must wait until we have
+        // checked that our log was not rolled back.
         let may_promise = context.core.seat().is_some() && context.core.is_cleared();
         if wanted > context.core.regency && may_promise {
             return Transition(self.install(wanted, context));
@@ -227,7 +231,8 @@ impl RegencyChange {
         otherwise.map_or(Handled, Transition)
     }
 
-    /// Durably installs `regency` and submits our STOP-DATA to its leader.
+    /// Durably enters the leader term `regency`, and sends its leader our locks and decisions
+    /// (STOP-DATA).
     pub(super) fn install(&mut self, regency: Regency, context: &mut Scene<'_>) -> State {
         assert!(regency > context.core.regency, "a regency never goes back");
         self.unwatch(context);
@@ -256,7 +261,7 @@ impl RegencyChange {
         self.gather(context)
     }
 
-    /// Updates the timeout at the end of a regency. `change` is the time from our STOP to the
+    /// Updates the timeout at the end of a leader term. `change` is the time from our STOP to the
     /// quorum of STOPs.
     fn end(&mut self, change: Span, context: &Scene<'_>) {
         let was_silent = context.core.leader_heard < self.questioned_at;
@@ -276,8 +281,9 @@ impl RegencyChange {
         self.gather(context)
     }
 
-    /// Starts waiting for SYNC or, as the new leader, for STOP-DATA. The leader may already have
-    /// enough, because they can arrive before it installs the regency.
+    /// Starts waiting for the new leader's SYNC or, as the new leader, for STOP-DATA messages. The
+    /// leader may already have enough STOP-DATA messages, because these can arrive before it starts
+    /// its term.
     pub(super) fn gather(&mut self, context: &mut Scene<'_>) -> State {
         self.arm(context);
         context.arm_resend();
@@ -308,8 +314,8 @@ impl RegencyChange {
         self.start(sync, context).map_or(Handled, Transition)
     }
 
-    /// Validates `sync` and starts its regency with the payloads that it binds. Returns `None` if
-    /// it is invalid.
+    /// Validates the new leader's `sync` and starts its term, including the payloads that must be
+    /// proposed again. Returns `None` if `sync` is invalid.
     pub(super) fn start(&mut self, sync: Sync, context: &mut Scene<'_>) -> Option<State> {
         let settled = settle(&sync, &context.core.view).ok()?;
         let regency = sync.regency;

@@ -17,12 +17,13 @@ use super::message::{Message, Sync};
 use super::sync::{is_proved, needed};
 use crate::committee::{Certificate, Claim, Height, Lock, Regency, Seat, StopData, View, Voter};
 
-/// The latest STOP-DATA from each seat, with its certificates.
+/// The latest leader-change report (STOP-DATA) from each committee member, with its certificates.
 #[derive(Debug, Default)]
 pub(super) struct Collected(BTreeMap<Seat, (StopData, Vec<Certificate>)>);
 
 impl Collected {
-    /// Stores `data` if it is fully proved and newer than the seat's previous STOP-DATA.
+    /// Stores `data` if it comes with all of its certificates and is newer than the sender's
+    /// previous STOP-DATA.
     pub(super) fn keep(&mut self, data: &StopData, proofs: &[Certificate], view: &View) {
         let held = self.0.get(&data.seat);
         let is_newer = held.is_none_or(|(held, _)| held.regency < data.regency);
@@ -31,7 +32,7 @@ impl Collected {
         }
     }
 
-    /// Discards the STOP-DATA for regencies below `regency`.
+    /// Discards the STOP-DATA for leader terms before `regency`.
     pub(super) fn forget_below(&mut self, regency: Regency) {
         self.0.retain(|_, (held, _)| held.regency >= regency);
     }
@@ -43,7 +44,8 @@ impl Collected {
         is_asked.then(|| Message::StopData(data.clone(), proofs.clone()))
     }
 
-    /// Builds the SYNC for `regency`, or returns `None` until n − f seats have reported.
+    /// Builds the SYNC for `regency`, or returns `None` until n − f committee members have
+    /// reported.
     pub(super) fn sync(&self, view: &View, regency: Regency) -> Option<Sync> {
         let count = Sync::set_len(view);
         let fitting = self.0.values().filter(|(data, _)| data.is_for(regency));
@@ -63,8 +65,8 @@ impl Collected {
 }
 
 impl Core {
-    /// Returns the claims and certificates for our STOP-DATA. For each height above the base, we
-    /// claim the decision if we have one and otherwise the lock.
+    /// Returns the claims and certificates for our STOP-DATA. For each height above our latest
+    /// block certificate, we claim the decision if we have one and otherwise the lock.
     pub(super) fn claims(&self, regency: Regency) -> (Vec<Claim>, Vec<Certificate>) {
         let base = self.certified();
         let mut held: BTreeMap<Height, (bool, Certificate)> = BTreeMap::new();
@@ -76,9 +78,9 @@ impl Core {
             }
         }
         for (height, instance) in self.instances.range(base.next()..) {
-            // A STOP-DATA may only claim earlier regencies. Omitting a decision from this or a
-            // later regency is safe, because the q seats that accepted it no longer vote in any
-            // lower regency.
+            // A STOP-DATA may only report decisions from earlier leader terms. Omitting a decision
+            // from this or a later term is safe, because the quorum that accepted it no longer
+            // votes in any earlier term.
             let decision = instance.decision().filter(|c| c.ballot.regency < regency);
             if let Some(decision) = decision {
                 held.insert(*height, (true, decision.clone()));

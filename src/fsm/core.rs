@@ -27,32 +27,37 @@ pub(super) struct Core {
     pub(super) options: Options,
     /// Whether the committee has a leader. If not, another engine does the ordering.
     pub(super) is_led: bool,
-    /// The installed regency.
+    /// The current leader term.
     pub(super) regency: Regency,
-    /// Whether we have processed the SYNC of the installed regency. Regency 0 needs none.
+    /// Whether we have processed the SYNC (the new leader's new-view message) of the current leader
+    /// term. Term 0 needs none.
     pub(super) is_synchronised: bool,
-    /// That SYNC, kept for seats that missed it.
+    /// The SYNC message that started the current leader term, kept for members that missed it.
     pub(super) sync: Option<Sync>,
-    /// The regency for which we are sending STOP, or the installed one if we want no change.
+    /// The leader term that we are requesting with STOP, or the current term if we want no leader
+    /// change.
     pub(super) asked: Regency,
     /// The latest block certificate, which covers all heights up to its own.
     pub(super) base: Option<Certificate>,
-    /// The end of the decided prefix.
+    /// The height up to which all heights are decided.
     pub(super) decided: Height,
     pub(super) instances: BTreeMap<Height, Instance>,
-    /// The highest regency above ours in which each seat has been seen to vote.
+    /// For each committee member, the highest leader term in which we have seen it vote, if that
+    /// term is later than ours.
     pub(super) rumours: BTreeMap<Seat, Regency>,
-    /// The regency and time of the last SYNC that we forwarded to each seat, for rate limiting.
+    /// The leader term and time of the last SYNC that we forwarded to each committee member, for
+    /// rate limiting.
     pub(super) sync_given: BTreeMap<Seat, (Regency, Time)>,
     /// The height of the reconfiguration block that ends the view, once it has been applied.
     pub(super) last: Option<Height>,
-    /// The digest that the last SYNC requires at each bound height.
+    /// The payloads that the last leader change requires to be proposed again, as a digest for each
+    /// height.
     pub(super) bound: BTreeMap<Height, Digest>,
-    /// The latest status from each seat.
+    /// The latest status from each committee member.
     pub(super) heard: BTreeMap<Seat, Status>,
     /// The time of the last message from the leader.
     pub(super) leader_heard: Time,
-    /// Which seats are known to be able to vote.
+    /// Which committee members are known to be able to vote.
     pub(super) presence: Presence,
     /// Whether the `normal` machine is in a voting state.
     pub(super) may_vote: bool,
@@ -62,7 +67,8 @@ pub(super) struct Core {
     pub(super) moves: u64,
     /// The deadline of the resend timer, if it is running.
     pub(super) resend_due: Option<Time>,
-    /// The state of our own rollback check, and the votes that we keep for those of other seats.
+    /// The state of our startup check for a rolled-back log. It also keeps other members' votes, so
+    /// that we can answer their checks.
     pub(super) recall: Recall,
 }
 
@@ -112,7 +118,9 @@ impl Core {
     /// Returns the promises, payloads and decisions that recovery would need.
     pub(super) fn holdings(&self) -> Vec<Record> {
         let promises = self.voter.iter().flat_map(Voter::records);
-        // The voter is dropped after a rollback, so add this record separately to keep it disabled.
+        // The voter is dropped when a rollback of the log is detected, so its records do not
+        // include the rollback. Add that record here, so that voting stays disabled after a
+        // restart.
         let lapse = self.recall.lapse().map(VoterRecord::Lapsed);
         let mut records: Vec<Record> = promises.chain(lapse).map(Record::Voter).collect();
         for (height, instance) in &self.instances {
@@ -127,7 +135,8 @@ impl Core {
     fn resume(&mut self, payloads: Vec<(Height, Payload)>, decisions: &[Certificate]) {
         let closed = self.certified().min(self.decided);
         for (height, payload) in payloads.into_iter().filter(|(h, _)| *h > closed) {
-            // A height may have payloads from many regencies. Never evict a locked or decided one.
+            // A height may have payloads from many leader terms. Never evict a locked or decided
+            // one.
             let mut kept = self.kept(height);
             let decided = decisions.iter().map(|decision| &decision.ballot);
             let decided = decided.filter(|ballot| ballot.height == height);
@@ -156,17 +165,17 @@ impl Core {
         }
     }
 
-    /// Returns our seat, if we have a voter.
+    /// Returns our index in the committee, if we have a voting key.
     pub(super) fn seat(&self) -> Option<Seat> {
         self.voter.as_ref().map(Voter::seat)
     }
 
-    /// Returns the leader of the installed regency.
+    /// Returns the leader of the current leader term.
     pub(super) fn leader(&self) -> Seat {
         self.view.leader(self.regency)
     }
 
-    /// Returns whether we are the leader and the regency has been synchronised.
+    /// Returns whether we are the leader and the leader change that started our term is complete.
     pub(super) fn is_leading(&self) -> bool {
         self.is_led && self.is_synchronised && self.seat() == Some(self.leader())
     }
@@ -178,8 +187,9 @@ impl Core {
             .map_or(self.view.opening().height, |base| base.ballot.height)
     }
 
-    /// Returns the highest height on which we may vote. It is at most W above the decided prefix,
-    /// and at most E + W above the latest certificate so that one STOP-DATA can report every lock.
+    /// Returns the highest height on which we may vote. It is at most `window` above the decided
+    /// prefix. It is also at most `ahead_max + window` above the latest block certificate, so that
+    /// all our locks fit in one report to a new leader.
     pub(super) fn top(&self) -> Height {
         let window = self.options.window;
         let reach = self
@@ -189,7 +199,8 @@ impl Core {
         self.decided.plus(window).min(reach).min(last)
     }
 
-    /// Stores the digests that a SYNC binds, except those above the end of the view.
+    /// Stores the digests that a leader change requires to be proposed again, except those above
+    /// the end of the view.
     pub(super) fn bind(&mut self, mut bound: BTreeMap<Height, Digest>) {
         if let Some(last) = self.last {
             drop(bound.split_off(&last.next()));
@@ -211,8 +222,8 @@ impl Core {
         height > self.decided && (height <= self.top() || mutants::is(Mutant::NoWindow))
     }
 
-    /// Returns whether any height above the decided prefix is in progress, bound or decided, so
-    /// that the prefix is expected to grow.
+    /// Returns whether any height above the decided prefix is in progress, decided or waiting to be
+    /// proposed again after a leader change. If so, the prefix is expected to grow.
     pub(super) fn has_open(&self) -> bool {
         let mut above = self
             .instances
@@ -223,8 +234,8 @@ impl Core {
         is_bound || above.any(|instance| instance.is_open(join) || instance.decision().is_some())
     }
 
-    /// Returns whether `seat` is in our regency but has not voted at the next undecided height. It
-    /// may have missed all messages for that height, in which case it would never ask for them.
+    /// Returns whether `seat` is in our leader term but has not voted at the next undecided height.
+    /// It may have missed all messages for that height, in which case it would never ask for them.
     pub(super) fn is_unheard_by(&self, seat: Seat, status: &Status) -> bool {
         let next = self.instances.get(&self.decided.next());
         let is_silent = next.is_some_and(|instance| instance.votes_of(seat).next().is_none());
@@ -239,8 +250,8 @@ impl Core {
         self.has_open() || self.decided > self.certified() || is_late
     }
 
-    /// Returns whether f + 1 seats report a longer decided prefix than ours. One of them is
-    /// correct, so we are lagging and should not blame the leader.
+    /// Returns whether f + 1 committee members report a longer decided prefix than ours. One of
+    /// them is correct, so we are lagging and should not blame the leader.
     pub(super) fn is_behind(&self) -> bool {
         let ahead = self
             .heard
@@ -249,15 +260,15 @@ impl Core {
         ahead.count() > self.view.sizes().f
     }
 
-    /// Returns whether f + 1 seats vote in a higher regency. One of them is correct, so we have
-    /// missed a SYNC.
+    /// Returns whether f + 1 committee members vote in a later leader term. One of them is correct,
+    /// so we have missed a leader change.
     fn is_regency_over(&self) -> bool {
         let above = self.rumours.values().filter(|heard| **heard > self.regency);
         above.count() > self.view.sizes().f
     }
 
     /// Returns the digests whose payloads must not be evicted at `height`, because they are
-    /// proposed, locked, bound or decided.
+    /// proposed, locked, decided or required by the last leader change.
     pub(super) fn kept(&self, height: Height) -> Vec<Digest> {
         let promise = self.voter.as_ref().and_then(|voter| voter.promise(height));
         let locked = promise.and_then(|promise| Some(promise.lock.as_ref()?.ballot.digest));
@@ -277,7 +288,7 @@ impl Core {
             .is_some_and(|i| i.decision().is_some())
     }
 
-    /// Returns whether we have proposed at `height` in the installed regency, even before a
+    /// Returns whether we have proposed at `height` in the current leader term, even before a
     /// restart.
     pub(super) fn has_proposed(&self, height: Height) -> bool {
         let promise = self.voter.as_ref().and_then(|voter| voter.promise(height));
@@ -285,8 +296,8 @@ impl Core {
         proposed.is_some_and(|lock| lock.regency == self.regency)
     }
 
-    /// Returns the lowest height at which we may propose a new payload, and whether a higher height
-    /// is bound.
+    /// Returns the lowest height at which we may propose a new payload. The flag says whether the
+    /// last leader change requires a payload at some higher height.
     pub(super) fn next_height(&self) -> Option<(Height, bool)> {
         if !self.is_leading() {
             return None;
@@ -321,8 +332,8 @@ impl Core {
         }
     }
 
-    /// Switches to `regency`, discarding the WRITEs counted so far and the bindings of the previous
-    /// SYNC.
+    /// Switches to the leader term `regency`. This discards the WRITE votes counted so far and the
+    /// payload requirements of the previous leader change.
     pub(super) fn enter(&mut self, regency: Regency, is_synchronised: bool) {
         assert!(regency >= self.regency, "a regency never goes back");
         self.regency = regency;

@@ -15,8 +15,9 @@ use crate::crypto::{Digest, Verified};
 use crate::machine::Time;
 use crate::mutants::{self, Mutant};
 
-/// The maximum number of payloads held for one height. Different regencies can propose, lock, bind
-/// or decide different payloads. At the limit, the oldest one without such a role is evicted.
+/// The maximum number of payloads held for one height. There can be several, because each leader
+/// may propose a different one. At the limit, the oldest payload is evicted unless it is currently
+/// proposed, locked, decided or required by a leader change.
 pub const PAYLOADS_MAX: usize = 6;
 
 /// The result of the replica's validation of a payload.
@@ -33,9 +34,10 @@ pub(super) enum Validity {
 pub(super) enum Counted {
     /// The vote was counted.
     New,
-    /// The same vote, or a later one from that seat, was already counted.
+    /// The same vote, or a later one from that committee member, was already counted.
     Known,
-    /// The seat voted for another digest in the same regency. The two votes prove equivocation.
+    /// The committee member voted for another digest in the same leader term. The two votes prove
+    /// equivocation.
     Conflict(Box<(Vote, Vote)>),
 }
 
@@ -46,7 +48,8 @@ pub(super) enum Decided {
     New,
     /// The height was already decided for the same digest.
     Known,
-    /// The height was already decided for another digest, so more than f seats are faulty.
+    /// The height was already decided for another digest, so more than f committee members are
+    /// faulty.
     Split,
 }
 
@@ -58,7 +61,7 @@ pub(super) struct Instance {
     writes: BTreeMap<Seat, Verified<Vote>>,
     accepts: BTreeMap<Seat, Verified<Vote>>,
     decision: Option<Certificate>,
-    /// When we first saw a proposal or vote for this height in the current regency.
+    /// When we first saw a proposal or vote for this height in the current leader term.
     opened: Option<Time>,
 }
 
@@ -138,7 +141,7 @@ impl Instance {
         }
     }
 
-    /// Returns the regency and digest of the latest PROPOSE.
+    /// Returns the leader term and digest of the latest PROPOSE.
     pub(super) fn proposed(&self) -> Option<Lock> {
         let ballot = self.proposal.as_ref()?.ballot;
         Some(Lock {
@@ -152,12 +155,12 @@ impl Instance {
         self.proposal.as_deref()
     }
 
-    /// Counts a WRITE from the current regency.
+    /// Counts a WRITE from the current leader term.
     pub(super) fn write(&mut self, vote: Verified<Vote>) -> Counted {
         count(&mut self.writes, vote)
     }
 
-    /// Counts an ACCEPT from any regency.
+    /// Counts an ACCEPT from any leader term.
     pub(super) fn accept(&mut self, vote: Verified<Vote>) -> Counted {
         count(&mut self.accepts, vote)
     }
@@ -174,7 +177,7 @@ impl Instance {
         certificate(view, need, of_regency)
     }
 
-    /// Returns an ACCEPT certificate if a quorum has voted for one digest in one regency.
+    /// Returns an ACCEPT certificate if a quorum has voted for one digest in one leader term.
     pub(super) fn accepted(&self, view: &View) -> Option<Verified<Certificate>> {
         certificate(view, view.sizes().q, self.accepts.values())
     }
@@ -197,7 +200,8 @@ impl Instance {
     }
 
     /// Returns whether this height is undecided and in progress. That requires a PROPOSE or votes
-    /// from `join` (f + 1) seats, so that faulty followers cannot start the progress timer alone.
+    /// from `join` (f + 1) committee members, so that faulty followers cannot start the progress
+    /// timer alone.
     pub(super) fn is_open(&self, join: usize) -> bool {
         let voters: SeatSet = self
             .writes
@@ -219,13 +223,13 @@ impl Instance {
         self.opened.get_or_insert(now);
     }
 
-    /// Returns the time of the first activity at this height in the current regency.
+    /// Returns the time of the first activity at this height in the current leader term.
     pub(super) fn opened(&self) -> Option<Time> {
         self.opened
     }
 
-    /// Discards the WRITEs of the previous regency. Its ACCEPTs are kept, because they can still
-    /// form a decision.
+    /// Discards the WRITEs of the previous leader term. Its ACCEPTs are kept, because they can
+    /// still form a decision.
     pub(super) fn enter_regency(&mut self) {
         self.writes.clear();
         self.opened = None;

@@ -13,7 +13,7 @@ use crate::committee::{
 use crate::crypto::{Check, Digest, Verified};
 use crate::mutants::{self, Mutant};
 
-/// The maximum number of certificates in a STOP-DATA or SYNC.
+/// The maximum number of certificates in a leader-change message (STOP-DATA or SYNC).
 pub(super) const PROOFS_MAX: usize = 2 * CLAIMS_MAX;
 
 /// An opaque value to be ordered, and the digest by which votes refer to it.
@@ -30,35 +30,35 @@ pub struct Payload {
 pub struct Stop {
     /// The current view.
     pub view: ViewId,
-    /// The requested regency. Sending the installed regency retracts an earlier STOP.
+    /// The requested leader term. Naming the current term retracts an earlier STOP.
     pub regency: Regency,
-    /// The sender's seat, which must match the authenticated connection.
+    /// The sender's index in the committee, which must match the authenticated connection.
     pub seat: Seat,
 }
 
-/// The message that starts a regency (PBFT's new-view). It consists of signed STOP-DATA, so any
-/// seat can forward it.
+/// The message that starts a leader term (PBFT's new-view). It consists of signed STOP-DATA, so any
+/// committee member can forward it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sync {
     /// The current view.
     pub view: ViewId,
-    /// The regency that starts.
+    /// The leader term that this message starts.
     pub regency: Regency,
-    /// The STOP-DATA of n − f distinct seats, in seat order.
+    /// The STOP-DATA of n − f distinct committee members, in committee order.
     pub set: Vec<StopData>,
-    /// The certificates for the highest base, for every claimed decision, and for the highest lock
-    /// at each height.
+    /// The certificates that prove the reports: the highest block certificate, one for every
+    /// reported decision, and one for the highest lock at each height.
     pub proofs: Vec<Certificate>,
 }
 
-/// A seat's progress, exchanged to detect and repair lost messages.
+/// A committee member's progress, exchanged to detect and repair lost messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
     /// The sender's view.
     pub view: ViewId,
-    /// The sender's installed regency.
+    /// The sender's current leader term.
     pub regency: Regency,
-    /// Whether the sender has processed the SYNC of that regency.
+    /// Whether the sender has processed the SYNC message that starts that leader term.
     pub is_synchronised: bool,
     /// The end of the sender's decided prefix.
     pub decided: Height,
@@ -72,7 +72,8 @@ pub struct Status {
 /// The maximum number of votes in a [`Held`]. The lowest heights are omitted first.
 pub(super) const HELD_VOTES_MAX: usize = 1024;
 
-/// The statements that one seat holds from another, sent in response to a rollback check.
+/// The signed votes and reports that one committee member holds from another. They are returned to
+/// their signer, which uses them to check whether its log was rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Held {
     /// The requester's votes at the highest heights, at most 1024.
@@ -81,8 +82,8 @@ pub struct Held {
     pub stop_data: Option<StopData>,
 }
 
-/// The messages of the rollback check, by which a restarting seat verifies that its log is
-/// complete.
+/// The messages of the rollback check, by which a restarting committee member verifies that its log
+/// is complete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Recall {
     /// Requests the statements that the receiver holds from the sender. The number identifies the
@@ -101,16 +102,17 @@ pub enum Message {
     Vote(Vote),
     /// A request to replace the leader.
     Stop(Stop),
-    /// A seat's report to the new leader, with the certificates that prove it.
+    /// A committee member's report to the new leader, with the certificates that prove it.
     StopData(StopData, Vec<Certificate>),
-    /// The start of a regency.
+    /// The start of a leader term.
     Sync(Sync),
-    /// A quorum of ACCEPTs and the decided payload, for a seat that missed the decision.
+    /// A quorum of ACCEPTs and the decided payload, for a committee member that missed the
+    /// decision.
     Decision(Certificate, Payload),
     /// A request for the payload with this height and digest.
     Fetch(Height, Digest),
     /// The response to a fetch, if the payload is neither decided nor proposed in the current
-    /// regency.
+    /// leader term.
     Payload(Height, Payload),
     /// The sender's progress.
     Status(Status),
@@ -136,10 +138,10 @@ pub enum MessageError {
         /// The kind of message.
         what: &'static str,
     },
-    /// The message names a seat other than its sender's.
+    /// The message names a different committee member than the one that sent it.
     #[error("a message that names seat {named} came from another member")]
     NotSender {
-        /// The seat in the message.
+        /// The committee index in the message.
         named: Seat,
     },
     /// A certificate in the message is invalid.
@@ -164,8 +166,8 @@ impl Message {
         }
     }
 
-    /// Checks the structure of a message from the seat `from`, and returns the signatures that the
-    /// caller must verify.
+    /// Checks the structure of a message from the committee member `from`, and returns the
+    /// signatures that the caller must verify.
     ///
     /// The replica must also check that a payload matches its digest, because payloads are opaque
     /// here.
@@ -220,7 +222,8 @@ impl Held {
 }
 
 impl Sync {
-    /// Returns the number of STOP-DATA in a SYNC. It is n − f, because f seats may never respond.
+    /// Returns the number of members' reports (STOP-DATA) that a new leader must collect for its
+    /// SYNC. It is n − f, because f members may never respond.
     pub(super) fn set_len(view: &View) -> usize {
         let sizes = view.sizes();
         sizes.n - sizes.f - usize::from(mutants::is(Mutant::ShortSync))

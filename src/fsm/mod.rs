@@ -82,8 +82,8 @@ use crate::machine::{Input, Machine, Outbox, Span, Time, To};
 /// The timers of the ordering protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// The progress timer for a regency. If nothing is ordered in time, the member asks for a new
-    /// leader.
+    /// The progress timer for a leader term. If nothing is ordered in time, the member asks for a
+    /// new leader.
     Progress(Regency),
     /// The retransmission timer. If nothing has happened, the member asks its peers for their
     /// status.
@@ -103,16 +103,16 @@ pub enum Command {
     Certified(Certificate, Height),
     /// The current backlog and progress. The replica sends this whenever either may have changed.
     Work(Work),
-    /// The leader of this regency is censoring, because too many blocks have overtaken a pending
-    /// transaction. This acts like a timeout, at most once in a regency, and is ignored if the
-    /// regency has ended. Further blocks do not retract the complaint for a while, because a
-    /// censoring leader still produces them.
+    /// The leader of this term is censoring, because too many blocks have overtaken a pending
+    /// transaction. This acts like a timeout, at most once in a term, and is ignored if the term
+    /// has ended. Further blocks do not retract the complaint for a while, because a censoring
+    /// leader still produces them.
     Complain(Regency),
-    /// The connection to a seat went up (`true`) or down (`false`).
+    /// The connection to a committee member went up (`true`) or down (`false`).
     Connected(Seat, bool),
     /// This member's role has changed.
     Change(Role),
-    /// An assemble block was applied.
+    /// The block that announces the next committee was applied.
     Assembled(Assembly),
     /// A verified fresh key for the next view has arrived.
     Key(NextKey),
@@ -128,7 +128,8 @@ pub enum Command {
 /// The replica's backlog and progress, which drive the progress timer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Work {
-    /// Whether there are pending transactions or a control block is due.
+    /// Whether there are pending transactions or a control block, such as a checkpoint, needs to be
+    /// proposed.
     pub is_due: bool,
     /// The age of the oldest pending work, or 0 if there is none.
     pub oldest: Span,
@@ -140,9 +141,9 @@ pub struct Work {
 /// A change of role that the replica reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// The member has been given a seat, but has not started voting.
+    /// The member has joined the committee, but has not started voting.
     Invited,
-    /// The member no longer has a seat.
+    /// The member is no longer on the committee.
     Unseated,
     /// The member has started (`true`) or finished (`false`) taking a snapshot.
     Checkpointing(bool),
@@ -160,7 +161,7 @@ pub enum Record {
     /// A payload that we proposed, voted for or saw decided.
     Payload(Height, Payload),
     /// A quorum of ACCEPTs. Until a block certificate covers the height, this is the only way to
-    /// prove the decision to a seat that missed it.
+    /// prove the decision to a committee member that missed it.
     Decision(Certificate),
 }
 
@@ -178,11 +179,14 @@ pub enum Event {
     /// A peer has a higher block certificate than ours, so the replica should fetch the missing
     /// blocks.
     Behind(Certificate),
-    /// A regency was installed. The flag is `true` once its SYNC has been processed.
+    /// A new leader term was entered. The flag is `true` once the new leader's SYNC message has
+    /// been processed, which completes the leader change.
     Regency(Regency, bool),
-    /// A seat violated the protocol. Evidence is included if the violation can be proved.
+    /// A committee member violated the protocol. Evidence is included if the violation can be
+    /// proved.
     Fault(Seat, Option<Box<Evidence>>),
-    /// Two different payloads were decided at this height, so more than f seats are faulty.
+    /// Two different payloads were decided at this height, so more than f committee members are
+    /// faulty.
     Split(Height),
     /// A peer holds a vote of ours that our log lacks. The log was rolled back, so we stop voting.
     Lapsed(Lapse),
@@ -204,7 +208,8 @@ pub struct Options {
 /// The state that a member recovers from its log.
 #[derive(Debug)]
 pub struct Resumed {
-    /// The voter with its promises, or `None` if the member has no seat.
+    /// The voter with its recorded votes and locks, or `None` if the member is not on the
+    /// committee.
     pub voter: Option<Voter>,
     /// The latest block certificate of this view.
     pub certificate: Option<Certificate>,
@@ -270,8 +275,8 @@ impl Ordering {
         self.regency.inner().timeout()
     }
 
-    /// Returns the name of the `view` machine's state and the number of connected seats, including
-    /// ours.
+    /// Returns the name of the `view` machine's state and the number of connected committee
+    /// members, including this one.
     pub fn view_state(&self) -> (&'static str, usize) {
         (
             self.generation.state().name(),
@@ -279,7 +284,8 @@ impl Ordering {
         )
     }
 
-    /// Returns the latest request for fresh keys, if an assemble block has been applied.
+    /// Returns the latest request for fresh keys, if a block that announces the next committee has
+    /// been applied.
     pub fn assembly(&self) -> Option<&Assembly> {
         self.generation.inner().assembly()
     }
@@ -294,7 +300,7 @@ impl Ordering {
         self.core.voter.is_some()
     }
 
-    /// Returns the seats of the next view once there are enough fresh keys to propose the
+    /// Returns the next committee and its keys, once there are enough fresh keys to propose the
     /// reconfiguration.
     pub fn next_seats(&self) -> Option<Vec<NextSeat>> {
         let is_ready = self.generation.state().is_ready();
@@ -306,7 +312,7 @@ impl Ordering {
         self.core.voter = None;
     }
 
-    /// Returns the installed regency and its leader.
+    /// Returns the current leader term and its leader.
     pub fn regency(&self) -> (Regency, Seat) {
         (self.core.regency, self.core.leader())
     }
@@ -320,8 +326,9 @@ impl Ordering {
         proposes && self.core.is_leading()
     }
 
-    /// Returns the lowest height at which this member may propose. The flag is `true` if a higher
-    /// height is bound by the SYNC, in which case this gap must be filled even if there is no work.
+    /// Returns the lowest height at which this member may propose. The flag is `true` if the last
+    /// leader change requires a payload at a higher height. The gap below it must then be filled
+    /// even if there is no work.
     pub fn next_height(&self) -> Option<(Height, bool)> {
         if self.is_leading() {
             self.core.next_height()
@@ -330,13 +337,14 @@ impl Ordering {
         }
     }
 
-    /// Returns whether the last SYNC bound `height` to a payload from an earlier regency.
+    /// Returns whether the last leader change requires a payload from an earlier term to be
+    /// proposed again at `height`.
     pub fn is_bound(&self, height: Height) -> bool {
         self.core.bound.contains_key(&height)
     }
 
-    /// Returns whether this member has proposed at `height` in the installed regency, even before a
-    /// restart.
+    /// Returns whether this member has proposed at `height` in the current leader term, even before
+    /// a restart.
     pub fn has_proposed(&self, height: Height) -> bool {
         self.core.has_proposed(height)
     }
@@ -357,7 +365,8 @@ impl Ordering {
         self.core.instances.len()
     }
 
-    /// Returns whether any height above the decided prefix is in progress, bound or decided.
+    /// Returns whether any height above the decided prefix is in progress, decided or waiting to be
+    /// proposed again after a leader change.
     pub fn has_open(&self) -> bool {
         self.core.has_open()
     }
@@ -372,7 +381,8 @@ impl Ordering {
         self.core.voter.as_mut()
     }
 
-    /// Records another seat's PERSIST, so that we can answer that seat's rollback check.
+    /// Records another committee member's PERSIST vote. If that member restarts, it asks for such
+    /// votes to check whether its log was rolled back.
     pub fn note(&mut self, vote: &Verified<Vote>) {
         self.core.recall.note(vote);
     }
@@ -427,7 +437,8 @@ impl Ordering {
                 out,
             };
             if may_vote {
-                scene.say_status(); // Until they see this, peers do not count us as able to vote.
+                // Until peers see our status, they do not count us as able to vote.
+                scene.say_status();
             }
             scene.advance_all();
         }
@@ -488,7 +499,8 @@ impl Ordering {
                     .give_sync(from);
                 }
             }
-            Message::Stop(_) | Message::StopData(..) | Message::Sync(_) => {} // Not in this state.
+            // Our current state ignores leader changes.
+            Message::Stop(_) | Message::StopData(..) | Message::Sync(_) => {}
             Message::Propose(..) | Message::Vote(_) | Message::Decision(..) => {
                 self.normal(now, &normal::Event::Heard(from, heard), out);
             }
@@ -508,8 +520,9 @@ impl Ordering {
         }
     }
 
-    /// Records signed statements for the signer's rollback check, and reports those that are
-    /// unproved or contradictory.
+    /// Records the signed statements in a message, so that their signer can later check whether its
+    /// log was rolled back. Reports a fault if a statement lacks its certificates or contradicts an
+    /// earlier one.
     fn remember(&mut self, from: Seat, heard: &Message, out: &mut Outbox<Self>) {
         match heard {
             Message::Propose(vote, _) | Message::Vote(vote) => self.core.recall.note(vote),
@@ -523,7 +536,7 @@ impl Ordering {
                 sync.set
                     .iter()
                     .for_each(|data| self.watch_claims(data, out));
-                // A correct seat validates a SYNC before forwarding it.
+                // A correct committee member validates a SYNC before forwarding it.
                 if sync::settle(sync, &self.core.view).is_err() {
                     out.emit(Event::Fault(from, None));
                 }
@@ -539,7 +552,7 @@ impl Ordering {
         }
     }
 
-    /// Acts on the result of a response to our rollback check.
+    /// Acts on a peer's response to our startup check for a rolled-back log.
     fn on_recalled(
         &mut self,
         now: Time,
@@ -601,7 +614,8 @@ impl Ordering {
                 self.normal(now, &normal::Event::Recovered, out);
                 self.normal(now, &normal::Event::Settle, out);
                 if let Some(lapse) = self.core.recall.lapse() {
-                    out.emit(Event::Lapsed(lapse)); // It was detected before this restart.
+                    // The rollback was detected before this restart.
+                    out.emit(Event::Lapsed(lapse));
                 }
                 self.change(now, &regency::Event::Resend, out);
             }
@@ -625,7 +639,8 @@ impl Ordering {
             Command::Decided(height) => {
                 let core = &mut self.core;
                 (core.decided, core.moves) = (core.decided.max(height), core.moves + 1);
-                Scene { core, now, out }.arm_resend(); // Its PERSIST votes may be lost.
+                // PERSIST votes for this height may get lost.
+                Scene { core, now, out }.arm_resend();
             }
             Command::Assembled(assembly) => {
                 self.generate(&view::Event::Assembled(assembly));

@@ -77,9 +77,10 @@ pub(super) enum Event {
     Start,
     /// The log has been applied.
     Recovered,
-    /// Re-evaluate the role, because the rollback check completed or the regency changed.
+    /// Re-evaluate the role, because the check for a rolled-back log completed or the leader
+    /// changed.
     Settle,
-    /// A verified message from a seat.
+    /// A verified message from a committee member.
     Heard(Seat, Heard),
     /// The replica has a payload for us to propose.
     Propose(Height, Payload),
@@ -96,11 +97,11 @@ pub(super) enum Event {
 pub(super) struct Normal {
     /// The number of events that did not apply in their state.
     pub(super) ignored: u64,
-    /// When we last retransmitted messages to each seat, for rate limiting.
+    /// When we last retransmitted messages to each committee member, for rate limiting.
     answered: BTreeMap<Seat, Time>,
-    /// The value of `Core::moves` when the resend timer was started.
+    /// The value of the activity counter `Core::moves` when the resend timer was started.
     moves_seen: u64,
-    /// The value of `Core::moves` when we last queried a seat that was ahead of us.
+    /// The value of `Core::moves` when we last queried a committee member that was ahead of us.
     asked_at: Option<u64>,
     /// The number of consecutive resend periods without activity.
     silent: u32,
@@ -129,7 +130,8 @@ impl Normal {
         }
     }
 
-    /// Waits until a quorum, including us, has reported its status and answered the rollback check.
+    /// Waits until a quorum, including us, has reported its status and answered our check for a
+    /// rolled-back log.
     #[state(superstate = "running", entry_action = "ask")]
     fn synchronising(&mut self, context: &mut Scene<'_>, event: &Event) -> Outcome<State> {
         match event {
@@ -159,7 +161,8 @@ impl Normal {
         }
     }
 
-    /// Has no seat, and follows the certified blocks that the replica fetches.
+    /// The member is not on the committee, and follows the certified blocks that the replica
+    /// fetches.
     #[state(superstate = "running")]
     fn observer(event: &Event) -> Outcome<State> {
         match event {
@@ -169,7 +172,7 @@ impl Normal {
         }
     }
 
-    /// Has been given a seat, but has not started to synchronise.
+    /// The member has joined the committee, but has not started to synchronise.
     #[state(superstate = "running")]
     fn joining(event: &Event) -> Outcome<State> {
         match event {
@@ -280,7 +283,8 @@ impl Normal {
         context.arm_resend();
     }
 
-    /// Chooses the role after synchronising, or stays in that state until a quorum has responded.
+    /// Chooses between leader and follower once a quorum has responded at startup. Until then,
+    /// stays in the state `synchronising`.
     fn role(&mut self, context: &mut Scene<'_>) -> Outcome<State> {
         let Some(own) = context.core.seat() else {
             return match context.core.recall.lapse() {
@@ -344,7 +348,7 @@ impl Normal {
             context.send_to(from, Message::Status(own));
         }
         if status.is_question || context.core.is_unheard_by(from, status) {
-            // Rate-limit each seat, because a small request can cause a large response.
+            // Rate-limit each committee member, because a small request can cause a large response.
             let every = Span(context.core.options.resend.0 / 4);
             let last = self.answered.get(&from).copied().unwrap_or_default();
             if last == Time(0) || context.now - last >= every {
@@ -353,8 +357,8 @@ impl Normal {
             }
         }
         let is_ahead = status.decided > context.core.decided && !context.core.has_open();
-        // Query a seat that is ahead at most once until there is activity or the timer fires. Its
-        // response includes another status, which would otherwise cause a loop.
+        // Query a committee member that is ahead at most once until there is activity or the timer
+        // fires. Its response includes another status, which would otherwise cause a loop.
         if is_ahead && self.asked_at != Some(context.core.moves) {
             self.asked_at = Some(context.core.moves);
             let question = context.core.status(true);
@@ -363,7 +367,7 @@ impl Normal {
     }
 
     /// Handles the resend timer. If nothing has happened since it was started, messages may have
-    /// been lost, so all seats are queried.
+    /// been lost, so all committee members are queried.
     fn resend(&mut self, context: &mut Scene<'_>) {
         self.asked_at = None;
         let is_stuck = self.moves_seen == context.core.moves;
@@ -381,8 +385,8 @@ impl Normal {
         if context.core.is_unsettled() {
             context.arm_resend();
         } else {
-            // Even when idle, announce our status, so that a seat that missed the last decision
-            // finds out.
+            // Even when idle, announce our status, so that a committee member that missed the last
+            // decision finds out.
             self.moves_seen = 0;
             self.silent = 0;
             context.say_status();
@@ -400,7 +404,8 @@ impl State {
         )
     }
 
-    /// Returns whether a member in this state processes STOP, STOP-DATA and SYNC.
+    /// Returns whether a member in this state processes the leader-change messages STOP, STOP-DATA
+    /// and SYNC.
     pub(super) fn hears_stops(&self) -> bool {
         !matches!(
             self,

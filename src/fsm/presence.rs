@@ -13,19 +13,19 @@ use super::message::{Message, Recall};
 use crate::committee::Seat;
 use crate::machine::Time;
 
-/// The seats that can vote and those that are disconnected.
+/// The committee members that can vote and those that are disconnected.
 #[derive(Debug)]
 pub(super) struct Presence {
     quorum: usize,
     able: BTreeSet<Seat>,
-    /// The seats whose connection went down and has not come back.
+    /// The committee members whose connection went down and has not come back.
     lost: BTreeSet<Seat>,
-    /// The time at which the able seats last became a quorum.
+    /// The last time at which the members that can vote became a quorum.
     since: Time,
 }
 
 impl Presence {
-    /// Creates a tracker in which no seat is known to be able to vote.
+    /// Creates a tracker in which no committee member is known to be able to vote.
     pub(super) fn new(quorum: usize) -> Self {
         Self {
             quorum,
@@ -38,15 +38,18 @@ impl Presence {
     /// Updates the state of `seat` from a message that it sent.
     pub(super) fn heard(&mut self, seat: Seat, message: &Message, now: Time) {
         match message {
-            // It has just restarted and cannot vote until its rollback check completes.
+            // The sender has just restarted, and cannot vote until it has checked that its log was
+            // not rolled back.
             Message::Recall(Recall::Ask(_)) => self.count(seat, false, now),
             Message::Propose(vote, _) | Message::Vote(vote) if vote.seat == seat => {
                 self.count(seat, true, now);
             }
             Message::StopData(data, _) if data.seat == seat => self.count(seat, true, now),
-            // A seat that cannot vote yet only sends questions.
+            // A member that cannot vote yet sends its status only as a query, so any other status
+            // shows that it can vote.
             Message::Status(status) if !status.is_question => self.count(seat, true, now),
-            Message::Propose(..) | Message::Vote(_) | Message::StopData(..) => {} // Forwarded.
+            // Signed by another member.
+            Message::Propose(..) | Message::Vote(_) | Message::StopData(..) => {}
             Message::Status(_) | Message::Stop(_) | Message::Sync(_) => {}
             Message::Decision(..) | Message::Fetch(..) | Message::Payload(..) => {}
             Message::Recall(Recall::Held(..)) => {}

@@ -19,28 +19,29 @@ use std::collections::VecDeque;
 use crate::machine::{Span, Time};
 use crate::mutants::{self, Mutant};
 
-/// The number of laps that are remembered.
+/// The number of laps that are remembered. A lap is the time between two advances of the decided
+/// prefix.
 const LAPS_MAX: usize = 100;
-/// The age up to which laps contribute to the percentile.
+/// Only latency measurements (laps) newer than this contribute to the percentile.
 const RECENT: Span = Span::from_ms(10_000);
-/// This many of the latest laps count regardless of age, because a quiet ledger may have no recent
-/// ones.
+/// This many of the latest latency measurements count regardless of age, because a quiet ledger may
+/// have no recent ones.
 const LAPS_LEAST: usize = 4;
-/// The slowest of those laps is discarded as an outlier if it took this many times as long as the
-/// next slowest.
+/// The slowest of the last [`LAPS_LEAST`] latency measurements is discarded as an outlier if it
+/// took this many times as long as the next slowest.
 const ACCIDENT: u64 = 8;
 /// The half-life of the timeout while the ledger is idle.
 const HALVING: Span = Span::from_ms(500);
 /// The timeout does not decrease for this long after the leader disconnects. Otherwise flapping
 /// connections would depose one leader after another.
 const DOUBT: Span = Span::from_ms(2_000);
-/// The factor by which the estimate exceeds the measured lap.
+/// The factor by which the timeout estimate exceeds the measured time between decisions.
 const MARGIN: u64 = 3;
 /// The expected duration of a leader change, as a multiple of the time that the STOP round took. It
 /// covers STOP-DATA, SYNC, PROPOSE, WRITE and ACCEPT, and the disk syncs between them.
 const CHANGE_STEPS: u64 = 8;
-/// The maximum factor by which a slow STOP round increases the timeout. The round may only look
-/// slow because we sent our STOP long before the others.
+/// The maximum factor by which the timeout grows when a quorum of STOP messages was slow to form.
+/// The growth is capped because we may simply have sent our STOP long before the others.
 const GROWTH_MAX: u64 = 16;
 
 /// The bounds on the progress timeout.
@@ -69,11 +70,11 @@ pub(super) struct ProgressTimeout {
     set_at: Time,
     /// The time until which the timeout must not decrease.
     doubted_until: Time,
-    /// The end time and duration of each lap.
+    /// The end time and duration of each lap (the time between two advances of the decided prefix).
     laps: VecDeque<(Time, Span)>,
-    /// The start of the current lap.
+    /// When the current wait for a decision started.
     since: Option<Time>,
-    /// Whether anything has been ordered in this regency.
+    /// Whether anything has been ordered in this leader term.
     is_fruitful: bool,
 }
 
@@ -94,18 +95,18 @@ impl ProgressTimeout {
         self.timeout
     }
 
-    /// Starts a lap when work arrives after an idle period.
+    /// Starts measuring the time to the next decision, when work arrives after an idle period.
     pub(super) fn begin(&mut self, now: Time) {
         self.since = Some(now);
         self.earn(now);
     }
 
-    /// Discards the current lap because there is no more work.
+    /// Discards the current latency measurement because there is no more work.
     pub(super) fn rest(&mut self) {
         self.since = None;
     }
 
-    /// Applies the decay for the idle time up to `now`.
+    /// Reduces the timeout according to how long the ledger has been idle up to `now`.
     pub(super) fn earn(&mut self, now: Time) {
         let rested = now - self.set_at.max(self.doubted_until);
         let halvings = rested.0 / HALVING.0;
@@ -113,37 +114,38 @@ impl ProgressTimeout {
         self.set(now, rested.max(self.estimate(now)).min(self.timeout.0));
     }
 
-    /// Pauses the decay because the leader has disconnected.
+    /// Keeps the timeout from decreasing for a while, because the leader has disconnected.
     pub(super) fn doubt(&mut self, now: Time) {
         self.doubted_until = now + DOUBT;
     }
 
-    /// Excludes the time up to `until`, when there was no quorum, from the current lap.
+    /// Excludes the time up to `until`, when there was no quorum, from the current latency
+    /// measurement.
     pub(super) fn excuse(&mut self, until: Time) {
         self.since = self.since.map(|since| since.max(until));
     }
 
-    /// Records an advance and halves the timeout, down to the estimate. `slowest` is the longest
-    /// time that one of the heights took to decide.
+    /// Records an advance of the decided prefix and halves the timeout, down to the estimate.
+    /// `slowest` is the longest time that one of the heights took to decide.
     ///
-    /// It is `None` if the blocks were fetched from peers. Such a lap is discarded, because it
-    /// measures our own absence and not the leader.
+    /// It is `None` if the blocks were fetched from peers. Such a measurement is discarded, because
+    /// it measures our own absence and not the leader.
     pub(super) fn progress(&mut self, now: Time, slowest: Option<Span>) {
         let since = self.since.replace(now);
         let Some(slowest) = slowest else {
             return;
         };
         let lap = since.map_or(Span(0), |since| now - since);
-        // Ignore the first lap of a regency. It includes recovering the old leader's work, and
-        // would delay the detection of the next crashed leader.
+        // Ignore the first measurement under a new leader. It includes recovering the old leader's
+        // work, so it would inflate the timeout and delay the detection of the next crashed leader.
         if std::mem::replace(&mut self.is_fruitful, true) {
             self.learn(now, lap.max(slowest));
         }
         self.set(now, (self.timeout.0 / 2).max(self.estimate(now)));
     }
 
-    /// Increases the timeout for a new regency. `change` is the time from our STOP to the quorum of
-    /// STOPs.
+    /// Increases the timeout for a new leader term. `change` is the time from our STOP to the
+    /// quorum of STOPs.
     ///
     /// The timeout at least doubles, because the new leader must collect STOP-DATA and clear a
     /// backlog. It also scales with `change`, so one leader change is enough to adapt to a network
@@ -164,7 +166,8 @@ impl ProgressTimeout {
         self.is_fruitful = false;
     }
 
-    /// Adopts the timeout from a SYNC, unless our own estimate is higher.
+    /// Adopts the timeout that the new leader's SYNC message carries, unless our own estimate is
+    /// higher.
     pub(super) fn adopt(&mut self, now: Time, timeout_us: u64) {
         self.set(now, timeout_us.max(self.estimate(now)));
     }
@@ -176,8 +179,9 @@ impl ProgressTimeout {
         self.laps.push_back((now, lap));
     }
 
-    /// Returns three times the larger of two laps: the 99th percentile of the recent ones, and the
-    /// slowest of the last few.
+    /// Returns the timeout that the measured times between decisions suggest. This is three times
+    /// their recent 99th percentile or three times the slowest of the last few, whichever is
+    /// larger.
     fn estimate(&self, now: Time) -> u64 {
         let last = self.laps.iter().rev().take(LAPS_LEAST);
         let last = match slowest_first(last.map(|(_, lap)| *lap))[..] {

@@ -74,23 +74,27 @@ use crate::machine::{Span, Time};
 /// An input to the `regency` machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Event {
-    /// One half of the progress timer for a regency has expired.
+    /// One half of the progress timer for this leader term has expired. The timer runs in two
+    /// halves.
     Timeout(Regency),
-    /// The transaction pool accuses the leader of a regency of censorship.
+    /// The transaction pool accuses the leader of the given term of censorship.
     Complain(Regency),
-    /// A seat requests a regency.
+    /// A committee member asks to change to the given leader term.
     Stop(Seat, Regency),
-    /// A seat's STOP-DATA, with its certificates.
+    /// A committee member's report to the new leader (STOP-DATA), with its certificates.
     StopData(StopData, Vec<Certificate>),
-    /// A SYNC from the leader or a forwarder.
+    /// The message that starts a leader term (SYNC), from the leader or forwarded by another
+    /// member.
     Sync(Sync),
-    /// The number of newly ordered items, and the age of the oldest pending work.
+    /// The number of newly ordered transactions and control blocks, and the age of the oldest
+    /// pending work.
     Progress(u64, Span),
     /// Whether there is work that the leader should order.
     Work(bool),
     /// The connection to the leader went down.
     Lost,
-    /// The rollback check has passed, so we may act on the STOPs received so far.
+    /// We have confirmed that our log was not rolled back, so we may act on the STOP messages
+    /// received so far.
     Cleared,
     /// The resend timer fired, or the member has just started.
     Resend,
@@ -102,9 +106,10 @@ pub(super) enum Event {
 pub(super) enum Watch {
     /// The timer is not running.
     Off,
-    /// When this half expires, we ask all seats for their status.
+    /// The first half of the timeout. When it expires, we ask all committee members for their
+    /// status.
     First,
-    /// When this half expires, we send STOP.
+    /// The second half of the timeout. When it expires, we send STOP to ask for a new leader.
     Second,
 }
 
@@ -118,13 +123,13 @@ pub(super) struct RegencyChange {
     pub(super) watch: Watch,
     /// The deadline of the current half of the timer.
     pub(super) due: Time,
-    /// The last regency in which we complained about the leader.
+    /// The last leader term in which we complained about the leader.
     pub(super) complained: Option<Regency>,
-    /// When the first half of the timer last expired and we queried all seats.
+    /// When the first half of the timer last expired and we queried all committee members.
     pub(super) questioned_at: Time,
-    /// When we first sent STOP for the regency that we currently want.
+    /// When we first sent STOP for the leader term that we currently want.
     pub(super) asked_at: Time,
-    /// The time until which progress does not retract our STOP.
+    /// The time until which progress does not retract our request for a leader change (STOP).
     pub(super) insists_until: Time,
     /// The number of events that did not apply in their state.
     pub(super) ignored: u64,
@@ -159,12 +164,12 @@ impl RegencyChange {
     superstate(derive(Debug))
 )]
 impl RegencyChange {
-    /// Normal operation under the installed regency.
+    /// Normal operation under the current leader term.
     #[state(superstate = "synchronised")]
     fn steady(&mut self, context: &mut Scene<'_>, event: &Event) -> Outcome<State> {
         match event {
-            // Send STOP after the second half of the timer, unless f + 1 seats are ahead of us. In
-            // that case the leader is working, and we need to catch up.
+            // Send STOP after the second half of the timer, unless f + 1 committee members are
+            // ahead of us. In that case the leader is working, and we need to catch up.
             Event::Timeout(regency) if *regency == context.core.regency => {
                 if self.pass_half(context) || context.core.is_behind() {
                     return Handled;
@@ -181,13 +186,14 @@ impl RegencyChange {
                 }
                 Handled
             }
-            // We restarted after installing the regency, and must obtain its SYNC again.
+            // We restarted after entering this leader term, and must obtain the leader's SYNC
+            // message again.
             Event::Resend if !context.core.is_synchronised => Transition(self.resume(context)),
             _ => Super,
         }
     }
 
-    /// We have sent STOP, but keep voting in the current regency.
+    /// We have asked for a new leader with STOP, but keep voting under the current one.
     #[state(superstate = "synchronised")]
     fn stopping(&mut self, context: &mut Scene<'_>, event: &Event) -> Outcome<State> {
         match event {
@@ -202,7 +208,8 @@ impl RegencyChange {
                 self.insist(context);
                 Handled
             }
-            // The leader is alive, so retract our STOP unless it was a complaint.
+            // The leader is alive, so retract our STOP unless we sent it because of censorship or
+            // slowness.
             Event::Progress(ordered, oldest) => {
                 self.progress(*ordered, *oldest, context);
                 if context.now < self.insists_until {
@@ -227,13 +234,13 @@ impl RegencyChange {
         }
     }
 
-    /// We have installed a regency and are waiting for its leader's SYNC.
+    /// We have entered a new leader term and are waiting for its leader's SYNC message.
     #[state(superstate = "changing")]
     fn awaiting() -> Outcome<State> {
         Super
     }
 
-    /// We have installed a regency that we lead, and are waiting for n − f STOP-DATA.
+    /// We are the leader of a new term, and are waiting for STOP-DATA messages from n − f members.
     #[state(superstate = "changing")]
     fn collecting(&mut self, context: &mut Scene<'_>, event: &Event) -> Outcome<State> {
         match event {
@@ -268,7 +275,7 @@ impl RegencyChange {
     #[superstate(superstate = "listening")]
     fn synchronised(&mut self, context: &mut Scene<'_>, event: &Event) -> Outcome<State> {
         match event {
-            // The sender has missed the SYNC of our regency.
+            // The sender has missed the SYNC of our leader term.
             Event::StopData(data, _) if data.regency <= context.core.regency => {
                 context.give_sync(data.seat);
                 Handled
@@ -299,7 +306,8 @@ impl RegencyChange {
                 Handled
             }
             Event::Cleared => self.count(context, None),
-            // Each seat recomputes the bindings instead of trusting the leader.
+            // Each member computes for itself which payloads must be proposed again, instead of
+            // trusting the leader.
             Event::Sync(sync) => self.on_sync(sync.clone(), context),
             Event::Work(has_work) => {
                 self.on_work(*has_work, context);
@@ -309,7 +317,8 @@ impl RegencyChange {
                 self.hurry(context);
                 Handled
             }
-            // The event belongs to an earlier regency, or a leader change is already in progress.
+            // The event belongs to an earlier leader term, or a leader change is already in
+            // progress.
             Event::Timeout(_) | Event::Complain(_) | Event::Progress(..) | Event::Resend => {
                 self.ignored += 1;
                 Handled

@@ -18,14 +18,14 @@ use crate::machine::Span;
 /// An idle member announces its status once in this many resend periods.
 const REST_FACTOR: u64 = 16;
 
-/// A response to a lagging seat is limited to about four times this many messages. The seat asks
-/// again if it needs more.
+/// A response to a lagging committee member is limited to about four times this many messages. The
+/// member asks again if it needs more.
 const DECISIONS_PER_ANSWER: usize = 8;
 /// A response ends once its payloads exceed this size.
 const ANSWER_BYTES: usize = 1 << 20;
 
 impl Scene<'_> {
-    /// Recreates our votes in the installed regency after a restart, so that they can be counted
+    /// Recreates our votes in the current leader term after a restart, so that they can be counted
     /// and retransmitted.
     pub(super) fn resume_votes(&mut self) {
         let regency = self.core.regency;
@@ -110,8 +110,9 @@ impl Scene<'_> {
             .decision()
             .filter(|c| c.ballot.digest == *digest)
             .cloned();
-        // The receiver drops a PROPOSE from an old regency along with its payload. Send the bare
-        // payload in that case, so that a new leader can obtain the payloads that its SYNC binds.
+        // The receiver drops a PROPOSE from an old leader term along with its payload. Send the
+        // bare payload in that case, so that a new leader can obtain the payloads that it must
+        // propose again.
         let is_current = |vote: &&Vote| {
             vote.ballot.digest == *digest && vote.ballot.regency == self.core.regency
         };
@@ -123,7 +124,8 @@ impl Scene<'_> {
         self.send_to(seat, message);
     }
 
-    /// Forwards the SYNC of our regency to `seat`. This is rate-limited, because a SYNC is large.
+    /// Forwards the SYNC of our leader term to `seat`. This is rate-limited, because a SYNC is
+    /// large.
     pub(super) fn give_sync(&mut self, seat: Seat) {
         let Some(sync) = &self.core.sync else {
             return;
@@ -137,8 +139,8 @@ impl Scene<'_> {
         self.send_to(seat, Message::Sync(sync.clone()));
     }
 
-    /// Handles a fetched payload. It is accepted only if it is bound, proposed or has a quorum of
-    /// ACCEPTs.
+    /// Handles a fetched payload. It is accepted only if it has been proposed, has a quorum of
+    /// ACCEPT votes, or is required by the last leader change.
     pub(super) fn on_payload(&mut self, height: Height, payload: &Payload) {
         if !self.core.is_open(height) {
             return;
@@ -160,8 +162,8 @@ impl Scene<'_> {
         }
     }
 
-    /// As the leader, proposes the bound payloads that are within the window, and fetches those
-    /// that we lack.
+    /// As the new leader, proposes again the payloads that the leader change requires, as far as
+    /// the window allows. Payloads that we lack are fetched.
     pub(super) fn propose_bound(&mut self) {
         if !self.core.is_leading() {
             return;
@@ -180,7 +182,8 @@ impl Scene<'_> {
         }
     }
 
-    /// Queries a seat that votes in a higher regency than ours, because we may have missed a SYNC.
+    /// Queries a committee member that votes in a later leader term than ours, because we may have
+    /// missed a SYNC.
     pub(super) fn note_regency(&mut self, from: Seat, regency: Regency) {
         let heard = self.core.rumours.get(&from).copied().unwrap_or_default();
         if regency > self.core.regency.max(heard) {
@@ -199,13 +202,13 @@ impl Scene<'_> {
         self.propose_bound();
     }
 
-    /// Asks all seats for their status.
+    /// Asks all committee members for their status.
     pub(super) fn ask_all(&mut self) {
         let question = self.core.status(true);
         self.send(Message::Status(question));
     }
 
-    /// Announces our status to all seats.
+    /// Announces our status to all committee members.
     pub(super) fn say_status(&mut self) {
         let status = self.core.status(false);
         self.send(Message::Status(status));

@@ -27,10 +27,11 @@ use crate::crypto::Digest;
 use crate::machine::{Outbox, Span, Time};
 use crate::mutants::{self, Mutant};
 
-/// The state of our own rollback check, and the statements that we keep for those of other seats.
+/// The state of our own rollback check. It also keeps other members' signed statements, so that we
+/// can answer their checks.
 #[derive(Debug)]
 pub(super) struct Recall {
-    /// The contents of our log at startup, or `None` if we have no seat.
+    /// The contents of our log at startup, or `None` if we are not on the committee.
     memory: Option<Memory>,
     /// The number of our request. It is taken from the clock, so that responses from before a
     /// restart do not count.
@@ -39,11 +40,12 @@ pub(super) struct Recall {
     is_fresh: bool,
     /// The evidence of a rollback, if one was detected.
     lapse: Option<Lapse>,
-    /// The latest vote of each kind from each seat, retained even after its instance is discarded.
+    /// The latest vote of each kind from each committee member, retained even after its instance is
+    /// discarded.
     newest: BTreeMap<(Seat, Kind), Vote>,
-    /// The latest STOP-DATA from each seat.
+    /// The latest STOP-DATA from each committee member.
     stop_data: BTreeMap<Seat, StopData>,
-    /// When we last responded to each seat, for rate limiting.
+    /// When we last responded to each committee member, for rate limiting.
     told: BTreeMap<Seat, Time>,
 }
 
@@ -92,7 +94,7 @@ impl Recall {
     }
 
     /// Records a STOP-DATA for its signer's future rollback check. Returns evidence if it
-    /// contradicts that seat's earlier STOP-DATA or ACCEPT.
+    /// contradicts that committee member's earlier STOP-DATA or ACCEPT.
     pub(super) fn note_stop_data(&mut self, data: &StopData) -> Option<Evidence> {
         let held = self.stop_data.get(&data.seat);
         let twice = held.filter(|held| held.regency == data.regency && *held != data);
@@ -193,7 +195,7 @@ impl Core {
 }
 
 impl Scene<'_> {
-    /// Sends our request to every seat that has not responded.
+    /// Sends our request to every committee member that has not responded.
     pub(super) fn ask_recall(&mut self) {
         for index in 0..self.core.view.sizes().n {
             let seat = Seat(u16::try_from(index).expect("a view has at most 256 seats"));
@@ -214,8 +216,8 @@ impl Scene<'_> {
         }
     }
 
-    /// Responds to another seat's rollback check. This is rate-limited, because the response can be
-    /// large.
+    /// Responds to another committee member's rollback check. This is rate-limited, because the
+    /// response can be large.
     pub(super) fn answer_recall(&mut self, seat: Seat, number: u64) {
         let every = Span(self.core.options.resend.0 / 4);
         let last = self.core.recall.told.get(&seat);

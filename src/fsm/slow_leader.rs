@@ -15,8 +15,8 @@ use crate::machine::{Span, Time};
 
 /// A leader must reach this percentage of the best recent throughput.
 const SHARE_PERCENT: u64 = 80;
-/// There is a backlog if the oldest pending work has waited this many times as long as the last
-/// block took to decide, because that block could then have included it.
+/// The leader counts as having a backlog if the oldest pending work has waited this many times as
+/// long as the last block took to decide. Work that old could have been included in that block.
 const STANDING: u64 = 2;
 
 /// The initial measuring interval, in progress timeouts.
@@ -38,19 +38,19 @@ pub(super) struct Step {
 /// The throughput measurements of recent leaders.
 #[derive(Debug)]
 pub(super) struct SlowLeaderGuard {
-    /// The number of past regencies that are remembered.
+    /// The number of past leader terms that are remembered.
     turns: u64,
     /// The number of complaints so far, each of which has doubled the interval.
     complaints: u32,
     /// The start of the current interval.
     since: Option<Time>,
     ordered: u64,
-    /// The best throughput of each regency, in transactions per 1000 seconds.
+    /// The best throughput of each leader term, in transactions per 1000 seconds.
     best: BTreeMap<Regency, u64>,
 }
 
 impl SlowLeaderGuard {
-    /// Creates a guard for a committee in which `turns` seats take turns to lead.
+    /// Creates a guard for a committee in which `turns` members take turns to lead.
     pub(super) fn new(turns: usize) -> Self {
         Self {
             turns: turns as u64,
@@ -61,8 +61,8 @@ impl SlowLeaderGuard {
         }
     }
 
-    /// Records `step` and returns whether it ends an interval in which the leader of `regency` was
-    /// too slow.
+    /// Records an advance of the decided prefix and returns whether it ends an interval in which
+    /// the leader of `regency` was too slow.
     pub(super) fn is_slow(&mut self, now: Time, regency: Regency, step: &Step) -> bool {
         if step.oldest.0 < step.lap.0.saturating_mul(STANDING) {
             self.rest(); // The leader is keeping up with the load.

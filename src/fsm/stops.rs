@@ -1,4 +1,4 @@
-//! Counts STOP messages.
+//! Counts STOP messages, which are requests for a leader change.
 //!
 //! Only each seat's latest STOP counts, so a seat can retract one. A STOP also expires unless it is
 //! retransmitted. Without that, unrelated timeouts at different times would eventually add up to a
@@ -12,7 +12,7 @@ use crate::machine::{Span, Time};
 /// The lifetime of a STOP, in retransmission periods.
 const LIFE: u64 = 8;
 
-/// The regency and arrival time of each seat's latest STOP.
+/// The leader term and arrival time of each committee member's latest STOP.
 #[derive(Debug)]
 pub(super) struct Stops {
     words: BTreeMap<Seat, (Regency, Time)>,
@@ -39,8 +39,8 @@ impl Stops {
         word.is_some_and(|(said, _)| *said == regency)
     }
 
-    /// Returns the highest regency r such that `count` seats, excluding `apart`, have an unexpired
-    /// STOP for r or higher.
+    /// Returns the highest leader term r for which `count` committee members have an unexpired STOP
+    /// for r or higher. The member `apart` is not counted.
     pub(super) fn wanted_by(&self, count: usize, apart: Option<Seat>, now: Time) -> Regency {
         let said = self
             .words

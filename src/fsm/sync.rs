@@ -20,22 +20,24 @@ use crate::committee::{Certificate, Claim, Height, Kind, StopData, View};
 use crate::crypto::Digest;
 use crate::mutants::{self, Mutant};
 
-/// The starting state of a regency.
+/// The starting state of a leader term.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Settled {
-    /// The highest block certificate in the set, or `None` if the view has not certified a block.
+    /// The highest block certificate in the members' reports, or `None` if the view has not
+    /// certified a block.
     pub(super) base: Option<Certificate>,
-    /// The required digest for each bound height.
+    /// The heights at which an earlier payload must be proposed again, each with that payload's
+    /// digest.
     pub(super) bound: BTreeMap<Height, Digest>,
-    /// The (f + 1)-th highest timeout in the set. Some correct seat has at least this value, so
-    /// faulty seats cannot inflate it.
+    /// The (f + 1)-th highest timeout in the members' reports. Some correct committee member has at
+    /// least this value, so faulty members cannot inflate it.
     pub(super) timeout_us: u64,
 }
 
 /// The reason why a SYNC or STOP-DATA is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum SyncError {
-    /// The certificate for the highest base is missing.
+    /// The highest certified block that a member reported comes without its certificate.
     #[error("base {0} has no certificate")]
     Base(Height),
     /// The certificate for a decision or a highest lock is missing.
@@ -93,7 +95,8 @@ pub(super) fn needed(set: &[StopData], proofs: &[Certificate], view: &View) -> V
     needed
 }
 
-/// Returns whether `proofs` has a certificate for the base and for every claim of `data`.
+/// Returns whether `proofs` has a certificate for everything that `data` reports: its latest
+/// certified block, and each lock and decision.
 pub(super) fn is_proved(data: &StopData, proofs: &[Certificate], view: &View) -> bool {
     let has_base = base_of([data].into_iter(), proofs, view.opening().height).is_ok();
     has_base
@@ -103,7 +106,7 @@ pub(super) fn is_proved(data: &StopData, proofs: &[Certificate], view: &View) ->
             .all(|claim| is_believed(claim) || is_proved_by(claim, proofs))
 }
 
-/// A mutant that accepts a lock without its certificate.
+/// A deliberate bug for mutation testing, which accepts a lock without its certificate.
 fn is_believed(claim: &Claim) -> bool {
     mutants::is(Mutant::UnprovedLock) && !claim.is_decided
 }
@@ -112,7 +115,8 @@ fn is_proved_by(claim: &Claim, proofs: &[Certificate]) -> bool {
     proofs.iter().any(|proof| proves(proof, claim))
 }
 
-/// A mutant that treats all heights below the highest decision as decided.
+/// A deliberate bug for mutation testing, which treats all heights below the highest decision as
+/// decided.
 fn decided_below(by_height: &BTreeMap<Height, Vec<&Claim>>) -> Height {
     let is_decided = |claims: &&Vec<&Claim>| claims.iter().any(|claim| claim.is_decided);
     let mut decided = by_height.iter().rev();
@@ -142,15 +146,16 @@ fn base_of<'a>(
     proof.map(Some).ok_or(SyncError::Base(highest.base))
 }
 
-/// Returns the digest to which the claims for one height bind it.
+/// Returns the digest that must be proposed again at one height, given the locks and decisions that
+/// members reported for it.
 fn bind(claims: &[&Claim], proofs: &[Certificate]) -> Result<Digest, SyncError> {
     let mut bound: Option<&Claim> = None;
     for claim in claims.iter().filter(|claim| must_be_proved(claim, claims)) {
         if !is_believed(claim) && !is_proved_by(claim, proofs) {
             return Err(SyncError::Claim(claim.height));
         }
-        // A decision takes precedence over any lock. All locks from one regency have the same
-        // digest, because two WRITE quorums share a correct seat.
+        // A decision takes precedence over any lock. All locks from one leader term have the same
+        // digest, because two WRITE quorums share a correct committee member.
         if bound.is_none_or(|held| !held.is_decided && claim.is_decided) {
             bound = Some(claim);
         }

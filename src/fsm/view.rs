@@ -42,25 +42,26 @@ use crate::blocks::{Call, NextKey};
 use crate::committee::{Height, KeyProof, MemberId, Seat, Sizes, View};
 use crate::mutants::{self, Mutant};
 
-/// An assemble block's request for fresh keys.
+/// A request for fresh consensus keys, made by the block that announces the next committee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assembly {
     /// The view and block to which the keys must be bound.
     pub call: Call,
-    /// The members of the next committee, in seat order.
+    /// The members of the next committee, in order.
     pub committee: Vec<MemberId>,
-    /// The height until which the leader waits for all keys. From then on, n − f are enough.
+    /// The leader waits for every member's key until this height. From then on, n − f keys are
+    /// enough.
     pub patience: Height,
 }
 
 /// An input to the `view` machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Event {
-    /// The connection to this seat went up.
+    /// The connection to this committee member went up.
     Connected(Seat),
-    /// The connection to this seat went down.
+    /// The connection to this committee member went down.
     Disconnected(Seat),
-    /// An assemble block was applied.
+    /// The block that announces the next committee was applied.
     Assembled(Assembly),
     /// A verified fresh key has arrived.
     Key(NextKey),
@@ -72,11 +73,12 @@ pub(super) enum Event {
     Certified,
 }
 
-/// The connected seats of this view and the keys collected for the next one.
+/// The connected committee members of this view and the keys collected for the next one.
 #[derive(Debug)]
 pub(super) struct ViewGeneration {
     sizes: Sizes,
-    /// The current committee, of which at most f members may carry over their keys.
+    /// The members of the current committee. At most f of them may keep their old keys in the next
+    /// view.
     seated: BTreeSet<MemberId>,
     connected: BTreeSet<Seat>,
     assembly: Option<Assembly>,
@@ -85,7 +87,8 @@ pub(super) struct ViewGeneration {
 }
 
 impl ViewGeneration {
-    /// Creates the machine for `view`. Our own seat, `own`, counts as connected.
+    /// Creates the machine for `view`. This member, whose committee index is `own`, counts as
+    /// connected.
     pub(super) fn new(view: &View, own: Option<Seat>) -> Self {
         Self {
             sizes: view.sizes(),
@@ -96,7 +99,7 @@ impl ViewGeneration {
         }
     }
 
-    /// Returns the number of connected seats, including ours.
+    /// Returns the number of connected committee members, including this one.
     pub(super) fn connected(&self) -> usize {
         self.connected.len()
     }
@@ -117,8 +120,8 @@ impl ViewGeneration {
         (self.keys.len(), named)
     }
 
-    /// Returns the seats of the next view. A member without a fresh key carries over its certified
-    /// one.
+    /// Returns the next committee and its keys. A member without a fresh key keeps its existing
+    /// certified key.
     pub(super) fn seats(&self) -> Vec<NextSeat> {
         let committee = self.assembly.iter().flat_map(|a| &a.committee);
         let seat = |member: &MemberId| NextSeat {
@@ -155,7 +158,7 @@ impl ViewGeneration {
     }
 
     /// Returns whether the keys suffice for a valid reconfiguration: at least n − f are fresh, and
-    /// few enough current members carry theirs over.
+    /// not too many current members keep their old keys.
     fn has_enough(&self) -> bool {
         let seats = self.seats();
         let next = Sizes::of(seats.len());

@@ -52,7 +52,7 @@ impl Scene<'_> {
         instance.mark_valid(&payload.digest);
         instance.propose(vote.clone());
         // Save the payload before the PROPOSE record, because `try_write` takes that record to mean
-        // that the payload is saved. One sync covers both.
+        // that the payload is saved. One disk sync covers both records.
         if !mutants::is(Mutant::LateBytes) {
             self.out.save(Record::Payload(height, payload.clone()));
         }
@@ -66,7 +66,7 @@ impl Scene<'_> {
         let ballot = vote.ballot;
         let is_current = ballot.regency == self.core.regency && self.core.is_synchronised;
         if !is_current || !self.core.is_open(ballot.height) || ballot.digest != payload.digest {
-            return; // Drop it. If it was only early, it will be retransmitted.
+            return; // Drop the proposal. If it was only early, it will be retransmitted.
         }
         if vote.seat != self.core.leader() {
             return self.fault(vote.seat, None);
@@ -106,7 +106,7 @@ impl Scene<'_> {
         self.try_decide(height);
     }
 
-    /// Sends WRITE for the leader's proposal once it is validated, at most once in a regency.
+    /// Sends WRITE for the leader's proposal once it is validated, at most once in a leader term.
     fn try_write(&mut self, height: Height) {
         let (regency, is_open) = (self.core.regency, self.core.is_open(height));
         let Some(instance) = self.core.instances.get(&height) else {
@@ -115,7 +115,8 @@ impl Scene<'_> {
         let Some(lock) = instance.proposed().filter(|lock| lock.regency == regency) else {
             return;
         };
-        // At a height that the SYNC bound, only the bound digest may get a WRITE.
+        // If the last leader change requires a certain payload at this height, vote only for that
+        // payload.
         let is_allowed = self
             .core
             .bound
@@ -152,7 +153,7 @@ impl Scene<'_> {
         self.on_write(vote);
     }
 
-    /// Counts a WRITE if it belongs to the current regency.
+    /// Counts a WRITE if it belongs to the current leader term.
     pub(super) fn on_write(&mut self, vote: Verified<Vote>) {
         let ballot = vote.ballot;
         let is_current = ballot.regency == self.core.regency && self.core.is_synchronised;
@@ -199,7 +200,7 @@ impl Scene<'_> {
         self.on_accept(vote);
     }
 
-    /// Counts an ACCEPT. A quorum from an earlier regency still decides the height.
+    /// Counts an ACCEPT. A quorum from an earlier leader term still decides the height.
     pub(super) fn on_accept(&mut self, vote: Verified<Vote>) {
         let height = vote.ballot.height;
         if !self.core.is_open(height) {
@@ -226,7 +227,7 @@ impl Scene<'_> {
     }
 
     /// Decides a height from a quorum of ACCEPTs, or fetches the payload if we lack it. We need not
-    /// validate the payload, because the correct seats in the WRITE quorum did.
+    /// validate the payload, because the correct committee members in the WRITE quorum did.
     pub(super) fn decide(&mut self, certificate: Certificate) {
         let (height, digest) = (certificate.ballot.height, certificate.ballot.digest);
         let instance = self.core.instance(height);
@@ -316,8 +317,8 @@ impl Scene<'_> {
         self.wake_above(top);
     }
 
-    /// Saves the records for `vote`. The caller sends the vote afterwards, so it waits for this
-    /// barrier.
+    /// Saves the records for `vote`. The caller sends the vote afterwards, so the driver holds the
+    /// vote back until these records are durable.
     fn save_before(&mut self, vote: &Vote, records: Vec<VoterRecord>) {
         if mutants::is(Mutant::EagerVote) {
             self.send(Message::Vote(*vote));

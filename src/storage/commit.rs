@@ -20,7 +20,7 @@ use super::medium::{Directory, Medium};
 use super::reader::LogReader;
 use super::spare_files::Pool;
 
-/// Limits for the queue and for the size of one group.
+/// Limits for the queue and for the size of one group of batches that share a sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupOptions {
     /// The capacity of the queue, in batches. When it is full, `submit` blocks and `try_submit`
@@ -86,8 +86,8 @@ impl<M: Medium> GroupCommit<M> {
     pub fn start(log: Log<M>, options: GroupOptions) -> Result<Self, LogError> {
         let waiting_max = options.waiting_max.max(1);
         let (jobs, received) = sync_channel(waiting_max);
-        // One pending wake-up is enough, because the spare thread prepares all missing files each
-        // time.
+        // One pending wake-up is enough, because the thread that preallocates log files prepares
+        // all missing ones each time.
         let (wish, wished) = sync_channel(1);
         let (reader, pool, counts) = (log.reader(), log.pool(), log.counts());
         let spare = spawn("log-spare", move || prepare_spares(&pool, &wished))?;

@@ -26,7 +26,8 @@ pub(super) const FORMAT_VERSION: u32 = 1;
 
 const ALIGN: u32 = 8;
 const MAGIC: [u8; 8] = *b"CNSRTLOG";
-/// The bit in the length field that identifies a mark frame.
+/// The bit in the length field that identifies a mark frame (an empty frame that records how far
+/// the file has been synced).
 const MARK_BIT: u32 = 1 << 31;
 
 /// The header of a log file.
@@ -97,7 +98,8 @@ pub(super) struct FrameHeader {
     pub(super) durable: u32,
     /// The record type, which the caller defines.
     pub(super) kind: u8,
-    /// Whether this is a mark frame, which has no record.
+    /// Whether this is a mark frame, which contains no record and only states how far the file has
+    /// been synced.
     pub(super) is_mark: bool,
     crc: u32,
 }
@@ -299,9 +301,10 @@ pub(super) struct Flaw {
 pub(super) struct Scan {
     /// The end of the last record before any unreadable bytes.
     pub(super) end: u32,
-    /// The highest durable mark that was found.
+    /// The highest offset that any frame states to have been synced.
     pub(super) proven: u32,
-    /// Whether a mark frame follows the last record, which proves that no later record was synced.
+    /// Whether the last record is followed by a mark frame, the empty frame that is written after
+    /// each sync. That proves that no later record was synced.
     pub(super) is_marked: bool,
     /// The first unreadable part.
     pub(super) flaw: Option<Flaw>,

@@ -25,8 +25,8 @@ use super::store::StoreId;
 const BUFFER_BYTES_MAX: usize = 1 << 20;
 /// The minimum size of a log file.
 pub const FILE_BYTES_MIN: u32 = 4096;
-/// The maximum size of a log file. It leaves the top bit of a frame's length free to flag a mark
-/// frame.
+/// The maximum size of a log file. It leaves the top bit of a frame's length free to flag the empty
+/// frames that mark a sync.
 pub const FILE_BYTES_MAX: u32 = 1 << 30;
 /// The size of the first file. Each later file is twice as large, up to `Options::file_bytes`.
 const FIRST_FILE_BYTES: u32 = 1 << 20;
@@ -333,8 +333,8 @@ impl<M: Medium> Log<M> {
     /// first, so unreadable records in any file but the last are always damage.
     fn rotate(&mut self, frame_bytes: u64) -> Result<(), LogError> {
         self.write()?;
-        // Sync even if all records are durable. The mark frame after them may not be, and a torn
-        // mark would later look like damage.
+        // Sync even if all records are durable. The empty frame that marks the last sync may not be
+        // durable yet, and if it were torn it would later look like damage.
         self.sync_active()?;
         let number = self.active.number + 1;
         let started = start(
@@ -367,8 +367,8 @@ impl<M: Medium> Log<M> {
     }
 }
 
-/// Turns a spare into log file `number`, with room for a frame of `frame_bytes`. The header is
-/// synced before the rename, so a file with a log name always has a complete header.
+/// Turns a preallocated spare file into log file `number`, with room for a frame of `frame_bytes`.
+/// The header is synced before the rename, so a file with a log name always has a complete header.
 pub(super) fn start<M: Medium>(
     medium: &M,
     pool: &Pool<M>,

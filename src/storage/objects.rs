@@ -233,7 +233,7 @@ impl Objects {
         })
     }
 
-    /// Returns `doors` handles to one shared in-memory store.
+    /// Returns as many handles as `doors` specifies, all to one shared in-memory store.
     #[cfg(test)]
     pub(crate) fn in_memory(doors: usize) -> Vec<Self> {
         let store: Arc<dyn ObjectStore> = Arc::new(object_store::memory::InMemory::new());
@@ -452,8 +452,8 @@ impl Objects {
         let Some(error) = failed else {
             return Ok(false);
         };
-        // A store checks permissions first, so a key that may not overwrite gets "forbidden"
-        // instead of "already exists".
+        // A store checks permissions first, so an access key that may not overwrite gets
+        // "forbidden" instead of "already exists".
         let is_refused = is_new && Refusal::of(&error).is_some();
         match is_refused && matches!(self.version(key).await, Ok(Some(_))) {
             true => Ok(false),

@@ -74,8 +74,8 @@ struct Pack<F> {
     file: Arc<F>,
     /// The end of the last complete record.
     end: u64,
-    /// Whether reading the pack's header failed. Such a pack is not deleted while a live segment is
-    /// missing, because the read may succeed after a restart.
+    /// Whether reading the pack's header failed. Such a pack is not deleted while any segment that
+    /// is still needed is missing, because the read may succeed after a restart.
     is_unread: bool,
 }
 

@@ -232,7 +232,8 @@ fn size_of<M: Medium>(medium: &M, header: &FileHeader) -> Result<u64, LogError> 
 }
 
 /// Returns whether the last file, whose actual size is `size`, may have lost records by truncation.
-/// Only a mark frame after the last record rules that out.
+/// That is ruled out only if the last record is followed by a mark frame, the empty frame that is
+/// written after each sync.
 pub(super) fn is_cut(size: u64, header: &FileHeader, scan: &Scan) -> bool {
     size < u64::from(header.capacity) && !scan.is_marked
 }
@@ -342,13 +343,13 @@ fn reopen<M: Medium>(
         let missing = &data[size as usize..];
         let filled = file.write_at(size, missing);
         filled.map_err(failed(&name, "fill with zeros"))?;
-        // Sync before wiping the mark frame, which is the only proof that the short file lost no
-        // records.
+        // Sync before erasing the mark frame that follows the last record. That frame is the only
+        // proof that the truncated file lost no records.
         file.sync().map_err(failed(&name, "sync"))?;
     }
     // If a sync failed in the previous process, the kernel may consider pages clean that never
-    // reached the disk. Rewrite the records above the last durable mark, so that the sync below
-    // really writes them.
+    // reached the disk. Rewrite the records that are not known to have been synced, so that the
+    // sync below really writes them.
     let unproven = scan.proven as usize..scan.end as usize;
     file.write_at(u64::from(scan.proven), &data[unproven])
         .map_err(failed(&name, "write"))?;
@@ -358,8 +359,8 @@ fn reopen<M: Medium>(
         offset: scan.end,
     });
     if let Some(dirty) = rest.iter().rposition(|byte| *byte != 0) {
-        // If a torn record stayed, a later append could end exactly where it starts and bring it
-        // back.
+        // Erase everything after the last valid record. Otherwise a later append could end exactly
+        // where a leftover record starts, and that record would be read as valid again.
         let rest = &mut rest[..=dirty];
         rest.fill(0);
         file.write_at(u64::from(scan.end), rest)

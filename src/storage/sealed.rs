@@ -12,7 +12,7 @@ use super::store::write_durably;
 const TAIL_BYTES: usize = 12;
 const MAGIC: &[u8; 8] = b"sealed 1";
 
-/// An error from reading or writing a sealed file.
+/// An error from reading or writing a checksummed file.
 #[derive(Debug, thiserror::Error)]
 pub enum SealedError {
     /// The file does not match its checksum.

@@ -231,7 +231,8 @@ impl<M: Medium> Pool<M> {
 }
 
 impl Names {
-    /// Marks as stale the ready spares whose size differs from that of the next file.
+    /// Marks the prepared spare files whose size differs from that of the next log file as stale,
+    /// so that they are not used as they are.
     fn retire(&mut self) {
         let bytes = self.bytes;
         let others = self.ready.extract_if(.., |(_, length)| *length != bytes);

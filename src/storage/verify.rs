@@ -27,9 +27,10 @@ pub struct Problem {
     pub offset: u64,
     /// A description of the problem.
     pub what: String,
-    /// Whether this may be an unfinished write rather than damage. That applies after the last
-    /// provably durable record of the last file, and to the header of a spare. A running writer
-    /// causes such problems briefly, and opening the log removes them.
+    /// Whether this may be an unfinished write rather than damage. That is possible in two places:
+    /// after the last record that is known to be durable in the last file, and in the header of a
+    /// preallocated spare file. A running writer causes such problems briefly, and opening the log
+    /// removes them.
     pub is_tail: bool,
 }
 
@@ -130,8 +131,8 @@ impl Check<'_> {
         });
     }
 
-    /// Discards the problems from index `before` on if the file no longer exists. A running writer
-    /// then pruned or renamed it while we read it, so they are not real.
+    /// Discards the problems from index `before` on if the file no longer exists. In that case a
+    /// running writer pruned or renamed the file while we read it, so the problems are not real.
     fn forgive<M: Medium>(&mut self, medium: &M, name: &str, before: usize) {
         if medium.open(name).is_err_and(|error| is_gone(&error)) {
             self.report.problems.truncate(before);

@@ -42,8 +42,8 @@ impl Frontier {
         self.append_with(leaf, |_, _, _| {});
     }
 
-    /// Appends a leaf hash, and pushes the leaf and every node that it completes onto `completed`
-    /// for [`ReceiptTree::adopt`].
+    /// Appends a leaf hash. The leaf and the root of every subtree that it completes are pushed
+    /// onto `completed`, so that [`ReceiptTree::adopt`] need not hash them again.
     pub(crate) fn append_into(&mut self, leaf: Digest, completed: &mut Vec<Digest>) {
         self.append_with(leaf, |_, _, node| completed.push(node));
     }

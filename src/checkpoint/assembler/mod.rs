@@ -479,9 +479,9 @@ impl Assembler {
         wants
     }
 
-    /// Chooses at least one segment and otherwise at most `most` bytes for `who`, taking the rarest
-    /// after its cursor. If none is left, an idle server gets a segment that is overdue at another
-    /// server.
+    /// Chooses the segments to request from `who`: at least one, and otherwise at most `most`
+    /// bytes. It prefers the rarest segments after that server's cursor. If no unrequested segment
+    /// is left, an idle server gets one that is overdue at another server.
     fn choose(
         &mut self,
         now: Time,
@@ -519,8 +519,8 @@ impl Assembler {
         Some(chosen)
     }
 
-    /// Returns the segments that are overdue at exactly one other server and requested from no
-    /// second one.
+    /// Returns the overdue segments that have been requested from exactly one server, other than
+    /// `who`.
     fn slow(&self, now: Time, who: &MemberId) -> Vec<u32> {
         let others = self.servers.iter().filter(|(other, _)| *other != who);
         let mut asked: BTreeMap<u32, u32> = BTreeMap::new();

@@ -12,10 +12,10 @@ use crate::machine::{Span, Time};
 
 /// The maximum number of outstanding requests to one server.
 pub const ASKS_MAX: usize = 16;
-/// The maximum window. It fits in the server's send queue for one peer (`net`), which would drop
-/// any excess.
+/// The maximum number of bytes that may be outstanding at one server. This much fits in the
+/// server's send queue for one peer (`net`), which would drop any excess.
 pub const WINDOW_BYTES_MAX: u64 = 6 << 20;
-/// The initial window.
+/// The initial limit on the bytes that may be outstanding at one server.
 const WINDOW_START: u64 = 64 << 10;
 /// The number of abandoned segments that are remembered for each server, so that a late arrival is
 /// not counted as unsolicited. The oldest are forgotten first.

@@ -6,15 +6,15 @@ use super::scenario::{Feed, Fork, Scenario};
 use crate::consensus::Item;
 use crate::crypto::{Digest, Domain};
 
-/// The last place that both branches share.
+/// The last height that both branches share.
 pub(super) const TRUNK: u64 = 3;
-/// Roughly the size of a certificate of four seats.
+/// Roughly the size of a certificate with four signatures.
 const PAYLOAD_BYTES: usize = 256;
 const FLOOD_PAYLOAD_BYTES: usize = 2 << 10;
 
 impl Scenario {
-    /// Iterates over the places of a branch that have an item. There are gaps, as in a ledger,
-    /// where only sealed heights have a certificate.
+    /// Iterates over the heights on a branch that have a certified block. There are gaps, because a
+    /// real ledger also certifies only some heights.
     pub(super) fn places_of(self, is_second: bool) -> impl Iterator<Item = u64> {
         (1..=self.places).filter(move |place| match self.fork {
             Some(Fork::OtherPlaces) if *place > TRUNK => (place % 2 == 0) == is_second,

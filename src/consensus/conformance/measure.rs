@@ -33,8 +33,8 @@ pub struct Measured {
     pub bytes: f64,
     /// The journal records saved by all members.
     pub saves: f64,
-    /// The longest causal chain of messages before the last emission. A query and its response
-    /// count as two.
+    /// The longest causal chain of messages before the last member finalizes the block. A query and
+    /// its response count as two.
     pub rounds: f64,
     /// The simulated time until the last member has the block.
     pub latency_ms: f64,

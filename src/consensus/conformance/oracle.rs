@@ -1,7 +1,7 @@
 //! Checks the safety properties of every emission and fault that a correct member's engine outputs.
 //!
 //! The oracle survives crashes and sees all members, so it also detects contradictions across
-//! restarts and between members. `world` checks liveness.
+//! restarts and between members. The simulation in `world` checks liveness.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +11,8 @@ use crate::committee::MemberId;
 use crate::consensus::{Agreed, Conflict, EngineFault, EngineFaultKind, Item, Mark};
 use crate::crypto::Digest;
 
-/// The memory allowed per participant. The backlog scenario is twice as large as the allowance for
-/// four.
+/// The memory that an engine may use per participant. The backlog scenario submits twice as much
+/// data as four participants are allowed to hold.
 const HELD_BYTES_MAX: usize = 256 << 10;
 
 /// The history against which outputs are checked.
@@ -20,9 +20,9 @@ pub(super) struct Oracle {
     scenario: Scenario,
     pub(super) twins: BTreeSet<MemberId>,
     pub(super) submitted: BTreeSet<Digest>,
-    /// The lowest place at which each member reported a conflict.
+    /// The lowest height at which each member reported a conflict.
     pub(super) conflicts: BTreeMap<MemberId, u64>,
-    /// The branch of the first emission above the trunk.
+    /// The branch of the first block that was finalized after the fork point.
     branch: Option<bool>,
 }
 
@@ -85,7 +85,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// Returns the place at which `evidence` proves that both branches were certified.
+    /// Returns the height at which `evidence` proves that both branches were certified.
     fn proved(&self, evidence: &[u8]) -> Option<u64> {
         let Conflict {
             place,

@@ -1,13 +1,14 @@
 //! The scenarios of the conformance suite.
 //!
-//! Except for twins, hosts always keep the guarantees in the documentation of `consensus`.
+//! Except for twins (Byzantine members that run twice with one key), the simulated nodes always
+//! keep the guarantees in the documentation of `consensus`.
 
-/// The conditions of one run. Hosts are divided into two sides, which partitions, twins and forks
-/// separate.
+/// The conditions of one simulation run. The members are divided into two sides. A partition
+/// separates the sides, a fork gives each side its own branch, and a Byzantine twin runs on both.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scenario {
     pub(super) name: &'static str,
-    /// The place of the last item.
+    /// The height of the last item.
     pub(super) places: u64,
     pub(super) feed: Feed,
     /// Whether random bytes are injected as messages from arbitrary members.
@@ -18,17 +19,17 @@ pub(super) struct Scenario {
     pub(super) fork: Option<Fork>,
     /// The percentage of correct members on the second side.
     pub(super) second_percent: usize,
-    /// The place at which the view ends. One member then leaves and two join.
+    /// The height at which the view ends. One member then leaves and two join.
     pub(super) view_end: Option<u64>,
 }
 
-/// How items are submitted to hosts.
+/// How items are submitted to simulated nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Feed {
     InOrder,
     /// Each item twice, at random times.
     Shuffled,
-    /// Each host misses a different random subset.
+    /// Each simulated node misses a different random subset.
     Gaps,
     /// Large items, all at once.
     Flood,
@@ -50,9 +51,9 @@ pub(super) enum Links {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Crashes {
     None,
-    /// Individual hosts crash between two outputs.
+    /// Individual simulated nodes crash between two outputs.
     Any,
-    /// In addition, all hosts lose power at once.
+    /// In addition, all simulated nodes lose power at once.
     All,
 }
 
@@ -61,8 +62,8 @@ pub(super) enum Crashes {
 pub(super) enum Faulty {
     None,
     Silent,
-    /// Each runs twice with the same key, once on each side and branch. Without a fork, the second
-    /// branch is forged and the validator rejects it.
+    /// Each faulty member runs twice with the same key, once on each side and branch. Without a
+    /// fork, the second branch is forged and the validator rejects it.
     Twins,
 }
 
@@ -70,7 +71,7 @@ pub(super) enum Faulty {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fork {
     SamePlaces,
-    /// The branches use different places, so no member can prove the fork.
+    /// The branches use different heights, so no member can prove the fork.
     OtherPlaces,
 }
 

@@ -24,13 +24,14 @@ use crate::machine::{Span, Time, To};
 
 /// The mean message delay.
 const DELAY: Span = Span::from_ms(10);
-/// The interval between consecutive places.
+/// The time between consecutive blocks.
 const PACE: Span = Span::from_ms(25);
 /// The time at which lossy or partitioned links become reliable.
 const SETTLED: Time = Time(Span::from_ms(4_000).0);
-/// How long a host lags before it adopts an emission that others report.
+/// How long a lagging member waits before it adopts a block that others report as final.
 const LAG: Span = Span::from_ms(2_000);
-/// How long an agreeing engine has to finish. A fork is observed for the shorter time below.
+/// How long an engine that runs an agreement protocol has to finish. Fork scenarios run for the
+/// shorter time in the next constant.
 const DEADLINE: Span = Span::from_ms(600_000);
 const FORK_DEADLINE: Span = Span::from_ms(15_000);
 /// An engine is considered not to terminate after this many events times the cube of the member
@@ -45,10 +46,11 @@ pub(super) struct World<'a> {
     rng: ChaCha12Rng,
     /// The founders and the two members that may join, sorted by id.
     members: Vec<(Participant, SecretKey)>,
-    /// Sorted by member. A silent member has no host and a twin has two.
+    /// The simulated nodes, sorted by member. A silent member has none, and a twin (a Byzantine
+    /// member that runs twice) has two.
     pub(super) hosts: Vec<Host>,
     agenda: Agenda,
-    /// The number of correct hosts that emitted each item.
+    /// The number of correct simulated nodes that emitted each item.
     emitters: BTreeMap<Digest, usize>,
     pub(super) oracle: Oracle,
     pub(super) cost: Cost,
@@ -84,8 +86,8 @@ impl<'a> World<'a> {
         Ok(world)
     }
 
-    /// Runs until there are no more events. Unless there is a fork, every correct host must have
-    /// emitted `place` by then.
+    /// Runs until there are no more events. Unless there is a fork, every correct simulated node
+    /// must have emitted `place` by then.
     pub(super) fn run_to(&mut self, place: u64) -> Result<(), String> {
         let is_forked = self.scenario.fork.is_some();
         let deadline = self.now() + if is_forked { FORK_DEADLINE } else { DEADLINE };
@@ -106,7 +108,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Resets the cost counters and submits the item at `place` to all hosts.
+    /// Resets the cost counters and submits the item at `place` to all simulated nodes.
     pub(super) fn submit_everywhere(&mut self, place: u64) {
         self.cost = Cost::default();
         for i in 0..self.hosts.len() {
@@ -120,10 +122,11 @@ impl<'a> World<'a> {
         self.agenda.now
     }
 
-    /// Chooses the faulty members and assigns hosts to sides.
+    /// Chooses the faulty members and assigns simulated nodes to sides.
     fn cast(&mut self, finality: Finality) {
         let (count, scenario) = (self.subject.members, self.scenario);
-        // A probabilistic engine tolerates fewer liars, but they can do harm only at a fork.
+        // A probabilistic engine tolerates fewer Byzantine members, but they can do harm only at a
+        // fork.
         let bears_few = finality != Finality::Certificate && scenario.fork.is_some();
         let correct = match scenario.faulty {
             Faulty::None => count,
@@ -166,7 +169,8 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Starts a new engine on host `i` from its durable state. Inputs in flight to it are lost.
+    /// Starts a new engine on simulated node `i` from its durable state. Inputs in flight to it are
+    /// lost.
     fn boot(&mut self, i: usize) -> Result<(), String> {
         let host = &mut self.hosts[i];
         host.journal.retain(|record| record.place > host.mark.place);
@@ -224,7 +228,7 @@ impl<'a> World<'a> {
         usize::from(view)..self.subject.members + 2 * usize::from(view)
     }
 
-    /// Schedules the items that host `i` submits until its next restart.
+    /// Schedules the items that simulated node `i` submits until its next restart.
     fn feed(&mut self, i: usize) {
         let (host, scenario, now) = (&self.hosts[i], self.scenario, self.now());
         let is_second = host.is_second && (scenario.fork.is_some() || !host.is_correct);
@@ -244,7 +248,8 @@ impl<'a> World<'a> {
             .map(|place| (place, host.began + Span(place * pace)))
             .collect();
         for (at, (place, when)) in due.iter().enumerate() {
-            // Of the items due before a restart, only the newest is guaranteed to be submitted.
+            // Of the items that were scheduled before a restart, only the newest is guaranteed to
+            // be submitted.
             let is_missed = due.get(at + 1).is_some_and(|(_, next)| {
                 (self.agrees && *next <= now)
                     || (scenario.feed == Feed::Gaps && self.rng.random_ratio(1, 4))
@@ -317,13 +322,14 @@ impl<'a> World<'a> {
         }
         let is_message = matches!(input, EngineInput::Message { .. });
         engine.handle(now, input, &mut out);
-        // Skip the check for messages, where it would cost more than most engines do.
+        // Skip the memory check after a message, because it would cost more than most engines spend
+        // on the message itself.
         if !is_message && host.is_correct {
             Oracle::memory(engine.held_bytes(), self.subject.members)?;
         }
         let falls = !out.is_empty() && std::mem::take(&mut host.is_doomed);
         if falls {
-            // The host crashes between two outputs, and the remaining ones are lost.
+            // The simulated node crashes between two outputs, and the remaining outputs are lost.
             out.truncate(self.rng.random_range(0..=out.len()));
         }
         out.into_iter()
@@ -369,7 +375,8 @@ impl<'a> World<'a> {
     fn send(&mut self, i: usize, peer: usize, bytes: &Bytes) {
         let (sender, receiver) = (&self.hosts[i], &self.hosts[peer]);
         let crosses = sender.is_second != receiver.is_second;
-        // A twin mostly stays on its side, but occasionally lets a member hear both versions.
+        // A twin (one of two copies of a Byzantine member) mostly sends to its own side.
+        // Occasionally it crosses over, so that a member hears both copies.
         let is_withheld = crosses && !sender.is_correct && self.rng.random_ratio(9, 10);
         if sender.member == receiver.member || sender.view != receiver.view || is_withheld {
             return;
@@ -422,24 +429,24 @@ fn member(seed: [u8; 32]) -> (Participant, SecretKey) {
     (Participant { id, key }, secret)
 }
 
-/// One engine instance and its host's durable state.
+/// One engine instance and its simulated node's durable state.
 pub(super) struct Host {
     member: usize,
     is_second: bool,
     pub(super) is_correct: bool,
     view: u8,
-    /// When the host's current view began.
+    /// When the simulated node's current view began.
     began: Time,
     /// `None` if the member is not in the view.
     engine: Option<Box<dyn Engine>>,
     journal: Vec<JournalRecord>,
     pub(super) mark: Mark,
     timers: BTreeMap<u64, Time>,
-    /// The number of times that the host has started.
+    /// The number of times that the simulated node has started.
     life: u32,
-    /// Whether the host will crash partway through its next outputs.
+    /// Whether the simulated node will crash partway through its next outputs.
     is_doomed: bool,
-    /// The longest causal chain of messages that has reached this host.
+    /// The longest causal chain of messages that has reached this simulated node.
     depth: u32,
 }
 
@@ -463,7 +470,7 @@ impl Host {
     }
 }
 
-/// A scheduled event at a host.
+/// A scheduled event at a simulated node.
 enum Event {
     Input {
         life: u32,
@@ -473,7 +480,7 @@ enum Event {
     Timer(u64),
     Doom,
     PowerCut,
-    /// More than f members report that they emitted this.
+    /// More than f members report that they have finalized this block.
     Word(Mark),
 }
 
@@ -499,14 +506,14 @@ impl Agenda {
     }
 }
 
-/// The combined costs of all hosts.
+/// The combined costs of all simulated nodes.
 #[derive(Default)]
 pub(super) struct Cost {
     pub(super) messages: u64,
     pub(super) bytes: u64,
     pub(super) saves: u64,
-    /// The longest causal chain of messages that led to an emission.
+    /// The longest causal chain of messages that led to a decision.
     pub(super) depth: u32,
-    /// The last time at which a host advanced to a higher place.
+    /// The last time at which a simulated node advanced to a later block.
     pub(super) reached: Time,
 }

@@ -21,12 +21,14 @@ use crate::committee::Sizes;
 use crate::consensus::{Conflict, EngineFaultKind, EngineOutput, Item, PAYLOAD_BYTES_MAX};
 use crate::crypto::{Digest, SignBytes, Signature};
 
-/// The number of items stored per backer. The lowest is evicted first.
+/// The number of signed items stored for each participant. The one at the lowest height is evicted
+/// first.
 const BACKED_MAX: usize = 16;
 /// The maximum size of a candidate: two payloads and a signature from every participant.
 pub(super) const CANDIDATE_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX + 80 * super::PARTICIPANTS_MAX;
 
-/// A participant's signed statement that its host submitted an item.
+/// A participant's signed statement that its replica submitted an item (a certified block) to the
+/// engine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Backing {
     #[serde(with = "ItemForm")]
@@ -36,7 +38,8 @@ pub(super) struct Backing {
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 struct Word {
-    /// States that the item extends the emission just below this place. 0 makes no such claim.
+    /// The signer states that the item extends the block that was finalized at height `base - 1`. A
+    /// value of 0 makes no such claim.
     base: u64,
     signature: Signature,
 }
@@ -49,12 +52,13 @@ struct ItemForm {
     payload: Bytes,
 }
 
-/// A group engine's contribution: an item and the signatures that allow it to be emitted.
+/// One participant's proposal for the next final block: the item, and the signatures that allow it
+/// to be finalized.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Candidate {
     #[serde(with = "ItemForm")]
     pub(super) item: Item,
-    /// The digest and payload of a conflicting item at the same place.
+    /// The digest and payload of a conflicting item at the same height.
     rival: Option<(Digest, Bytes)>,
     words: BTreeMap<Index, Word>,
 }
@@ -64,8 +68,8 @@ impl Candidate {
         wire::decode(&outcome.parts.first()?.1)
     }
 
-    /// Returns the best valid candidate in `batch` for the slot at `next`. Signatures that also
-    /// appear in our own candidate `ours` are not verified again.
+    /// Returns the best valid candidate in `batch` for the agreement that starts at height `next`.
+    /// Signatures that also appear in our own candidate `ours` are not verified again.
     pub(super) fn select(group: &Group, next: u64, batch: Parts, ours: &[u8]) -> Parts {
         let ours = wire::decode::<Self>(ours);
         let read = |part: (Index, Bytes)| Some((wire::decode::<Self>(&part.1)?, part));
@@ -116,10 +120,11 @@ impl Candidate {
     }
 }
 
-/// The backings of each participant above the last emission.
+/// The items that each participant has signed, above the last finalized height.
 pub(super) struct Backings {
     by: BTreeMap<Index, BTreeMap<u64, Backing>>,
-    /// The places directly above an emission that is known to be on our host's chain.
+    /// The heights that directly follow a finalized block that is known to be on our replica's
+    /// chain.
     pub(super) bases: BTreeSet<u64>,
 }
 
@@ -129,8 +134,8 @@ impl Backings {
         Self { by, bases }
     }
 
-    /// Signs and broadcasts that our host submitted `item`. This needs no journal record, because
-    /// the host never leaves its chain.
+    /// Signs and broadcasts that our replica submitted `item`. This needs no journal record,
+    /// because the replica never leaves its chain.
     pub(super) fn back(
         &mut self,
         group: &Group,
@@ -146,7 +151,8 @@ impl Backings {
         self.keep(group.me, backing);
     }
 
-    /// Verifies and stores another participant's backing. Returns whether it was new.
+    /// Verifies and stores another participant's signed statement that it has an item. Returns
+    /// whether it was new.
     pub(super) fn hear(
         &mut self,
         group: &Group,
@@ -173,7 +179,8 @@ impl Backings {
         Ok(true)
     }
 
-    /// Backs our items that have a rival again, this time with the current base.
+    /// Signs again those of our items that conflict with another item at the same height. The new
+    /// signature states that the item extends the last finalized block.
     pub(super) fn contest(&mut self, group: &Group, next: u64, out: &mut Vec<EngineOutput>) {
         let stale = self.ours(group).filter(|ours| {
             ours.word.base != next
@@ -218,7 +225,7 @@ impl Backings {
         same_place.find(|held| held.digest != item.digest).cloned()
     }
 
-    /// Discards the backings that `emitted` covers.
+    /// Discards the signed items that are no longer needed now that `emitted` is final.
     pub(super) fn pass(&mut self, group: &Group, emitted: &Item) {
         if self.ours_at(group, emitted.place) == Some(emitted.digest) {
             self.bases.insert(emitted.place + 1);

@@ -33,7 +33,7 @@ use crate::consensus::{EngineFaultKind, PAYLOAD_BYTES_MAX};
 /// How far beyond our highest round we accept messages. Later ones are dropped and will be
 /// retransmitted.
 const ROUNDS_AHEAD_MAX: u64 = 6;
-/// An upper bound on the bytes that the crate's framing and encryption add to a contribution.
+/// An upper bound on the bytes that the hbbft crate's framing and encryption add to a contribution.
 const WRAPPING_BYTES: usize = 256;
 
 type Stack = SenderQueue<QueueingHoneyBadger<Bytes, Node, Once>>;
@@ -58,7 +58,7 @@ pub(super) struct Epoch {
 }
 
 struct Terms {
-    /// The crate's era and epoch numbers, which identify its common coins.
+    /// The hbbft crate's era and epoch numbers, which identify its common coins.
     name: (u64, u64),
     encrypts: bool,
     bytes_max: usize,
@@ -141,14 +141,14 @@ impl Epoch {
             None if topic.round > self.highest_round + ROUNDS_AHEAD_MAX => return Ok(false),
             None => self.heard.insert((topic, from), message.clone()),
         };
-        // Hold back coin shares until we have sent `Conf`. The crate skips its `Conf` if it learns
-        // the coin first, and others would wait for it forever.
+        // Hold back coin shares until we have sent `Conf`. The hbbft crate skips its `Conf` if it
+        // learns the coin first, and others would wait for it forever.
         let kind = Kind::Conf;
         if topic.kind != Kind::Coin || self.spoken.contains_key(&Topic { kind, ..topic }) {
             self.feed(from, message);
         }
-        // Echo a `BVal` that f + 1 have sent. The crate does this only for its current round, but
-        // participants in earlier rounds still need it.
+        // Echo a `BVal` that f + 1 participants have sent. The hbbft crate does this only for its
+        // current round, but participants in earlier rounds still need the echo.
         if matches!(topic.kind, Kind::BVal(_)) {
             if self.heard_on(topic).count() > group.f() {
                 self.say(None, topic, message.clone());
@@ -168,7 +168,7 @@ impl Epoch {
             .map(|(_, message)| message.clone())
     }
 
-    /// Estimates memory use, assuming that the crate holds a second copy of each message.
+    /// Estimates memory use, assuming that the hbbft crate holds a second copy of each message.
     pub(super) fn held_bytes(&self) -> usize {
         let said = self.said.iter().map(|(_, message)| message);
         let all = said.chain(self.heard.values());
@@ -181,8 +181,9 @@ impl Epoch {
         all.map(|((_, from), message)| (*from, message.clone()))
     }
 
-    /// Feeds our own `Conf` to the crate again, which has no effect except to trigger a recount. A
-    /// `BVal` can make an earlier `Conf` valid, but the crate counts only when a `Conf` arrives.
+    /// Feeds our own `Conf` to the hbbft crate again, which has no effect except to trigger a
+    /// recount. A `BVal` can make an earlier `Conf` valid, but the crate counts only when a `Conf`
+    /// arrives.
     fn recount(&mut self, conf: Topic) {
         if let Some(ours) = self.spoken.get(&conf).cloned() {
             self.feed(self.me, &ours);
@@ -219,15 +220,15 @@ impl Epoch {
 
     fn follow(&mut self, step: CpStep<Stack>) {
         let mut parts = BTreeMap::new();
-        // Ignore the crate's other faults, because some of them blame correct participants.
+        // Ignore the hbbft crate's other faults, because some of them blame correct participants.
         for fault in step.fault_log.0 {
             let is = |kind| fault.kind == dynamic::FaultKind::HbFault(kind);
             if is(FaultKind::BatchDeserializationFailed) {
                 parts.insert(fault.node_id.0, Bytes::new());
                 self.culprits.push(fault.node_id.0);
             } else if is(FaultKind::InvalidCiphertext) || is(FaultKind::DeserializeCiphertext) {
-                // The ciphertext is in the agreed subset, so the crate would hang at every
-                // participant. An empty batch makes us retry without encryption.
+                // A ciphertext in the agreed subset is invalid, so the hbbft crate would hang at
+                // every participant. An empty batch makes us retry without encryption.
                 self.batch = Some(Parts::new());
                 self.culprits.push(fault.node_id.0);
             }
@@ -243,7 +244,8 @@ impl Epoch {
         }
         let mut confs = Vec::new();
         for sent in step.messages {
-            // Our message header's slot replaces the crate's era, epoch and epoch announcements.
+            // Our own message header identifies the agreement, so the hbbft crate's era, epoch and
+            // epoch announcements are not sent.
             let sender_queue::Message::Algo(dynamic::Message::HoneyBadger(_, inner)) = sent.message
             else {
                 continue;
@@ -259,7 +261,7 @@ impl Epoch {
             }
         }
         for conf in confs {
-            // In the same step, the crate may have processed a `BVal` that it had queued.
+            // In the same step, the hbbft crate may have processed a `BVal` that it had queued.
             self.recount(conf);
             let kind = Kind::Coin;
             for (from, share) in Vec::from_iter(self.heard_on(Topic { kind, ..conf })) {
@@ -276,7 +278,7 @@ impl Epoch {
     }
 }
 
-/// A participant's id within the crate.
+/// A participant's id within the hbbft crate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub(super) struct Node(pub(super) Index);
 
@@ -289,7 +291,7 @@ impl<'de> Deserialize<'de> for Node {
     }
 }
 
-/// Required by the crate's trait bounds.
+/// Required by the hbbft crate's trait bounds.
 impl Distribution<Node> for Standard {
     fn sample<R: Rng + ?Sized>(&self, chance: &mut R) -> Node {
         Node(chance.r#gen())

@@ -30,8 +30,8 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// Returns `None` if the setup has no participating member or no key, so the engine only
-    /// watches.
+    /// Returns `None` if the setup has no participating member or no key, in which case the engine
+    /// only observes and does not vote.
     pub(super) fn of(setup: EngineSetup, rule: Rule) -> Option<Self> {
         Some(Self {
             me: index_of(&setup.participants, setup.me?)?,

@@ -21,15 +21,16 @@ pub(super) enum Entry {
     Proposed(Bytes),
     /// A message that the epoch accepted.
     Heard(Index, Bytes),
-    /// One contribution in the outcome.
+    /// One participant's contribution to the agreed outcome.
     Part(Index, Bytes),
-    /// The outcome, written after its parts.
+    /// The digests of the agreed contributions. This entry is written after the contributions
+    /// themselves.
     Decided(Names),
-    /// The emission just below this place is on our host's chain.
+    /// The block that was finalized just below this height is on our replica's chain.
     Base(u64),
-    /// Enough other participants have the outcome for us to leave the slot.
+    /// Enough other participants have stored the outcome, so we may move on to the next agreement.
     Closed,
-    /// The row that a dealer sent us.
+    /// The polynomial row (our secret part of the key generation) that a dealer sent us.
     Dealt(Index, Sealed),
     /// The threshold public key and our share.
     Share(Sealed),
@@ -47,8 +48,8 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// Creates a batch for entries of `slot` that are needed until the host has stored the place
-    /// `until`.
+    /// Creates a batch for the entries of the agreement `slot`. They are needed until the replica
+    /// has stored the block at height `until`.
     pub(super) fn new(chain: Digest, slot: Slot, until: u64) -> Self {
         Self {
             chain,
@@ -101,7 +102,7 @@ pub(super) struct Saved {
     pub(super) dead: Option<(Slot, Bytes)>,
 }
 
-/// The journalled progress of one slot.
+/// The journalled progress of one agreement.
 #[derive(Default)]
 pub(super) struct SavedSlot {
     pub(super) proposed: Option<Bytes>,
@@ -126,8 +127,8 @@ impl Saved {
                     Entry::Proposed(contribution) => work.proposed = Some(contribution),
                     Entry::Heard(from, message) => work.heard.push((from, message)),
                     Entry::Part(_, part) => drop(parts.insert(name_of(&part), part)),
-                    // Parts may be missing, because the host can delete records that are no longer
-                    // needed.
+                    // Some contributions may be missing, because the replica can delete records
+                    // that are no longer needed.
                     Entry::Decided(names) => {
                         let outcome = Outcome::assemble(&names, &parts);
                         saved.outcomes.extend(outcome.map(|held| (slot, held)));

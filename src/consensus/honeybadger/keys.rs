@@ -34,11 +34,13 @@ use crate::crypto::{SignBytes, Signature};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum KeyMessage {
-    /// Requests our row, encrypted to this key, and a receipt for the row that we dealt.
+    /// Requests our row of the receiver's polynomial, encrypted to this key. It also requests a
+    /// signed receipt for the row that we dealt to the receiver.
     WantRow(Bytes),
     Row(Sealed),
     Receipt(Signature),
-    /// Requests the points at which our rows intersect the receiver's, encrypted to this key.
+    /// Requests the points at which our polynomial rows intersect the receiver's, so that we can
+    /// recover missing rows. The response is encrypted to this key.
     WantPoints(Bytes),
     Points(Bytes),
 }
@@ -64,7 +66,8 @@ struct Peer {
     gave_row: bool,
 }
 
-/// An agreed dealing for which we lack our row, and the points collected so far.
+/// An agreed dealing whose polynomial row we did not receive, and the points collected so far to
+/// interpolate that row.
 struct Lacking {
     row: Commitment,
     points: BTreeMap<u64, Fr>,
@@ -165,7 +168,8 @@ impl Keys {
         Ok(())
     }
 
-    /// Returns our dealing once it has enough receipts.
+    /// Returns our dealing (our polynomial commitment with the receipts for it), once 2f + 1
+    /// participants have signed a receipt.
     pub(super) fn dealing(&mut self, group: &Group) -> Option<Bytes> {
         let (_, dealing) = self.own(group);
         (dealing.receipts.len() > 2 * group.f()).then(|| wire::bytes_of(dealing))
@@ -273,8 +277,9 @@ impl Keys {
         Some(KeyMessage::Receipt(group.secret.sign(&receipt)))
     }
 
-    /// Returns the encrypted points for `peer`. Caching them is safe, because a correct peer asks
-    /// only after the agreement, when we have every row that it relies on.
+    /// Returns the encrypted points from which `peer` can recover its missing rows. Caching them is
+    /// safe, because a correct peer asks only after the dealings are agreed. By then we have every
+    /// row for which we signed a receipt in those dealings.
     fn points_for(&mut self, group: &Group, peer: Index, key: &[u8]) -> Option<Bytes> {
         if self.peers.entry(peer).or_default().points.is_none() {
             let key = wire::decode(key)?;
@@ -288,8 +293,8 @@ impl Keys {
 }
 
 impl Sum {
-    /// Adds the valid points from `from`. An invalid point is not its fault, because the dealer may
-    /// have dealt two polynomials.
+    /// Adds the valid points from `from`. An invalid point does not prove that the sender is
+    /// faulty, because the dealer may have dealt two polynomials.
     fn add(&mut self, f: usize, from: Index, points: BTreeMap<Index, FieldWrap<Fr>>) {
         for (dealer, FieldWrap(point)) in points {
             if let Some(lacking) = self.lacking.get_mut(&dealer)
@@ -333,7 +338,7 @@ fn journal(group: &Group) -> Journal {
 }
 
 fn network(group: &Group, key: Commitment, mut share: Fr) -> NetworkInfo<Node> {
-    // The crate requires keys for membership votes, but never gets to read one (see `Node`).
+    // The hbbft crate requires keys for membership votes, but never gets to read one (see `Node`).
     let unused = SecretKey::from_mut(&mut Fr::one());
     let public = unused.public_key();
     let voters = group.all().map(|index| (Node(index), public)).collect();

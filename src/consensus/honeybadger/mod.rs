@@ -29,7 +29,8 @@ use super::{
 };
 use crate::machine::Time;
 
-/// The maximum number of participants. With more, a dealing would not fit in a contribution.
+/// The maximum number of participants. With more, a participant's key generation data would not fit
+/// in one proposal.
 const PARTICIPANTS_MAX: usize = crate::blocks::genesis::HONEYBADGER_MEMBERS_MAX;
 
 /// The largest `bytes_max` that [`subsets_of`] accepts, because a contribution must fit in one
@@ -57,13 +58,13 @@ pub fn subsets(setup: EngineSetup) -> Result<Box<dyn Engine>, MakeError> {
     subsets_of(setup, PAYLOAD_BYTES_MAX)
 }
 
-/// Creates an engine that emits, at each place, the contributions of at least n − f participants
+/// Creates an engine that emits, at each height, the contributions of at least n − f participants
 /// (an asynchronous common subset).
 ///
-/// Each correct host must submit a contribution of at most `bytes_max` bytes for every place that
-/// is [open](open_place). Only its first one counts. The emitted payload is an encoded
-/// `Vec<(MemberId, Bytes)>`, sorted by member. A contribution that is too long or unreadable
-/// appears as empty.
+/// Each correct replica must submit a contribution of at most `bytes_max` bytes for every height
+/// that is [open](open_place). Only its first contribution counts. The emitted payload is an
+/// encoded `Vec<(MemberId, Bytes)>`, sorted by member. A contribution that is too long or
+/// unreadable appears as empty.
 ///
 /// # Errors
 ///
@@ -75,7 +76,7 @@ pub fn subsets_of(setup: EngineSetup, bytes_max: usize) -> Result<Box<dyn Engine
     make(setup, Rule::Subsets { bytes_max })
 }
 
-/// Returns the place that the sender of `message` claims to be working on. Returns `None` for key
+/// Returns the height that the sender of `message` claims to be working on. Returns `None` for key
 /// generation, and for a sender that has proposed nothing and only asks whether it lags.
 pub fn open_place(message: &[u8]) -> Option<u64> {
     let (head, body) = wire::split(message)?;
@@ -104,7 +105,7 @@ fn needs(what: &'static str) -> MakeError {
 
 /// Adapts the protocol to the [`Engine`] trait.
 struct HoneyBadger {
-    /// `None` if this engine only watches, in which case its host learns the results from others.
+    /// `None` if this engine only observes. Its replica then learns the results from other members.
     sequence: Option<Sequence>,
     ignored: u64,
 }
@@ -152,7 +153,9 @@ impl Engine for HoneyBadger {
                 ("coin", value @ ("secret" | "public")) => is_coin_public = value == "public",
                 ("encrypt", _) => return Err("'encrypt' must be true or false".into()),
                 ("coin", _) => return Err("'coin' must be secret or public".into()),
-                (name, _) => return Err(format!("unknown parameter '{name}'; use encrypt or coin")),
+                (name, _) => {
+                    return Err(format!("unknown parameter '{name}'; use encrypt or coin"));
+                }
             }
         }
         if encrypts && is_coin_public {

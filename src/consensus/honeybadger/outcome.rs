@@ -1,5 +1,5 @@
-//! Ends a slot without leaving a slow participant behind, like the READY round of Bracha's
-//! broadcast.
+//! Ends a slot (one agreement) without leaving a slow participant behind, like the READY round of
+//! Bracha's broadcast.
 //!
 //! A participant leaves a slot only after f + 1 correct participants have durably stored its
 //! outcome. Any other participant can then fetch the outcome from them, even if its own epoch never
@@ -18,7 +18,8 @@ pub(super) type Parts = Vec<(Index, Bytes)>;
 /// message.
 pub(super) type Names = Vec<(Index, Digest)>;
 
-/// The agreed contributions of a slot. It is empty if the slot must be retried.
+/// The contributions that one agreement selected. The list is empty if the agreement must be
+/// retried.
 #[derive(Clone, Default)]
 pub(super) struct Outcome {
     pub(super) parts: Parts,
@@ -46,10 +47,11 @@ pub(super) fn name_of(part: &[u8]) -> Digest {
     Digest::of(Domain::Batch, part)
 }
 
-/// The other participants' reports that a slot has ended.
+/// The other participants' reports that an agreement has ended.
 #[derive(Default)]
 pub(super) struct Tally {
-    /// The digests in each participant's `Done`, or `None` if it sent `Past`.
+    /// The outcome that each participant reported in `Done`, as digests. `None` means that it sent
+    /// `Past`: it has moved on and no longer has the outcome.
     said: BTreeMap<Index, Option<Names>>,
     /// The outcome reported by f + 1 participants, and therefore by a correct one.
     vouched: Option<Names>,
@@ -88,8 +90,9 @@ impl Tally {
         Outcome::assemble(self.vouched.as_ref()?, &self.parts)
     }
 
-    /// Returns whether the reports plus our own make 2f + 1. Counting `Past` is safe, because the
-    /// first correct participant to leave cannot have received it from a correct one.
+    /// Returns whether 2f + 1 participants, including us, have finished this agreement. A `Past`
+    /// message (the sender has moved on) counts too. That is safe, because the first correct
+    /// participant to move on cannot have received `Past` from another correct participant.
     pub(super) fn lets_leave(&self, f: usize) -> bool {
         self.said.len() >= 2 * f
     }

@@ -28,8 +28,8 @@ struct Peer {
 }
 
 impl Peers {
-    /// Buffers `message` for a later slot. The buffer holds about one epoch's shards, and evicts
-    /// the oldest messages first.
+    /// Buffers `message` for a later agreement. The buffer holds about one epoch's shards, and
+    /// evicts the oldest messages first.
     pub(super) fn defer(&mut self, group: &Group, from: Index, slot: Slot, message: &[u8]) {
         let peer = self.0.entry(from).or_default();
         // Copy the bytes, because a slice would keep its whole receive buffer alive.

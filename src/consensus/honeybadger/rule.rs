@@ -12,14 +12,16 @@ use super::outcome::{Outcome, name_of};
 use super::wire;
 use crate::consensus::{EngineOutput, Item, ItemJudge, Mark, PAYLOAD_BYTES_MAX, RECENT_PLACES_MAX};
 
-/// How many places above the last emission accept a contribution in subset mode.
+/// When the engine orders for the committee, contributions are accepted up to this many heights
+/// above the last agreed one.
 const PLACES_AHEAD_MAX: u64 = 16;
 
-/// How an agreed batch is turned into an emission.
+/// How an agreed batch of contributions is turned into the engine's output.
 pub(super) enum Rule {
-    /// As a group engine: emit the batch's best candidate.
+    /// When finalizing the committee's blocks for all members: output the best candidate block in
+    /// the batch.
     Gate(Option<ItemJudge>),
-    /// As a committee engine: emit the whole batch at the next place.
+    /// When ordering for the committee: output the whole batch at the next height.
     Subsets { bytes_max: usize },
 }
 
@@ -42,8 +44,8 @@ impl Rule {
         }
     }
 
-    /// Returns whether `item` is within the limits. The highest place is excluded, because no slot
-    /// could follow it.
+    /// Returns whether `item` is within the limits. The height `u64::MAX` is excluded, because no
+    /// agreement could follow it.
     pub(super) fn fits(&self, item: &Item) -> bool {
         item.payload.len() <= self.payload_bytes_max() && item.place < u64::MAX
     }
@@ -57,15 +59,16 @@ impl Rule {
     }
 }
 
-/// The pending submissions and recent emissions.
+/// The pending submissions and recently agreed items.
 pub(super) struct Items {
-    /// The place directly above the last emission.
+    /// The height directly above the last agreed item.
     pub(super) next: u64,
-    /// In subset mode, our pending contributions.
+    /// When ordering for the committee, our pending contributions by height.
     waiting: BTreeMap<u64, Bytes>,
-    /// As a group engine, the backed items.
+    /// When finalizing blocks for all members, the blocks that participants have signed.
     pub(super) backings: Backings,
-    /// As a group engine, the latest emissions, to detect a conflicting item that arrives late.
+    /// When finalizing blocks for all members, the latest final blocks. They are kept to detect a
+    /// conflicting block that arrives late.
     recent: VecDeque<Item>,
 }
 
@@ -84,7 +87,7 @@ impl Items {
     }
 
     /// Records a submitted item and returns whether it was useful. Returns the evidence as an error
-    /// if a different item was emitted at its place.
+    /// if a different item was emitted at its height.
     pub(super) fn submit(
         &mut self,
         group: &Group,

@@ -1,4 +1,5 @@
-//! Drives one participant through the slots: propose, decide, wait for the others, and emit.
+//! Drives one participant through the slots (successive agreements): propose, decide, wait for the
+//! others, and emit.
 //!
 //! Invariants:
 //! - An epoch's inputs are journalled before the messages that they caused are sent.
@@ -25,12 +26,12 @@ use crate::machine::{Span, Time};
 
 /// The timer that requests retransmissions. No decision depends on it.
 const ASK: u64 = 0;
-/// The timer's initial interval, which is restored on progress. Otherwise it doubles up to the
-/// maximum.
+/// The initial interval of the retransmission timer. The interval doubles up to the maximum while
+/// nothing happens, and is reset on progress.
 const ASK_AFTER_MIN: Span = Span::from_ms(200);
 const ASK_AFTER_MAX: Span = Span::from_ms(1600);
-/// The number of past outcomes retained for participants that lag, in addition to that of key
-/// generation. The host helps those that lag further.
+/// The number of past outcomes retained for participants that lag, in addition to the outcome of
+/// key generation. A participant that lags further catches up through its replica.
 const OUTCOMES_MAX: usize = 4;
 
 type Out = Vec<EngineOutput>;
@@ -43,14 +44,14 @@ pub(super) struct Sequence {
     peers: Peers,
     open: Open,
     outcomes: BTreeMap<Slot, Outcome>,
-    /// The journalled progress of slots that have not been replayed yet.
+    /// The journalled progress of agreements that have not been replayed yet.
     saved: BTreeMap<Slot, SavedSlot>,
-    /// After a fork, the first slot that must not run, and the evidence.
+    /// After a fork, the first agreement that must not run, and the evidence.
     dead: Option<(Slot, Bytes)>,
     is_started: bool,
 }
 
-/// The current slot.
+/// The agreement that is in progress.
 struct Open {
     slot: Slot,
     journal: Journal,
@@ -117,7 +118,8 @@ impl Sequence {
     }
 
     fn start(&mut self, now: Time, out: &mut Out) {
-        // On the first start in a view, everything that the host submits extends its last emission.
+        // On the first start in a view, every block that the replica submits extends its last
+        // finalized block.
         let (next, bases) = (self.items.next, &mut self.items.backings.bases);
         if self.group.rule.is_gate() && bases.is_empty() {
             bases.insert(next);
@@ -212,8 +214,9 @@ impl Sequence {
             assert_eq!(self.open.sent_count, epoch.said.len(), "all of it is saved");
             out.extend(wire::bundles(epoch.said_to(to)).map(send));
         }
-        // Send backings only for our own slot, because a peer could evade the rate limit by naming
-        // ever higher slots. If we are in different slots, one of us catches up first.
+        // Send our signed items only if the peer is in the same agreement as we are. Otherwise it
+        // could evade the rate limit by naming ever later agreements. If we are in different ones,
+        // one of us catches up first.
         if want == Want::Backings && slot == self.open.slot && slot != Slot::KEYS {
             let ours = self.items.backings.ours(&self.group);
             out.extend(ours.cloned().map(Body::Backs).map(send));
@@ -225,7 +228,7 @@ impl Sequence {
         } else if (1..self.items.next).contains(&slot.place) {
             out.push(send(Body::Past));
         } else if slot > self.open.slot && self.open.ask_after.is_none() && !self.is_dead() {
-            // We missed a whole slot, and the peer may need us in a later one.
+            // We missed a whole agreement, and the peer may need us in a later one.
             self.ask(to, out);
         }
     }
@@ -315,13 +318,13 @@ impl Sequence {
         let has_candidate = self.group.rule.is_gate() && slot != Slot::KEYS;
         let candidate = has_candidate.then(|| Candidate::of(&outcome)).flatten();
         let place = candidate.as_ref().map_or(slot.place, |it| it.item.place);
-        // Keep the record until the following emission, by which time f + 1 correct participants
-        // have left this slot.
+        // Keep the record until the next block is finalized. By then, f + 1 correct participants
+        // have left this agreement.
         let above = place.saturating_add(1);
         let mut journal = Journal::new(self.group.chain, slot, above);
         if let Some(candidate) = candidate {
             // Journal a conflict before `Done`, so that f + 1 correct participants refuse to run
-            // later slots, however they reach them.
+            // later agreements, however they reach them.
             if let Some(rival) = candidate.rival() {
                 self.die(above, backing::conflict(&candidate.item, rival), out);
             }
@@ -338,7 +341,7 @@ impl Sequence {
         self.outcomes.insert(slot, outcome);
     }
 
-    /// Applies the outcome and enters the next slot, once enough other participants have the
+    /// Applies the outcome and enters the next agreement, once enough other participants have the
     /// outcome.
     fn leave(&mut self, out: &mut Out) -> bool {
         let (slot, is_behind) = (self.open.slot, self.open.is_behind);
@@ -394,7 +397,8 @@ impl Sequence {
         }
     }
 
-    /// Starts the slot's epoch, replaying it from the journal if it was started before a restart.
+    /// Starts the hbbft epoch for the current agreement, replaying it from the journal if it was
+    /// started before a restart.
     fn propose(&mut self, out: &mut Out) -> bool {
         let (group, open) = (&self.group, &mut self.open);
         let slot = open.slot;

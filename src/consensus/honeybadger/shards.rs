@@ -19,8 +19,8 @@ pub(super) struct Shards {
     me: Index,
     /// `None` if f is 0, because any set of shards is then a codeword.
     code: Option<ReedSolomon>,
-    /// For each proposer and root, either too few shards to determine a codeword, or the whole
-    /// codeword.
+    /// The shards for each proposer and Merkle root. Once enough have arrived to determine the
+    /// codeword, the entry holds the whole codeword.
     words: BTreeMap<(Index, [u8; 32]), Vec<Shard>>,
 }
 
@@ -33,7 +33,7 @@ impl Shards {
         }
     }
 
-    /// Returns whether `message` may be passed to the crate.
+    /// Returns whether `message` may be passed to the hbbft crate.
     pub(super) fn admit(&mut self, proposer: Index, from: Index, message: &Message) -> bool {
         let (proof, at) = match message {
             Message::Value(proof) => (proof, usize::from(self.me)),

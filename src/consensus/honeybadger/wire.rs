@@ -13,16 +13,17 @@ use crate::crypto::Digest;
 
 /// Small messages and journal entries are batched until they reach this size.
 pub(super) const BUNDLE_BYTES: usize = 64 << 10;
-/// The maximum message size: an almost full bundle, the largest piece, and their framing.
+/// The maximum message size: an almost full bundle of hbbft messages, one more message of the
+/// largest size, and their framing.
 pub(super) const MESSAGE_BYTES_MAX: usize = CONTRIBUTION_BYTES_MAX + 2 * BUNDLE_BYTES;
-/// The assumed overhead of one piece, in a bundle or in memory.
+/// The assumed overhead of one hbbft message or journal entry, in a bundle or in memory.
 pub(super) const FRAME_BYTES: usize = 64;
 const HEAD_BYTES: usize = 17;
 
 /// Identifies one agreement. Slots run in the order of this type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Slot {
-    /// The place directly above the previous emission.
+    /// The block height directly above the last agreed one.
     pub(super) place: u64,
     /// Whether this is the second attempt, after the first agreed on something that could not be
     /// decrypted.
@@ -30,7 +31,7 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    /// The slot that agrees on the dealings for the keys.
+    /// The initial agreement, which selects the dealings for the threshold keys.
     pub(super) const KEYS: Self = Self::at(0);
 
     pub(super) const fn at(place: u64) -> Self {
@@ -48,15 +49,15 @@ pub(super) struct Head {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Body {
-    /// An item that the sender's host submitted to its group engine.
+    /// A signed statement that the sender's replica submitted this item for finalization.
     Backs(Backing),
     /// A bundle of hbbft messages.
     Says(Vec<Bytes>),
     /// The sender has durably stored the outcome with these contributions.
     Done(Names),
-    /// The sender has moved past the slot and no longer has its outcome.
+    /// The sender has moved past this agreement and no longer has its outcome.
     Past,
-    /// The sender is still working on the slot and requests data.
+    /// The sender is still working on this agreement and requests data.
     Ask(Want),
     /// One contribution of the outcome.
     Part(Bytes),
@@ -64,12 +65,14 @@ pub(super) enum Body {
     Keys(KeyMessage),
 }
 
-/// The data that a request asks for, in addition to `Done` or `Past`.
+/// The data that a lagging participant requests. A receiver that has finished the agreement also
+/// responds with `Done` or `Past`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Want {
-    /// The receiver's backings, because the sender has nothing to propose yet.
+    /// The items that the receiver has signed, because the sender has nothing to propose yet.
     Backings,
-    /// All of the epoch's messages for the sender, unless their number equals this count.
+    /// All hbbft messages that the receiver has produced for the requester in this epoch. The
+    /// number says how many the requester already has, and nothing is resent if it has them all.
     Messages(usize),
     Parts,
 }

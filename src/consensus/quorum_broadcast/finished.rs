@@ -15,10 +15,11 @@ use crate::crypto::{Check, Digest, SignBytes, Signature, Verifier};
 /// The prefix that distinguishes this record from others in the journal.
 const OPENING: &[u8; 16] = b"consort/finished";
 
-/// A quorum of signed READYs for one item. `quorum-broadcast` journals one before each emission.
+/// A quorum of signed READYs for one item. `quorum-broadcast` journals one before it reports each
+/// item as final.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FinishedRound {
-    /// The item's place.
+    /// The item's height.
     pub place: u64,
     /// The item's digest.
     pub digest: Digest,

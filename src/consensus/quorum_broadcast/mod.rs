@@ -46,7 +46,8 @@ struct QuorumBroadcast {
     echoes: Tally,
     /// READYs whose signatures have been verified.
     readies: Tally<Signature>,
-    /// Finished rounds that were loaded from the journal and have not been emitted again.
+    /// Finished rounds that were loaded from the journal after a restart, and whose items have not
+    /// yet been reported as final again.
     recalled: BTreeSet<ItemId>,
 }
 
@@ -95,7 +96,8 @@ impl QuorumBroadcast {
                 Err(what) => self.voting.blame(from, what, out),
             }
         } else if vote.is_repeat {
-            // The sender is stuck at a place that we have closed, so send it our latest result.
+            // The sender is stuck at a height that we have already decided, so send it our latest
+            // result.
             self.voting.show_conflict(from, out);
             let emitted = self.voting.emitted();
             if let Some(signature) = self.signature(emitted) {
@@ -161,8 +163,8 @@ impl QuorumBroadcast {
         self.readies.close(id.place);
     }
 
-    /// Retransmits our newest ECHO and READY. Older ones are unnecessary, because an emission
-    /// covers all lower places.
+    /// Retransmits our newest ECHO and READY. Older ones are unnecessary, because finalizing a
+    /// block also finalizes all lower heights.
     fn repeat(&self, out: &mut Out) {
         if let Some(id) = self.voting.open().next() {
             self.voting.tell_all(&Vote::repeat(id, Round::Echo), out);
@@ -273,7 +275,8 @@ impl Vote {
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 enum Round {
-    /// The sender's host has the item. ECHOs are never relayed, so they need no signature.
+    /// The sender's replica has submitted the item. ECHOs are never relayed, so they need no
+    /// signature.
     Echo,
     /// The sender knows that a quorum echoed the item.
     Ready(Signature),

@@ -32,8 +32,9 @@ impl<T: Copy + Eq> Ball<T> {
     /// Records a round, given the item with the most votes and its vote count.
     pub(super) fn record(&mut self, leader: Option<(T, usize)>, parameters: Parameters) {
         let (leader, votes) = leader.map_or((None, 0), |(it, votes)| (Some(it), votes));
-        // A participant without an item at this place may be on either branch. Require `alpha`, so
-        // that a bare majority cannot pull it off the branch that it supported at other places.
+        // A participant without a preference at this height may be on either branch of a fork.
+        // Require `alpha` votes, so that a bare majority cannot pull it off the branch that it
+        // supported at other heights.
         let enough = match self.preference {
             Some(_) => parameters.k / 2 + 1,
             None => parameters.alpha,
@@ -53,7 +54,7 @@ impl<T: Copy + Eq> Ball<T> {
     }
 }
 
-/// The parameters that a genesis document can set. They are independent of the group size.
+/// The parameters that a genesis document can set. They are independent of the number of members.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Parameters {
     /// The sample size.

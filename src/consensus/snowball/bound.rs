@@ -9,9 +9,10 @@ use std::ops::RangeInclusive;
 
 use super::ball::Parameters;
 
-/// The number of rounds per contest that the bound covers.
+/// The number of polling rounds between two competing blocks for which the error bound holds.
 pub(super) const ROUNDS_COVERED: u32 = 128;
-/// The strongest bound that we claim, because the assumptions fail more often than that.
+/// The smallest error probability that we claim, in bits. A smaller one would be meaningless,
+/// because the assumptions behind the bound are more likely than that to fail.
 const ERROR_BITS_MAX: u32 = 64;
 /// A safety factor that is far larger than any accumulated rounding error.
 const MARGIN: f64 = 1.000_001;
@@ -27,7 +28,7 @@ pub(super) fn error_bits(parameters: Parameters, members: usize) -> u32 {
         return ERROR_BITS_MAX;
     }
     let correct = members - liars_max(members);
-    // Every threshold yields a valid bound, so trying a subset is safe.
+    // Every threshold yields a valid bound, so it is safe to try only some of the thresholds.
     let thresholds = (correct / 2 + 1..=correct).step_by(members.div_ceil(100));
     let chances = thresholds.map(|threshold| chance(parameters, members, threshold));
     let least = chances.fold(1.0, f64::min) * MARGIN;

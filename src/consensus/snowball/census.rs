@@ -14,7 +14,8 @@ use super::bound::liars_max;
 use crate::consensus::voting::{Event, ItemId, Out, Tally, Voting};
 use crate::consensus::{EngineFaultKind, EngineInput, RECENT_PLACES_MAX};
 
-/// The maximum number of rounds in a contest. After that it stays undecided.
+/// The maximum number of voting rounds between two competing blocks. After that, the height stays
+/// undecided.
 const TURNS_MAX: u32 = 32;
 /// The maximum number of votes in one message.
 const VOTES_MAX: usize = RECENT_PLACES_MAX + TURNS_MAX as usize + 1;
@@ -23,10 +24,10 @@ const VOTES_MAX: usize = RECENT_PLACES_MAX + TURNS_MAX as usize + 1;
 pub(super) struct Census {
     /// The votes of each round, by round number.
     rounds: BTreeMap<u32, Tally>,
-    /// The items that others have emitted. Those participants no longer vote, so this counts in
-    /// every round.
+    /// The items that other participants have already finalized. Those participants no longer vote,
+    /// so each counts as a vote for its item in every round.
     emissions: Tally,
-    /// Our own votes at contested places, all of which are journalled.
+    /// Our own votes at heights that have two competing blocks. All of these votes are journalled.
     turns: Vec<Turn>,
 }
 
@@ -81,8 +82,9 @@ impl Census {
         self.tallies().map(Tally::held_bytes).sum()
     }
 
-    /// Journals our round 0 vote at a contested place. After a restart the host submits only its
-    /// newest item, which may be above that place.
+    /// Journals our round 0 vote at a height that has two competing blocks. The vote could not be
+    /// recreated after a restart, because the replica then submits only its newest block, which may
+    /// be higher.
     fn save_first_vote(&mut self, voting: &Voting, out: &mut Out) {
         let contested = voting.contested().filter(|place| voting.is_open(*place));
         let Some(id) = contested.and_then(|place| voting.submitted_at(place)) else {
@@ -138,8 +140,8 @@ impl Census {
         }
     }
 
-    /// Tries to enter the next round of a contest. This runs on a timeout, when all participants
-    /// have probably seen the same votes and the lowest conflict.
+    /// Tries to enter the next round of voting between two competing blocks. This runs on a
+    /// timeout, when all participants have probably seen the same votes and the lowest conflict.
     fn turn(&mut self, voting: &mut Voting, out: &mut Out) {
         let (round, sizes) = (self.round(), voting.sizes());
         let tally = &self.rounds[&round];
@@ -154,8 +156,9 @@ impl Census {
                 && voting.payload(*id).is_some()
                 && tally.count_with(&self.emissions, *id) > sizes.n - sizes.q + liars_max(sizes.n)
         });
-        // If both items are safe, alternate between them. Otherwise faulty members could sustain
-        // one that only some participants consider safe.
+        // If the last round allows both items, alternate between them from round to round.
+        // Otherwise faulty members could keep alive an item that only some participants consider
+        // allowed.
         let chosen = if round % 2 == 0 {
             safe.next()
         } else {
@@ -215,7 +218,7 @@ impl Census {
         self.turns.last().map_or(0, |turn| turn.number)
     }
 
-    /// Returns the items that have a vote at an undecided place.
+    /// Returns the items that have a vote at an undecided height.
     fn items(&self, voting: &Voting) -> BTreeSet<ItemId> {
         let all = self.tallies().flat_map(Tally::items);
         all.filter(|id| voting.is_open(id.place)).collect()
@@ -230,7 +233,7 @@ fn is_waiting(voting: &Voting) -> bool {
     super::target(voting).is_some()
 }
 
-/// A participant's votes and its latest emission.
+/// A participant's votes and the latest item that it finalized.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Votes {
     pub(super) turns: Vec<Turn>,

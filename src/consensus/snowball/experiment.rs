@@ -10,16 +10,16 @@ use super::ball::{Ball, Parameters};
 use super::bound::{ROUNDS_COVERED, error_bits};
 use crate::committee::MEMBERS_MAX;
 
-/// The setup of a series of contests between two blocks at one place.
+/// The setup of a series of simulated forks, each between two blocks at one height.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Experiment {
-    /// The number of members, including liars.
+    /// The number of members, including Byzantine ones.
     pub members: usize,
     /// The number of Byzantine members. The bound applies up to a tenth of the members.
     pub liars: usize,
     /// The percentage of correct members that initially prefer the second block. 0 means no fork.
     pub split_percent: u32,
-    /// Contests are repeated until correct members have attempted this many decisions.
+    /// The simulated fork is repeated until correct members have attempted this many decisions.
     pub decisions: u64,
     /// The seed for all randomness.
     pub seed: u64,
@@ -30,13 +30,13 @@ pub struct Experiment {
 pub struct Outcome {
     /// The number of decisions made by correct members.
     pub decisions: u64,
-    /// The number of those decisions that were for the minority block of their contest.
+    /// The number of decisions for the block that the minority chose in the same simulated fork.
     pub wrong: u64,
     /// The number of correct members that did not decide within the rounds that the bound covers.
     pub undecided: u64,
-    /// The number of rounds in the longest contest.
+    /// The largest number of rounds that any simulated fork took.
     pub rounds_max: u32,
-    /// The bound that the engine states for these parameters and this group size.
+    /// The bound that the engine states for these parameters and this number of members.
     pub error_bits: u32,
 }
 
@@ -82,8 +82,8 @@ pub fn experiment(parameters: &[(&str, &str)], experiment: Experiment) -> Result
     Ok(outcome)
 }
 
-/// Runs one contest, and returns the correct members' final states and the number of rounds. `true`
-/// represents the second block.
+/// Runs one simulated fork, and returns the correct members' final states and the number of rounds.
+/// `true` represents the second block.
 fn contest(
     parameters: Parameters,
     experiment: Experiment,
@@ -96,7 +96,7 @@ fn contest(
     let mut rounds = 0;
     while rounds < ROUNDS_COVERED && balls.iter().any(is_open) {
         rounds += 1;
-        // `None` represents a liar.
+        // `None` represents a Byzantine member.
         let mut answers: Vec<_> = balls.iter().map(|ball| ball.preference).collect();
         answers.resize(experiment.members, None);
         for ball in balls.iter_mut().filter(|ball| is_open(ball)) {

@@ -42,9 +42,11 @@ struct Snowball {
     voting: Voting,
     parameters: Parameters,
     seed: [u8; 32],
-    /// The votes loaded from the journal, held here until the mode is chosen.
+    /// The votes loaded from the journal, held here until the engine has chosen between sampling
+    /// and asking everyone.
     recalled: Vec<Turn>,
-    /// Chosen at the first input, once the parameters are final.
+    /// Whether the engine polls samples or asks everyone. This is chosen at the first input, once
+    /// the parameters are final.
     mode: Option<Mode>,
 }
 
@@ -131,7 +133,8 @@ fn finality(parameters: Parameters, members: usize) -> Finality {
     Finality::Probabilistic { error_bits }
 }
 
-/// Returns the place to decide next: the contested one if there is one, and otherwise the newest.
+/// Returns the height to decide next. This is the height with two competing blocks if there is one,
+/// and otherwise the newest height.
 fn target(voting: &Voting) -> Option<u64> {
     match voting.contested() {
         Some(place) => voting.is_open(place).then_some(place),
@@ -144,8 +147,8 @@ enum Mode {
     Sampling(Box<Sampling>),
 }
 
-/// The item that a participant supports after `number` rounds or switches. Number 0 is the item
-/// that its host submitted.
+/// The item that a participant supports after `number` voting rounds or changes of preference.
+/// Number 0 is the item that its own replica submitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Turn {
     number: u32,

@@ -26,11 +26,12 @@ pub(super) struct Sampling {
     rng: ChaCha12Rng,
     /// The participants from which samples are drawn, including this one.
     pool: Vec<usize>,
-    /// The participants left out as silent. One returns when it sends a message, or as the oldest
-    /// if there are more than f.
+    /// The participants that are left out of samples because they did not respond. A participant is
+    /// included again when it sends a message. If more than f are left out, the oldest is included
+    /// again.
     silent: VecDeque<usize>,
     round: Option<Round>,
-    /// Each asker's latest query, if it is for a place that our host has not reached.
+    /// Each asker's latest query, if it is for a height that our replica has not reached.
     held: BTreeMap<usize, Query>,
     /// Our latest switch of preference. After [`ROUNDS_COVERED`] switches we only respond to
     /// queries.
@@ -81,8 +82,8 @@ impl Sampling {
         }
         match poll {
             Poll::Ask(query) => self.answer_or_hold(voting, from, query, out),
-            // Respond even without an item, or every member on another branch would be left out as
-            // silent.
+            // Respond even if we have no item at that height. Otherwise the asker would treat every
+            // member on another branch as unresponsive and stop sampling it.
             Poll::AskAgain(query) => self.answer(voting, from, query, out),
             Poll::Answer(query, digest) => {
                 let id = digest.map(|digest| ItemId::new(query.place, digest));
@@ -142,7 +143,7 @@ impl Sampling {
         self.end_round(voting, out);
     }
 
-    /// Runs rounds until one has to wait for responses or no place is undecided.
+    /// Runs rounds until one has to wait for responses or no height is undecided.
     fn advance(&mut self, voting: &mut Voting, out: &mut Out) {
         while let Some(place) = target(voting)
             && self.turn.is_none_or(|turn| turn.number < ROUNDS_COVERED)

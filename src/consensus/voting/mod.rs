@@ -30,8 +30,8 @@ const TIMER: u64 = 0;
 /// The initial retransmission timeout. It doubles on each expiry.
 const PATIENCE: Span = Span::from_ms(200);
 const DOUBLINGS_MAX: usize = 4;
-/// A conflict is forwarded to this many following participants, and beyond them at distances that
-/// are powers of two.
+/// Evidence of a conflict is forwarded to this many participants that follow us in the list. It
+/// also goes to those further on whose distance from us is a power of two.
 const NEIGHBOURS: usize = 8;
 
 pub(super) type Out = Vec<EngineOutput>;
@@ -39,16 +39,16 @@ pub(super) type Out = Vec<EngineOutput>;
 /// The state common to the voting engines. A *voter* is an index into `participants`.
 pub(super) struct Voting {
     pub(super) participants: Vec<Participant>,
-    /// `None` if this engine only watches and sends nothing.
+    /// `None` if this engine only observes and sends nothing.
     pub(super) me: Option<usize>,
     pub(super) judge: Option<ItemJudge>,
     pub(super) ignored: u64,
     emitted: ItemId,
-    /// The latest [`RECENT_PLACES_MAX`] items that the host submitted. They lie on one chain.
+    /// The latest [`RECENT_PLACES_MAX`] items that the replica submitted. They lie on one chain.
     submitted: BTreeMap<ItemId, Bytes>,
-    /// The items received from other participants, with the same limit.
+    /// The latest [`RECENT_PLACES_MAX`] items received from other participants.
     shown: BTreeMap<ItemId, Bytes>,
-    /// The conflict at the lowest place.
+    /// The conflict at the lowest height.
     conflict: Option<Conflict>,
     is_armed: bool,
     /// The number of timeouts since the last progress.
@@ -139,7 +139,7 @@ impl Voting {
         self.timeouts
     }
 
-    /// Returns the lowest place at which two items were seen.
+    /// Returns the lowest height at which two items were seen.
     pub(super) fn contested(&self) -> Option<u64> {
         self.conflict.as_ref().map(|conflict| conflict.place)
     }
@@ -158,7 +158,7 @@ impl Voting {
         at(&self.submitted, place).next()
     }
 
-    /// Iterates over the host's items at undecided places, newest first.
+    /// Iterates over the replica's items at undecided heights, newest first.
     pub(super) fn open(&self) -> impl Iterator<Item = ItemId> {
         let newest_first = self.submitted.keys().rev().copied();
         let above = newest_first.take_while(|id| id.place > self.emitted.place);
@@ -171,7 +171,7 @@ impl Voting {
         held.or_else(|| Some(self.rivals().find(|(rival, _)| *rival == id)?.1))
     }
 
-    /// Emits a stored item at an undecided place.
+    /// Emits a stored item at an undecided height.
     pub(super) fn emit(&mut self, id: ItemId, out: &mut Out) {
         assert!(self.is_open(id.place), "an emission is at an open place");
         let payload = self.payload(id).expect("only what is held is emitted");
@@ -222,7 +222,8 @@ impl Voting {
         }));
     }
 
-    /// Arms the timer unless it is running. A watcher needs no timer, because it sends nothing.
+    /// Arms the timer unless it is running. An engine that only observes needs no timer, because it
+    /// sends nothing.
     pub(super) fn arm(&mut self, out: &mut Out) {
         if !self.is_armed && self.me.is_some() {
             self.is_armed = true;
@@ -310,7 +311,7 @@ impl Voting {
         }
     }
 
-    /// Returns a different known item at the same place as `id`.
+    /// Returns a different known item at the same height as `id`.
     fn rival_of(&self, id: ItemId) -> Option<ItemId> {
         let held = at(&self.submitted, id.place).chain(at(&self.shown, id.place));
         let rivals = self.rivals().map(|(rival, _)| rival);
@@ -318,7 +319,8 @@ impl Voting {
         known.find(|other| other.place == id.place && *other != id)
     }
 
-    /// Iterates over the items of the conflict, omitting one whose payload only the host has.
+    /// Iterates over the two conflicting items. An item is omitted if it was finalized before a
+    /// restart, because the engine then no longer has its payload.
     fn rivals(&self) -> impl Iterator<Item = (ItemId, &Bytes)> {
         let both = self.conflict.iter().flat_map(|c| {
             [
@@ -352,7 +354,8 @@ fn at(items: &BTreeMap<ItemId, Bytes>, place: u64) -> impl Iterator<Item = ItemI
         .take_while(move |id| id.place == place)
 }
 
-/// Inserts an item. Eviction happens first, so that the new item is always available to the rule.
+/// Inserts an item. Eviction happens first, so that the new item is always available to the
+/// engine's voting rule.
 fn keep(items: &mut BTreeMap<ItemId, Bytes>, id: ItemId, payload: Bytes) {
     if items.len() == RECENT_PLACES_MAX {
         items.pop_first();
@@ -384,7 +387,7 @@ impl ItemId {
 
 /// An event for an engine's voting rule.
 pub(super) enum Event<V> {
-    /// The host submitted its first item at a place.
+    /// The replica submitted its first item at a height.
     Submitted(ItemId),
     /// A new item or conflict may have become known.
     Learned,

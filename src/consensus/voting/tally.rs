@@ -1,4 +1,4 @@
-//! Counts the votes of one round at all undecided places.
+//! Counts the votes of one round at all undecided places (block heights).
 //!
 //! A voter counts once per place, and at no more than [`RECENT_PLACES_MAX`] places. Beyond that its
 //! own lowest vote is evicted, so one voter cannot displace the votes of others.
@@ -26,7 +26,7 @@ impl<T> Default for Tally<T> {
 
 impl<T> Tally<T> {
     /// Counts a vote. Returns false, and keeps the earlier vote, if the voter chose a different
-    /// item at that place.
+    /// item at that height.
     pub(crate) fn add(&mut self, voter: usize, id: ItemId, carried: T) -> bool {
         let votes = self.by_voter.entry(voter).or_default();
         if *votes.entry(id.place).or_insert(id.digest) != id.digest {
@@ -73,7 +73,7 @@ impl<T> Tally<T> {
         self.votes(id).map(|(voter, _)| *voter)
     }
 
-    /// Iterates over the items that have votes, highest place first.
+    /// Iterates over the items that have votes, in descending order of height.
     pub(crate) fn items(&self) -> impl Iterator<Item = ItemId> {
         self.by_item.keys().rev().copied()
     }

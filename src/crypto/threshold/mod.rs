@@ -40,7 +40,7 @@ use super::{Digest, SecretKey};
 /// Whether this build supports threshold keys.
 pub const IS_BUILT: bool = cfg!(feature = "threshold");
 /// The size of a compressed G1 point, such as an encryption key, one coefficient of a commitment or
-/// an opening.
+/// an opening (a complaint against a dealer).
 pub const POINT_BYTES: usize = 48;
 /// The size of a compressed G2 point, such as a signature, a signature share or a proof.
 pub const SIGNATURE_BYTES: usize = 96;
@@ -52,7 +52,7 @@ const VALUE_BYTES: usize = 32;
 /// A party that receives a value from each dealer.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Receiver {
-    /// The party's seat, which determines where polynomials are evaluated.
+    /// The party's index in the committee, which determines where polynomials are evaluated.
     pub seat: u16,
     /// The party's encryption key, of size [`POINT_BYTES`].
     pub key: Bytes,
@@ -70,8 +70,9 @@ pub struct Terms<'a> {
     pub receivers: &'a [Receiver],
 }
 
-/// The parts of a dealing: the commitment, the dealer's ephemeral encryption key, a proof that
-/// binds everything to the dealer, and one encrypted value for each receiver.
+/// The parts of a dealing, which is what one dealer publishes in the key generation. They are the
+/// polynomial commitment, the dealer's ephemeral encryption key, a proof that binds everything to
+/// the dealer, and one encrypted value for each receiver.
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(
     not(feature = "threshold"),
@@ -171,14 +172,14 @@ impl<'a> Party<'a> {
         scheme::key(self, seat)
     }
 
-    /// Creates this party's dealing as the dealer in `seat`.
+    /// Creates this party's dealing as the dealer with committee index `seat`.
     pub fn deal(&self, terms: &Terms<'_>, seat: u16) -> Option<Bytes> {
         scheme::deal(self, terms, seat)
     }
 
     /// Checks the value that `dealer` dealt to this party, which is the receiver at index `place`.
-    /// Returns an opening if the value is wrong. The dealing must have passed
-    /// [`Terms::is_dealing`].
+    /// If the value is wrong, returns an opening, with which anyone can decrypt the value and
+    /// confirm that. The dealing must have passed [`Terms::is_dealing`].
     pub fn complaint(
         &self,
         terms: &Terms<'_>,
@@ -207,12 +208,13 @@ impl<'a> Party<'a> {
     }
 }
 
-/// Combines signature shares, each paired with its seat, into a signature that is valid for
-/// `public`.
+/// Combines signature shares, each paired with its signer's committee index, into a signature that
+/// is valid for `public`.
 ///
 /// # Errors
 ///
-/// If there are too few valid shares, returns the seats whose shares are known to be invalid.
+/// If there are too few valid shares, returns the indexes of the signers whose shares are known to
+/// be invalid.
 pub fn combine(public: &[u8], shares: &[(u16, Bytes)], message: &[u8]) -> Result<Bytes, Vec<u16>> {
     scheme::combine(public, shares, message)
 }

@@ -25,7 +25,7 @@ use super::super::keys::wipe_stack;
 use super::super::{Digest, Domain, Hasher};
 use super::{POINT_BYTES, Parts, Party, Receiver, SIGNATURE_BYTES, Terms, VALUE_BYTES};
 
-/// One seat's share of the committee's secret key.
+/// One committee member's share of the committee's secret key.
 pub struct Share(tc::SecretKeyShare);
 
 impl std::fmt::Debug for Share {
@@ -35,7 +35,7 @@ impl std::fmt::Debug for Share {
 }
 
 impl Share {
-    /// Returns this seat's signature share for `message`.
+    /// Returns this committee member's signature share for `message`.
     pub fn sign(&self, message: &[u8]) -> Bytes {
         let signed = self.0.sign(message).to_bytes();
         wipe_stack();
@@ -156,8 +156,8 @@ pub(super) fn sum(commitments: &[&[u8]]) -> Option<Bytes> {
     )
 }
 
-/// Hashes a seat and its key to the point that the proof of possession multiplies by the secret
-/// key.
+/// Hashes a committee index and its encryption key to a curve point. The proof of possession is
+/// this point multiplied by the secret key.
 fn possession(context: &Digest, seat: u16, key: &[u8]) -> G2 {
     let mut hasher = hasher(Purpose::Possession, context);
     hasher.update(&seat.to_le_bytes());
@@ -183,8 +183,8 @@ pub(super) fn is_key(context: &Digest, seat: u16, key: &[u8], proof: &[u8]) -> b
     is_paired(G1Affine::one(), proof.into_projective(), at, held)
 }
 
-/// Hashes a dealer and its dealing to the point that the dealing's proof multiplies by the
-/// ephemeral key.
+/// Hashes a dealer's index and its dealing to a curve point. The dealing's proof is this point
+/// multiplied by the ephemeral secret key.
 fn bound(context: &Digest, dealer: u16, parts: &Parts<'_>) -> G2 {
     let mut hasher = hasher(Purpose::Bind, context);
     hasher.update(&dealer.to_le_bytes());
@@ -261,8 +261,8 @@ pub(super) fn is_dealing(context: &Digest, dealer: u16, parts: &Parts<'_>) -> bo
         )
 }
 
-/// Computes the Diffie-Hellman secret between this receiver and the dealer. Publishing it is the
-/// opening.
+/// Computes the Diffie-Hellman secret between this receiver and the dealer. To complain, the
+/// receiver publishes this secret, so that anyone can decrypt the value.
 fn shared(party: &Party<'_>, parts: &Parts<'_>) -> Option<Vec<u8>> {
     let at = point::<G1Affine>(parts.point)?;
     Some(point_bytes(&at.mul(party.element(Purpose::Decrypt, 0))))

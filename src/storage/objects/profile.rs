@@ -20,10 +20,11 @@ type Settings = Vec<(Key, String)>;
 /// The settings of one section. Nested settings have names such as `s3.endpoint_url`.
 type Section = BTreeMap<String, String>;
 
-/// Settings that select unsupported kinds of credentials and take precedence over all static keys.
+/// Profile settings that select a kind of credentials that we do not support. They take precedence
+/// over all static keys.
 const BEFORE_KEYS: [&str; 3] = ["role_arn", "sso_account_id", "sso_role_name"];
-/// Settings that select unsupported kinds of credentials, and rank below keys in the credentials
-/// file but above keys in the config file.
+/// Profile settings that select a kind of credentials that we do not support. Static keys in the
+/// credentials file take precedence over them, but static keys in the config file do not.
 const AFTER_KEYS: [&str; 2] = ["login_session", "credential_process"];
 
 /// The profile that `AWS_PROFILE` selects, or the default profile.

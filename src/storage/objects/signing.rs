@@ -93,7 +93,7 @@ fn elsewhere(uri: &Uri, from: &str, to: &str) -> Uri {
 
 #[cfg(test)]
 mod tests {
-    //! Regions stand in the hosts of AWS and nowhere else.
+    //! Checks that the region is replaced only in AWS host names.
 
     use super::*;
 

@@ -56,7 +56,7 @@ pub(super) trait Engine: Send + Sync {
         Ok(())
     }
     /// Flushes and closes the engine. Returns `true` if that succeeded and the files will not
-    /// change any more, so that they can be sealed.
+    /// change any more, so that their checksums can be recorded for the next open.
     fn close(self: Box<Self>) -> bool {
         self.flush().is_ok()
     }
@@ -105,7 +105,8 @@ impl Checked {
         }
         self.ask(act).inspect_err(|error| {
             if !matches!(error, TableError::Damaged { .. }) {
-                // Best effort, since the disk is already rejecting writes.
+                // Ignore a failure to clear the rebuild history, because the disk is already
+                // rejecting writes.
                 damage::forgive(&self.dir).ok();
             }
         })
@@ -114,7 +115,8 @@ impl Checked {
     fn heed<T>(&self, found: Result<T, TableError>) -> Result<T, TableError> {
         if let Err(error @ TableError::Damaged { .. }) = &found {
             self.damage.get_or_init(|| {
-                // If the note cannot be written, the damage will be found again on the next read.
+                // If the file that records the damage cannot be written, the damage will be found
+                // again on the next read.
                 damage::note(&self.dir, &error.to_string()).ok();
                 error.clone()
             });
@@ -185,7 +187,8 @@ impl Drop for Checked {
         // Earlier operations have already reported any disk errors.
         let is_closed = guard::guarded(place, || Ok(engine.close()));
         if is_whole && matches!(is_closed, Ok(true)) {
-            // The seal is optional. Without it, the next open checks every row instead.
+            // The seal (checksums of the closed files) is optional. Without it, the next open
+            // checks every row instead.
             seal::write(&self.dir).ok();
         }
     }

@@ -69,6 +69,6 @@ impl Engine for Memory {
     }
 
     fn close(self: Box<Self>) -> bool {
-        false // There are no files to seal.
+        false // There are no files to checksum.
     }
 }

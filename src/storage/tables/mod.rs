@@ -328,7 +328,7 @@ pub fn open_tables(
 }
 
 /// Returns whether the engine's own integrity check can be skipped, because the files match their
-/// seal or are too large to check.
+/// seal (the checksums recorded at the last clean shutdown) or are too large to check.
 ///
 /// # Errors
 ///

@@ -16,8 +16,9 @@ use super::{Direction, Row, TableError, failed};
 
 /// The name of this engine.
 pub(super) const ENGINE: &str = "redb";
-/// Version 2 moved the application's entries out of their table. A program that only knows version
-/// 1 would continue with stale entries.
+/// The format version. Version 2 moved the application's entries out of the table in which version
+/// 1 kept them. A program that only knows version 1 must not open the database, because it would
+/// continue with stale entries.
 pub(super) const VERSION: u32 = 2;
 
 const FILE: &str = "tables.redb";

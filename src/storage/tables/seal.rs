@@ -17,7 +17,7 @@ const SEAL_FILE: &str = "SEAL";
 const HEAD: &str = "consortium seal 1";
 /// The number of bytes that one checksum covers, and so the precision with which damage is located.
 const STRETCH_BYTES: usize = 64 * 1024;
-/// Larger directories are not sealed.
+/// No checksums are recorded for a directory that is larger than this.
 const SEALED_BYTES_MAX: u64 = 4 << 30;
 
 /// The description of a file that is not listed in the seal.
@@ -33,7 +33,7 @@ struct Sums {
 /// A difference from the seal: the file, the offset and a description.
 pub(super) type Difference = (String, u64, String);
 
-/// Durably removes the seal, after which the files may be modified.
+/// Durably removes the seal (the recorded checksums), after which the files may be modified.
 pub(super) fn break_open(dir: &Path) -> io::Result<()> {
     match remove(&dir.join(SEAL_FILE))? {
         true => sync_dir(dir),
@@ -41,10 +41,11 @@ pub(super) fn break_open(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Seals the files in `dir`, which must not be open. Returns `false` if they are too large.
+/// Records the checksums of the files in `dir`, which must not be open. Returns `false` if they are
+/// too large.
 pub(super) fn write(dir: &Path) -> io::Result<bool> {
-    // Remove a temporary file left by a failed attempt. Otherwise the seal would list it, and then
-    // replace it.
+    // Remove a temporary file left by a failed attempt. Otherwise the checksums would include that
+    // file, which disappears when the seal is written.
     remove(&draft(dir, SEAL_FILE))?;
     let mut files = BTreeMap::new();
     sum_folder(dir, "", &mut files)?;

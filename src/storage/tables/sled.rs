@@ -38,11 +38,11 @@ pub(super) const ENGINE: &str = "sled";
 /// Version 4 moved the application's entries out of their table, like version 2 of the redb engine.
 pub(super) const VERSION: u32 = 4;
 
-/// The growth that is allowed in addition to [`SPREAD`], so that small databases are not renewed
+/// The growth that is allowed in addition to [`SPREAD`], so that small databases are not compacted
 /// constantly.
 const FLOOR_BYTES: u64 = 64 << 20;
-/// The factor by which the file may grow after a renewal. A fresh file is about twice the size of
-/// its rows, or three times if they are short.
+/// The factor by which the file may grow after a compaction before the next one starts. A fresh
+/// file is about twice the size of its rows, or three times if they are short.
 const SPREAD: u64 = 2;
 
 /// An open sled database.
@@ -62,12 +62,12 @@ pub(super) struct Sled {
 }
 
 struct Writer {
-    /// The highest generation that has been started.
+    /// The number of the newest database directory. Each compaction creates a new one.
     latest: Generation,
-    /// A renewal starts when the file exceeds this size.
+    /// A compaction starts when the file exceeds this size.
     length_max: u64,
     renewal: Option<Renewal>,
-    /// An obsolete database that has not been deleted yet. No renewal starts until it is gone.
+    /// An obsolete database that has not been deleted yet. No compaction starts until it is gone.
     remains: Option<Remains>,
 }
 
@@ -134,7 +134,7 @@ fn length_max(whole_bytes: u64, floor_bytes: u64) -> u64 {
 }
 
 impl Sled {
-    /// Starts a renewal if the file of `current` has grown too large.
+    /// Starts a compaction if the file of `current` has grown too large.
     fn begin(&self, writer: &mut Writer, current: &Space) -> Result<(), TableError> {
         let length = current.length()?;
         if writer.remains.is_some() || length <= writer.length_max {
@@ -150,7 +150,7 @@ impl Sled {
         Ok(())
     }
 
-    /// Advances `renewal` after a batch that changed the rows in `raw`.
+    /// Continues the compaction `renewal` after a batch that changed the rows in `raw`.
     fn renew(
         &self,
         writer: &mut Writer,
@@ -188,8 +188,8 @@ impl Sled {
         whole_bytes: u64,
     ) -> Result<(), TableError> {
         if let Err(error) = generation::mark(next.folder(), whole_bytes) {
-            // If the mark reappeared after a power loss, it would hide all later writes to the old
-            // database.
+            // Remove the file that marks the copy as complete. If it reappeared after a power loss,
+            // the copy would become current and all later writes to the old database would be lost.
             if let Err(error) = generation::unmark(next.folder()) {
                 let error = failed(ENGINE, "remove the compaction mark")(error);
                 return Err(self.stopped.get_or_init(|| error).clone());
@@ -207,7 +207,7 @@ impl Sled {
         Ok(())
     }
 
-    /// Postpones the renewal until the file has grown by another `floor_bytes`.
+    /// Postpones the compaction until the file has grown by another `floor_bytes`.
     fn give_up(
         &self,
         writer: &mut Writer,
@@ -272,8 +272,8 @@ impl Engine for Sled {
                 None => batch.remove(key),
             }
         }
-        // Take the renewal out first, so that an error below abandons a copy that has missed this
-        // batch.
+        // Take the compaction state out first. If an error occurs below, the copy has missed this
+        // batch and is dropped.
         let renewal = writer.renewal.take();
         let unread = self.current.write().unwrap_or_else(PoisonError::into_inner);
         unread.write(batch)?;

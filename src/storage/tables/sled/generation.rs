@@ -33,7 +33,8 @@ pub(super) struct Generation(u64);
 pub(super) struct Found {
     /// The current generation, or the first one if the directory is empty.
     pub(super) newest: Generation,
-    /// The file size recorded in its mark, or 0 if it has none.
+    /// The file size that was recorded when this generation was marked as complete, or 0 if it has
+    /// no such mark.
     pub(super) whole_bytes: u64,
     /// Unfinished copies and superseded generations, which can be deleted.
     pub(super) others: Vec<Generation>,
@@ -86,8 +87,8 @@ pub(super) fn find(dir: &Path) -> Result<Found, TableError> {
             break;
         }
     }
-    // The first generation is deleted only after another has been marked, so one of them must
-    // exist.
+    // The first generation is deleted only after another has been marked as complete, so one of
+    // them must exist.
     if !others.is_empty() && !others.contains(&found.newest) {
         return Err(TableError::Damaged {
             place: dir.display().to_string(),
@@ -138,7 +139,8 @@ pub(super) fn unmark(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// Returns the file size recorded in the mark in `folder`, or `None` if there is no mark.
+/// Returns the file size recorded in the completion mark in `folder`, or `None` if there is no
+/// mark.
 ///
 /// A crash leaves either no mark or a valid one, so a corrupt mark is an error. Flushed rows may
 /// exist only in this generation, and using an older one would hide their loss.

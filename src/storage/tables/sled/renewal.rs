@@ -43,7 +43,7 @@ pub(super) struct Renewal {
     pub(super) room_left_bytes: u64,
 }
 
-/// An error during a renewal, by the database that caused it.
+/// An error during a compaction. The variant says which of the two databases failed.
 pub(super) enum Failure {
     /// The current database failed, which the caller must report.
     Current(TableError),
