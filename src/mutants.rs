@@ -165,6 +165,6 @@ pub(crate) fn plant(plant: Option<Mutant>) {
     #[cfg(not(any(test, feature = "plants")))]
     assert!(
         plant.is_none(),
-        "bugs are planted with the feature `plants` only"
+        "injecting a bug requires a build with the feature `plants`"
     );
 }

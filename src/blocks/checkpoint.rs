@@ -55,7 +55,7 @@ impl Checkpoint {
         let taken = votes.first()?.taken;
         assert!(
             votes.iter().all(|vote| vote.taken == taken),
-            "all votes of a checkpoint are for the same snapshot"
+            "all votes of a checkpoint must be for the same snapshot"
         );
         (votes.len() == view.sizes().q).then(|| Self {
             height: taken.height,

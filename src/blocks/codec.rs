@@ -42,7 +42,7 @@ pub enum DecodeError {
 /// No size limit is applied here. The code that builds a value must keep it within its limit.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let config = bincode::config::standard().with_fixed_int_encoding();
-    bincode::serde::encode_to_vec(value, config).expect("our types can always be encoded")
+    bincode::serde::encode_to_vec(value, config).expect("encoding our own types should never fail")
 }
 
 /// Decodes a value from `bytes`, which must not be longer than `most`. The value may borrow from

@@ -312,7 +312,7 @@ impl Genesis {
     /// Returns the document as pretty-printed JSON.
     pub fn to_json(&self) -> String {
         let text = serde_json::to_string_pretty(self);
-        text.expect("a document of strings and numbers has a JSON form") + "\n"
+        text.expect("serializing a genesis document to JSON should never fail") + "\n"
     }
 
     /// Returns the chain ID, which identifies the ledger and is the root of trust for all proofs.

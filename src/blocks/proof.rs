@@ -218,7 +218,7 @@ impl Proof {
     /// one.
     pub fn to_json_with(&self, chance: Option<Chance>) -> String {
         let text = serde_json::to_string_pretty(&WithChance::new(self, chance));
-        text.expect("a proof of strings and numbers has a JSON form") + "\n"
+        text.expect("serializing a proof to JSON should never fail") + "\n"
     }
 
     /// Returns the number of members in the view that certified the proof. Trust this number only

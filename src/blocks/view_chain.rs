@@ -191,7 +191,9 @@ impl ViewChain {
 
     /// Returns the newest verified view.
     pub fn newest(&self) -> &Seated {
-        self.seated.last().expect("view 0 is there from the start")
+        self.seated
+            .last()
+            .expect("a view chain must always contain view 0")
     }
 
     /// Returns view `id` if it has been verified.
@@ -391,6 +393,6 @@ impl Group {
             };
             return Err(ViewChainError { view, why });
         }
-        unreachable!("a batch that fails verification contains an invalid signature")
+        unreachable!("a batch that fails verification must contain an invalid signature")
     }
 }

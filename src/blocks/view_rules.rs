@@ -39,7 +39,7 @@ impl Default for ViewRules {
             risk: Risk {
                 byzantine_ppm: 50_000,
                 crashed_ppm: 50_000,
-                one_in: NonZeroU64::new(1_000_000_000).expect("it is not zero"),
+                one_in: NonZeroU64::new(1_000_000_000).expect("the constant must not be zero"),
             },
             everyone_below: EVERYONE_BELOW,
         }

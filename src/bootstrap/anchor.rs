@@ -43,7 +43,10 @@ impl Bootstrap {
     /// Starts an attempt in the newest view with a new random nonce.
     pub(super) fn begin_seek(&mut self, now: Time, out: &mut Out) {
         let is_below = self.is_below_pin();
-        assert!(!is_below, "no view before the pinned one is asked");
+        assert!(
+            !is_below,
+            "the pinned view must be reached before asking for a recent block"
+        );
         let patience = PATIENCE.0 << self.tries.min(DOUBLINGS_MAX);
         let seek = Seek {
             view: self.chain.newest().view.id(),
@@ -126,7 +129,7 @@ impl Bootstrap {
         };
         let words = std::mem::take(&mut seek.words).into_values();
         let highest = words.max_by_key(|fresh| fresh.header.height);
-        let highest = highest.expect("a quorum has a seat");
+        let highest = highest.expect("a quorum must contain at least one response");
         self.tries = 0;
         self.begin_find(now, highest, out);
     }

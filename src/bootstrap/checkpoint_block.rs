@@ -133,7 +133,7 @@ impl Bootstrap {
             return;
         }
         let Body::Checkpoint(body) = body else {
-            unreachable!("the body was wrapped as a checkpoint above");
+            unreachable!("the body must be the checkpoint that was constructed above");
         };
         let anchor = find.anchor.clone();
         if body.height <= self.options.local {

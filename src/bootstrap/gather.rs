@@ -181,7 +181,7 @@ impl Bootstrap {
         };
         self.tally = gather.assembler.tally();
         let manifest = gather.assembler.manifest().cloned();
-        let manifest = manifest.expect("a complete snapshot has a manifest");
+        let manifest = manifest.expect("a complete snapshot must have a manifest");
         self.enter(State::Done, out);
         out.emit(Event::Assembled(Box::new(Assembled {
             target: *gather.target,

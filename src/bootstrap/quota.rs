@@ -220,7 +220,10 @@ impl Leases {
             return None;
         }
         self.first.insert(height, now);
-        assert!(self.first.len() <= LEASES_MAX, "heights are bounded");
+        assert!(
+            self.first.len() <= LEASES_MAX,
+            "the number of leased snapshots must not exceed LEASES_MAX"
+        );
         Some(now)
     }
 

@@ -176,7 +176,7 @@ impl Manifest {
 
     /// Returns the number of segments.
     pub fn segments(&self) -> u32 {
-        u32::try_from(self.leaves.len()).expect("leaves are bounded")
+        u32::try_from(self.leaves.len()).expect("the number of segments must fit in a u32")
     }
 
     /// Returns the total size of the segments in bytes.

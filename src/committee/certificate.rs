@@ -161,7 +161,7 @@ impl Certificate {
         }
         assert!(
             votes.iter().all(|vote| vote.ballot == ballot),
-            "all votes of a certificate are for the same ballot"
+            "all votes of a certificate must be for the same ballot"
         );
         votes.truncate(view.sizes().q);
         let is_blind = mutants::is(Mutant::BlindAccept) && ballot.kind == Kind::Write;
@@ -240,7 +240,7 @@ impl Certificate {
     /// Returns a digest of the ballot, signers and signatures. A proposal uses it to commit to the
     /// certificate that it carries.
     pub fn digest(&self) -> Digest {
-        let count = |n: usize| u32::try_from(n).expect("bounded inputs are shorter than 4 GiB");
+        let count = |n: usize| u32::try_from(n).expect("a length must fit in a u32");
         let bitmap = self.signers.as_bytes();
         let mut hasher = Hasher::new(Domain::Certificate);
         hasher.update(&[SIGN_VERSION, self.ballot.kind.code()]);

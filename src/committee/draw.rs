@@ -146,7 +146,7 @@ impl Candidates {
         assert_eq!(
             free.len() + committee.len(),
             self.0.len(),
-            "every candidate is either seated or free"
+            "every candidate must be either selected or still available"
         );
         Ok(committee)
     }
@@ -164,6 +164,6 @@ fn earliest(seed: &Digest, ring: u32, free: &[Candidate]) -> usize {
         // Equal positions would be a hash collision, but the ID breaks even that tie.
         .min_by_key(|(_, candidate)| (place(candidate), candidate.member));
     first
-        .expect("fewer seats were given than there are candidates")
+        .expect("an unselected candidate must remain for each committee position")
         .0
 }

@@ -170,7 +170,7 @@ impl Odds {
         let mut weights: Vec<u64> = weights.into_iter().map(u64::from).collect();
         weights.sort_unstable();
         let positions: u64 = weights.iter().sum();
-        assert!(positions < 1 << 28, "the total weight is below 2^28");
+        assert!(positions < 1 << 28, "the total weight must be below 2^28");
         let faulty = (positions * faulty_ppm.min(PPM)).div_ceil(PPM);
         Self {
             faulty,

@@ -237,13 +237,14 @@ impl View {
     pub fn leader(&self, regency: Regency) -> Seat {
         assert!(
             !self.leaders.is_empty(),
-            "at least n - f seats have a key and can lead"
+            "at least n - f committee members must have a key and be able to lead"
         );
         let turn = regency.0 % self.leaders.len() as u64;
-        self.leaders[usize::try_from(turn).expect("a turn is below the number of seats")]
+        self.leaders
+            [usize::try_from(turn).expect("the leader's index must be below the committee size")]
     }
 }
 
 fn seat_at(index: usize) -> Seat {
-    Seat(u16::try_from(index).expect("a view has at most 256 seats"))
+    Seat(u16::try_from(index).expect("a committee index must fit in a u16"))
 }

@@ -542,7 +542,7 @@ impl Voter {
         records.iter().for_each(|record| self.kept.apply(record));
         assert!(
             self.kept.installed >= before,
-            "the installed regency never decreases"
+            "the leader term must never decrease"
         );
         let ballot = Ballot {
             kind,

@@ -112,7 +112,10 @@ impl Certified {
 
     fn emit(&mut self, item: Item, out: &mut Vec<EngineOutput>) {
         let from = self.emitted.place.saturating_add(1);
-        assert!(from <= item.place, "an emission rises above the last one");
+        assert!(
+            from <= item.place,
+            "a finalized block must be higher than the previous one"
+        );
         self.emitted = Mark {
             place: item.place,
             digest: item.digest,

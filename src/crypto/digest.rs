@@ -206,8 +206,8 @@ impl FromStr for Digest {
 /// Encodes `bytes` as hex into `room`, which must be twice as long. This avoids an allocation for
 /// each of the many digests in an API response.
 pub(super) fn hex_in<'a>(bytes: &[u8], room: &'a mut [u8]) -> &'a str {
-    hex::encode_to_slice(bytes, room).expect("the buffer is twice as long as the input");
-    std::str::from_utf8(room).expect("hex digits are text")
+    hex::encode_to_slice(bytes, room).expect("the hex buffer must be twice as long as the input");
+    std::str::from_utf8(room).expect("hex digits must be valid UTF-8")
 }
 
 impl fmt::Display for Digest {

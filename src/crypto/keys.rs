@@ -70,7 +70,7 @@ impl Serialize for Signature {
 fn half(bytes: &[u8]) -> [u8; 32] {
     bytes
         .try_into()
-        .expect("a signature splits into two halves of 32 bytes")
+        .expect("a signature must split into two halves of 32 bytes")
 }
 
 impl<'de> Deserialize<'de> for Signature {

@@ -174,7 +174,7 @@ impl SignBytes {
     ///
     /// Panics if `value` is 4 GiB or larger.
     pub fn bytes(self, value: &[u8]) -> Self {
-        let length = u32::try_from(value.len()).expect("bounded inputs are shorter than 4 GiB");
+        let length = u32::try_from(value.len()).expect("a length must fit in a u32");
         let mut this = self.u32(length);
         this.0.extend_from_slice(value);
         this

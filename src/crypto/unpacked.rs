@@ -92,7 +92,10 @@ impl Multiples {
             let at = usize::from(digit.unsigned_abs()).saturating_sub(1);
             (digit, self.0[place * DIGIT_MAX + at])
         });
-        assert_eq!(carry, 0, "a reduced scalar has 253 bits");
+        assert_eq!(
+            carry, 0,
+            "a reduced scalar must fit in 253 bits and leave no carry"
+        );
         terms.iter().fold(sum, |sum, (digit, term)| match digit {
             ..0 => sum - term,
             0 => sum,

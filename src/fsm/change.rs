@@ -234,7 +234,10 @@ impl RegencyChange {
     /// Durably enters the leader term `regency`, and sends its leader our locks and decisions
     /// (STOP-DATA).
     pub(super) fn install(&mut self, regency: Regency, context: &mut Scene<'_>) -> State {
-        assert!(regency > context.core.regency, "a regency never goes back");
+        assert!(
+            regency > context.core.regency,
+            "the leader term must never decrease"
+        );
         self.unwatch(context);
         let is_asked = context.core.asked > context.core.regency;
         let short_until = context.core.presence.short_until(context.now);
@@ -249,9 +252,9 @@ impl RegencyChange {
         let timeout_us = self.pace.timeout().0;
         let voter = context.core.voter.as_mut();
         let (records, data) = voter
-            .expect("only a seat counts STOPs")
+            .expect("a member that takes part in a leader change must have a voting key")
             .stop(regency, base, timeout_us, claims, proofs.clone())
-            .expect("our claims are canonical and the regency is not yet installed");
+            .expect("our STOP-DATA must be well formed and for a new leader term");
         context.save(records);
         context.core.enter(regency, false);
         context.core.asked = context.core.asked.max(regency);

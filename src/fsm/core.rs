@@ -210,7 +210,10 @@ impl Core {
 
     /// Ends the view at the applied reconfiguration block `last`, and discards all state above it.
     pub(super) fn end_at(&mut self, last: Height) {
-        assert!(last > self.view.opening().height, "a view has a block");
+        assert!(
+            last > self.view.opening().height,
+            "a view must contain at least one block"
+        );
         self.last = Some(last);
         self.decided = last;
         drop(self.instances.split_off(&last.next()));
@@ -335,7 +338,10 @@ impl Core {
     /// Switches to the leader term `regency`. This discards the WRITE votes counted so far and the
     /// payload requirements of the previous leader change.
     pub(super) fn enter(&mut self, regency: Regency, is_synchronised: bool) {
-        assert!(regency >= self.regency, "a regency never goes back");
+        assert!(
+            regency >= self.regency,
+            "the leader term must never decrease"
+        );
         self.regency = regency;
         self.is_synchronised = is_synchronised;
         self.sync = None;

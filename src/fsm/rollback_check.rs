@@ -198,7 +198,7 @@ impl Scene<'_> {
     /// Sends our request to every committee member that has not responded.
     pub(super) fn ask_recall(&mut self) {
         for index in 0..self.core.view.sizes().n {
-            let seat = Seat(u16::try_from(index).expect("a view has at most 256 seats"));
+            let seat = Seat(u16::try_from(index).expect("a committee index must fit in a u16"));
             self.ask_recall_of(seat);
         }
     }

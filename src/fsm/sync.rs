@@ -160,7 +160,7 @@ fn bind(claims: &[&Claim], proofs: &[Certificate]) -> Result<Digest, SyncError> 
             bound = Some(claim);
         }
     }
-    let bound = bound.expect("a height with claims has a highest one, and that must be proved");
+    let bound = bound.expect("a height with reported locks or decisions must have a highest one");
     Ok(bound.lock.digest)
 }
 

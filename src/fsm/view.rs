@@ -132,7 +132,10 @@ impl ViewGeneration {
     }
 
     fn begin(&mut self, assembly: &Assembly) -> State {
-        assert!(!assembly.committee.is_empty(), "a committee has members");
+        assert!(
+            !assembly.committee.is_empty(),
+            "the next committee must not be empty"
+        );
         self.keys.clear();
         self.assembly = Some(assembly.clone());
         State::assembling()

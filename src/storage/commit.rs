@@ -92,7 +92,7 @@ impl<M: Medium> GroupCommit<M> {
         let (reader, pool, counts) = (log.reader(), log.pool(), log.counts());
         let spare = spawn("log-spare", move || prepare_spares(&pool, &wished))?;
         wish.try_send(())
-            .expect("the new channel has room for one wake-up");
+            .expect("a new channel must have room for one wake-up");
         let writer = Writer { log, options, wish };
         let commit = spawn("log-commit", move || writer.run(&received))?;
         Ok(Self {
@@ -139,7 +139,7 @@ impl<M: Medium> GroupCommit<M> {
             Err(
                 TrySendError::Full(Job::Prune(..)) | TrySendError::Disconnected(Job::Prune(..)),
             ) => {
-                unreachable!("a failed send returns the job that was sent")
+                unreachable!("a failed send must return the job that was sent")
             }
         }
     }
@@ -174,7 +174,7 @@ impl<M: Medium> GroupCommit<M> {
     fn jobs(&self) -> &SyncSender<Job> {
         self.jobs
             .as_ref()
-            .expect("the sender is taken only when this is dropped")
+            .expect("the job queue must exist until the handle is dropped")
     }
 }
 

@@ -184,11 +184,11 @@ pub(super) fn encode(
     (kind, payload): (u8, &[u8]),
     out: &mut Vec<u8>,
 ) {
-    let length = u32::try_from(payload.len()).expect("a record fits into a log file");
-    assert!(length < MARK_BIT, "a record is shorter than 2 GiB");
+    let length = u32::try_from(payload.len()).expect("a record's length must fit in a u32");
+    assert!(length < MARK_BIT, "a record must be shorter than 2 GiB");
     assert!(
         durable <= offset,
-        "a frame is written at or after the durable mark"
+        "a frame must not be written below the synced offset"
     );
     let mut header = FrameHeader {
         length,

@@ -188,7 +188,7 @@ impl<M: Medium> Log<M> {
         active.end += bytes as u32;
         assert!(
             active.end <= active.capacity,
-            "a frame never leaves its file"
+            "a frame must not extend past the end of its log file"
         );
         if self.buffer.len() >= BUFFER_BYTES_MAX {
             self.write()?;

@@ -374,9 +374,12 @@ impl<M: Medium> Packs<M> {
         state.whole()?;
         let number = self.open_pack(state)?;
         let pack = state.packs.get_mut(&number);
-        let pack = pack.expect("the pack that is written to is open");
+        let pack = pack.expect("the pack file that is being written must be open");
         let bytes = u32::try_from(segment.len()).unwrap_or(u32::MAX);
-        assert!(bytes <= SEGMENT_BYTES_MAX, "segments are bounded");
+        assert!(
+            bytes <= SEGMENT_BYTES_MAX,
+            "a segment must not exceed SEGMENT_BYTES_MAX"
+        );
         let offset = pack.end;
         let mut record = record_head(number, offset, digest, segment).to_vec();
         record.extend_from_slice(segment);

@@ -188,7 +188,7 @@ impl<M: Medium> LogReader<M> {
         let mut state = self.state();
         assert!(
             number == state.last + 1,
-            "log files are numbered without gaps"
+            "log files must be numbered without gaps"
         );
         state.last = number;
         state.written = FILE_HEADER_BYTES;

@@ -62,7 +62,7 @@ impl Frontier {
         completed(level, index, node);
         while index & 1 == 1 {
             let left = self.nodes.pop();
-            let left = left.expect("each set bit of the size has its node on the edge");
+            let left = left.expect("the frontier must have a node for each set bit of its size");
             node = node_hash(&left, &node);
             (level, index) = (level + 1, index >> 1);
             completed(level, index, node);
@@ -71,11 +71,11 @@ impl Frontier {
         self.size = self
             .size
             .checked_add(1)
-            .expect("a ledger has fewer than 2^64 leaves");
+            .expect("the receipt tree must have fewer than 2^64 leaves");
         assert_eq!(
             self.nodes.len(),
             self.size.count_ones() as usize,
-            "one node per set bit"
+            "the frontier must have one node for each set bit of its size"
         );
     }
 
@@ -132,7 +132,7 @@ impl Nodes for MemoryNodes {
         let before = self.0.insert((level, index), node);
         assert!(
             before.is_none_or(|b| b == node),
-            "a complete node never changes"
+            "the stored hash of a complete subtree must never change"
         );
     }
 }
@@ -325,7 +325,7 @@ impl<N: Nodes> ReceiptTree<N> {
         assert_eq!(
             index << level,
             from,
-            "a complete subtree starts at a multiple of its size"
+            "a complete subtree must start at a multiple of its size"
         );
         self.nodes
             .get(level, index)

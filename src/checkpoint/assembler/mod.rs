@@ -315,7 +315,7 @@ impl Assembler {
         assert_eq!(
             whole.segments(),
             self.taken.segments,
-            "the verified pages contain every segment"
+            "the verified manifest pages must list every segment"
         );
         self.begin(whole);
         Ok(true)

@@ -153,7 +153,10 @@ impl Server {
     }
 
     pub(super) fn ask(&mut self, now: Time, segments: &[u32], bytes: u64) {
-        assert!(self.open.len() < ASKS_MAX, "asks are bounded");
+        assert!(
+            self.open.len() < ASKS_MAX,
+            "a server must have room for another outstanding request"
+        );
         for segment in segments {
             self.late.remove(segment);
         }

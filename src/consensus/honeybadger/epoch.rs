@@ -94,7 +94,7 @@ impl Epoch {
             .encryption_schedule(schedule)
             .build(keys);
         let queueing = QueueingHoneyBadger::builder(dynamic).build(&mut chance);
-        let (queueing, _) = queueing.expect("an empty queue proposes nothing");
+        let (queueing, _) = queueing.expect("starting hbbft with an empty queue should never fail");
         let (mut stack, _) = Stack::builder(queueing, std::iter::empty())
             .peer_epochs(group.others().map(|other| (Node(other), name)).collect())
             .build(Node(group.me));
@@ -118,7 +118,7 @@ impl Epoch {
             batch: None,
             culprits: Vec::new(),
         };
-        epoch.follow(step.expect("a participant may propose once"));
+        epoch.follow(step.expect("hbbft should accept the first proposal of an epoch"));
         epoch
     }
 
@@ -251,7 +251,8 @@ impl Epoch {
                 continue;
             };
             let message = topic::with_early_term(wire::bytes_of(&inner).slice(size_of::<u64>()..));
-            let topic = Topic::of(&message, usize::MAX).expect("the crate's messages have a topic");
+            let topic = Topic::of(&message, usize::MAX)
+                .expect("every message that hbbft produces must be of a known kind");
             match sent.target {
                 Target::All => self.say(None, topic, message),
                 Target::Node(Node(to)) => self.say(Some(to), topic, message),

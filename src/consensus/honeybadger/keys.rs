@@ -322,7 +322,11 @@ fn at_zero(points: &BTreeMap<u64, Fr>) -> Fr {
             factor.sub_assign(&(*at).into_fr());
             divisor.mul_assign(&factor);
         }
-        term.mul_assign(&divisor.inverse().expect("the keys of a map differ"));
+        term.mul_assign(
+            &divisor
+                .inverse()
+                .expect("the interpolation points must be distinct"),
+        );
         sum.add_assign(&term);
     }
     sum

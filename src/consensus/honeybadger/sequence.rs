@@ -211,7 +211,11 @@ impl Sequence {
             && slot == self.open.slot
             && epoch.said_to(to).count() != count
         {
-            assert_eq!(self.open.sent_count, epoch.said.len(), "all of it is saved");
+            assert_eq!(
+                self.open.sent_count,
+                epoch.said.len(),
+                "messages must be journalled and sent before they are retransmitted"
+            );
             out.extend(wire::bundles(epoch.said_to(to)).map(send));
         }
         // Send our signed items only if the peer is in the same agreement as we are. Otherwise it
@@ -422,7 +426,11 @@ impl Sequence {
         let mut epoch = Epoch::new(group, keys, slot, contribution);
         for (from, message) in saved.heard {
             let is_taken = epoch.hear(group, from, &message);
-            assert_eq!(is_taken, Ok(true), "a journalled message is accepted again");
+            assert_eq!(
+                is_taken,
+                Ok(true),
+                "a journalled message must be accepted again during replay"
+            );
         }
         open.epoch = Some(epoch);
         true

@@ -56,7 +56,7 @@ impl Shards {
         word[at] = Some(shard.into());
         if word.iter().flatten().count() == code.data_shard_count() {
             let filled = code.reconstruct_shards(word);
-            filled.expect("there are enough non-empty shards of equal length");
+            filled.expect("there must be enough non-empty shards of equal length to decode");
         }
         true
     }

@@ -80,7 +80,10 @@ pub(super) enum Want {
 pub(super) fn encode(chain: &Digest, slot: Slot, body: &Body) -> Bytes {
     let chain = std::array::from_fn(|at| chain.0[at]);
     let bytes = codec::encode(&(Head { chain, slot }, body));
-    assert!(bytes.len() <= MESSAGE_BYTES_MAX, "pieces are bounded");
+    assert!(
+        bytes.len() <= MESSAGE_BYTES_MAX,
+        "an encoded message must not exceed MESSAGE_BYTES_MAX"
+    );
     bytes.into()
 }
 

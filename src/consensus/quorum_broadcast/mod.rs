@@ -112,7 +112,9 @@ impl QuorumBroadcast {
             Round::Echo => self.echoes.add(from, vote.id, ()),
             Round::Ready(_) if self.readies.has(from, vote.id) => true,
             Round::Ready(signature) => {
-                let key = self.voting.participants[from].key.expect("a voter has one");
+                let key = self.voting.participants[from]
+                    .key
+                    .expect("a participant that votes must have a key");
                 let statement = ready_statement(&self.chain, vote.id);
                 if !self.verifier.is_valid(&key, &statement, &signature) {
                     return Err(EngineFaultKind::BadMessage);

@@ -180,7 +180,12 @@ impl Sampling {
             waiting: sample.iter().copied().collect(),
             votes: BTreeMap::new(),
         };
-        round.count(voting.me.expect("only a voter polls"), ball.preference);
+        round.count(
+            voting
+                .me
+                .expect("an engine that polls must be a voting participant"),
+            ball.preference,
+        );
         for voter in &round.waiting {
             voting.tell(*voter, &Poll::Ask(round.query), out);
         }
@@ -189,7 +194,10 @@ impl Sampling {
     }
 
     fn end_round(&mut self, voting: &mut Voting, out: &mut Out) {
-        let round = self.round.take().expect("only a round that runs is ended");
+        let round = self
+            .round
+            .take()
+            .expect("a polling round must be running before it can end");
         let (place, mut ball, leader) = (round.query.place, round.ball, round.leader(voting));
         ball.record(leader, self.parameters);
         if let Some(id) = ball

@@ -173,8 +173,13 @@ impl Voting {
 
     /// Emits a stored item at an undecided height.
     pub(super) fn emit(&mut self, id: ItemId, out: &mut Out) {
-        assert!(self.is_open(id.place), "an emission is at an open place");
-        let payload = self.payload(id).expect("only what is held is emitted");
+        assert!(
+            self.is_open(id.place),
+            "a block must be finalized only at a height that is still undecided"
+        );
+        let payload = self
+            .payload(id)
+            .expect("a block's payload must be stored before the block is finalized");
         let (from, item) = (self.emitted.place + 1, id.with(payload.clone()));
         out.push(EngineOutput::Emit(Agreed { from, item }));
         self.emitted = id;

@@ -83,7 +83,9 @@ impl Party<'_> {
             element
         });
         // About nine in ten candidates are below the field's order.
-        tries.find_map(|drawn| drawn).expect("attempts never end")
+        tries
+            .find_map(|drawn| drawn)
+            .expect("an endless sequence of attempts must yield a field element")
     }
 }
 
@@ -96,7 +98,7 @@ fn element(bytes: &[u8; VALUE_BYTES]) -> Option<Fr> {
 fn element_bytes(element: &Fr) -> [u8; VALUE_BYTES] {
     let mut bytes = [0; VALUE_BYTES];
     let written = element.into_repr().write_le(&mut bytes[..]);
-    written.expect("an element has 32 bytes");
+    written.expect("a field element must fit in 32 bytes");
     bytes
 }
 

@@ -39,7 +39,10 @@ impl Signing {
     /// Records the region that the store reported, and returns whether it is valid and new.
     pub(super) fn learn(&self, region: &str) -> bool {
         let is_name = |sign: char| sign.is_ascii_alphanumeric() || sign == '-';
-        let mut told = self.told.lock().expect("no panic while it is held");
+        let mut told = self
+            .told
+            .lock()
+            .expect("the region lock should not be poisoned");
         let known = told.as_ref().unwrap_or(&self.region);
         let is_new = known != region && region.chars().all(is_name);
         if is_new {
@@ -52,7 +55,11 @@ impl Signing {
     /// S3-compatible stores accept that header, and buckets with Object Lock require it.
     pub(super) async fn prepare(&self, mut request: HttpRequest) -> Result<HttpRequest, HttpError> {
         let unknown = |error| HttpError::new(HttpErrorKind::Unknown, error);
-        let told = self.told.lock().expect("no panic while it is held").clone();
+        let told = self
+            .told
+            .lock()
+            .expect("the region lock should not be poisoned")
+            .clone();
         if let Some(told) = &told {
             *request.uri_mut() = elsewhere(request.uri(), &self.region, told);
         }
@@ -60,7 +67,8 @@ impl Signing {
         if is_write {
             let body = request.body().clone().collect().await?.to_bytes();
             let checksum = BASE64_STANDARD.encode(Md5::digest(&body));
-            let checksum = HeaderValue::from_str(&checksum).expect("base64 is ASCII");
+            let checksum =
+                HeaderValue::from_str(&checksum).expect("base64 text must be a valid header value");
             request.headers_mut().insert("content-md5", checksum);
         }
         let is_as_signed = !is_write && told.is_none();
@@ -88,7 +96,7 @@ fn elsewhere(uri: &Uri, from: &str, to: &str) -> Uri {
             .replace(&format!(".{from}{AWS}"), &format!(".{to}{AWS}"));
         parts.authority = Some(moved.parse().unwrap_or(authority));
     }
-    Uri::from_parts(parts).expect("replacing the host keeps the URI valid")
+    Uri::from_parts(parts).expect("the URI must remain valid after its host is replaced")
 }
 
 #[cfg(test)]

@@ -137,7 +137,7 @@ impl HttpConnector for Transport {
         let (roots, trusted) = roots();
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .expect("the ring provider has suites of TLS 1.3")
+            .expect("the ring crypto provider must support TLS 1.3")
             .with_root_certificates(roots)
             .with_no_client_auth();
         let mut sockets = Sockets::new();

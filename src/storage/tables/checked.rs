@@ -127,7 +127,7 @@ impl Checked {
     fn engine(&self) -> &dyn Engine {
         self.engine
             .as_deref()
-            .expect("the engine is taken only when this is dropped")
+            .expect("the storage engine must exist until the tables are dropped")
     }
 
     fn place(&self, table: &str) -> Result<u8, TableError> {
@@ -140,7 +140,7 @@ impl Checked {
         let place = place.ok_or_else(|| TableError::NoTable {
             table: table.into(),
         })?;
-        Ok(u8::try_from(place).expect("the marker holds at most 255 names"))
+        Ok(u8::try_from(place).expect("there must be at most 255 table names"))
     }
 
     fn edit(&self, table: &str, change: Change) -> Result<Edit, TableError> {

@@ -40,7 +40,7 @@ pub(super) fn check(
     for name in tables.iter().filter(|name| !known.contains(name)) {
         assert!(
             !name.is_empty() && !name.contains('\n'),
-            "a table's name is one line"
+            "a table name must be one non-empty line"
         );
         names.push(name.clone());
     }

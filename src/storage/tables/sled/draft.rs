@@ -100,11 +100,15 @@ struct Draft<'a> {
 
 impl Draft<'_> {
     fn put(&mut self, key: Vec<u8>, value: &[u8]) -> Result<(), TableError> {
-        assert!(value.len() > COUNT_BYTES, "a value carries its checksum");
+        assert!(
+            value.len() > COUNT_BYTES,
+            "a stored value must include its checksum"
+        );
         let before = self.pieces_of(&key)?;
         let count = if value.len() > PIECE_BYTES {
             let pieces = value.chunks(PIECE_BYTES);
-            let count = u16::try_from(pieces.len()).expect("values are bounded");
+            let count = u16::try_from(pieces.len())
+                .expect("the number of pieces of a value must fit in a u16");
             for (number, piece) in (0..).zip(pieces) {
                 let key = piece_key(&key, number).into();
                 self.raw.insert(key, Some(piece.into()));
