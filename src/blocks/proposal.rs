@@ -81,7 +81,7 @@ pub enum ProposalError {
     Batch(#[from] GroupError),
     /// This control block, such as a reconfiguration, is not allowed in this view or at this
     /// height.
-    #[error("this control body is not allowed in this view or at this height")]
+    #[error("a block of this kind is not allowed in this view or at this height")]
     Control,
     /// The checkpoint body is invalid.
     #[error("checkpoint: {0}")]
