@@ -28,8 +28,8 @@ use crate::membership::register::Register;
 pub enum Command {
     /// Starts the replica from the state that was passed to its constructor.
     Start,
-    /// Submits a client's group. The signed form goes into a batch, and the decoded form is used
-    /// for the admission checks.
+    /// Submits a client's signed group of transactions. The signed form goes into a batch, and the
+    /// decoded form is used for the admission checks.
     Submit(Verified<(SignedGroup, Group)>),
     /// Responds to [`Event::Execute`] with the application's results.
     Executed(Execution),
@@ -42,20 +42,21 @@ pub enum Command {
     /// Responds to [`Event::MakeKey`] with our new key, after its secret has been stored durably.
     Key(Box<NextKey>),
     /// Responds to [`Event::View`], after the previous view's secret has been erased if required.
-    /// Carries our secret key for the new view if we have a seat, and whether that key was created
-    /// by this process and has never signed.
+    /// Carries our secret key for the new view if we are on its committee, and whether that key was
+    /// created by this process and has never signed.
     Enter(ViewId, Option<Box<SecretKey>>, bool),
     /// A frame was rejected because its sender is in this other view.
     Elsewhere(MemberId, ViewId),
-    /// Responds to [`Event::Snapshot`] once the snapshot is durable. It is also sent at startup for
-    /// a stored snapshot that can still become a checkpoint.
+    /// Responds to [`Event::Snapshot`] once the snapshot is durable. This command is also sent at
+    /// startup for a stored snapshot that can still become a checkpoint.
     Taken(Taken),
-    /// Asks the replica to save all records that it still needs again, because old log files are
-    /// about to be deleted. It responds with [`Event::Resaved`] and the same number.
-    Resave(u64),
-    /// Asks the replica to save all records that a restart needs again, so that the restart can
-    /// skip the log files below this number. It responds with [`Event::Settled`] and the same
+    /// Asks the replica to write all records that it still needs to the log again, because old log
+    /// files are about to be deleted. The replica responds with [`Event::Resaved`] and the same
     /// number.
+    Resave(u64),
+    /// Asks the replica to write all records that a restart needs to the log again, so that a
+    /// restart can skip the log files below this number. The replica responds with
+    /// [`Event::Settled`] and the same number.
     Settle(u64),
 }
 
@@ -66,7 +67,8 @@ pub struct Execution {
     pub height: Height,
     /// One outcome per operation, in order.
     pub outcomes: Vec<Outcome>,
-    /// The root of the application's authenticated map, if it has one and the block is sealed.
+    /// The root of the application's authenticated map, if it has one and [`Execute::is_sealed`]
+    /// was set for this block.
     pub state: Option<Digest>,
 }
 
@@ -77,11 +79,13 @@ pub struct Execution {
 )]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
-    /// A vote, lock or other promise that our voter made in a view.
+    /// A vote, lock or other commitment that we made in this view, and that we must not contradict
+    /// after a restart.
     Voter(ViewId, VoterRecord),
-    /// A proposal that we vote for with WRITE.
+    /// A proposal for which we cast a WRITE vote, the first of the two voting phases.
     Payload(Height, fsm::Payload),
-    /// A quorum of ACCEPTs. It is needed until a block certificate covers its height.
+    /// A quorum of ACCEPT votes, which decides a height. The record is needed until a block
+    /// certificate covers that height.
     Decision(Certificate),
     /// An encoded batch.
     Batch(Bytes),
@@ -98,9 +102,9 @@ pub enum Record {
 /// The replica's timers. Each variant says what happens when it fires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Timer {
-    /// A timer of the ordering machines fires. See [`fsm::Timer`].
+    /// A timer of the consensus state machines fires. See [`fsm::Timer`].
     Order(fsm::Timer),
-    /// The queued groups are put into a batch, even if it is small.
+    /// The queued transactions are put into a batch, even if it is small.
     Flush,
     /// The next block is proposed, even if it is small.
     Propose,
@@ -110,7 +114,7 @@ pub enum Timer {
     Tell,
     /// Observers are sent a certificate whose blocks the overlay should have delivered by now.
     Remind,
-    /// A timer of the group engine fires.
+    /// A timer of the finality protocol that all members run (the group engine) fires.
     Engine(u64),
     /// A timer of the overlay fires.
     Overlay(u64),
@@ -119,11 +123,12 @@ pub enum Timer {
     /// Our uncommitted batches are retransmitted.
     Spread,
     /// Our key for the next view is retransmitted, and the leader may propose an empty block to
-    /// advance the countdown.
+    /// advance the view change's deadline, which is counted in blocks.
     Key,
     /// Our vote for our snapshot is retransmitted.
     Snapshot,
-    /// The gate repeats its offers and requests for certificates that are not final yet.
+    /// The finality gate retransmits the certificates that are not final yet, and asks the other
+    /// members about them again.
     Gate,
     /// A timer of the leaderless committee's engine fires.
     Committee(u64),
@@ -136,7 +141,8 @@ pub struct Execute {
     pub height: Height,
     /// The block time in microseconds since the Unix epoch.
     pub timestamp_us: u64,
-    /// Whether the block is sealed, in which case the application must return its state root.
+    /// Whether the block is sealed, meaning that the committee will sign its header. If so, the
+    /// application must return its state root.
     pub is_sealed: bool,
     /// The operations to execute, in order. Repeated, conflicting and expired transactions have
     /// been filtered out.
@@ -156,18 +162,18 @@ pub struct Applied {
     pub answers: Vec<Answer>,
     /// The receipts that were appended to the receipt log, in order.
     pub receipts: Vec<Receipt>,
-    /// The nodes of the receipt tree that those receipts completed, so that the store need not hash
-    /// them again.
+    /// The nodes of the receipt tree that this block's receipts completed, so that the store need
+    /// not hash them again.
     pub nodes: Arc<Vec<Digest>>,
     /// The client and sequence number of each remembered transaction that expired with this block.
     pub forgotten: Vec<(PublicKey, u64)>,
-    /// The effect of the control body, or `None` if the block has none.
+    /// The effect of a control block, such as a reconfiguration, or `None` for an ordinary block.
     pub effect: Option<Effect>,
-    /// The state of the view change after this block, if the block had an effect.
+    /// The state of the view change after this block, if it is a control block that took effect.
     pub views: Option<Box<Views>>,
     /// The snapshot schedule after this block.
     pub snapshots: Snapshots,
-    /// The register after this block, if the block changed it.
+    /// The membership register after this block, if the block changed it.
     pub register: Option<Arc<Register>>,
 }
 
@@ -193,7 +199,8 @@ pub enum Verdict {
     Conflict,
     /// The transaction's expiry height has passed, or is too far in the future.
     Expired,
-    /// The table of remembered transactions is full. The client should retry later.
+    /// The table in which executed transactions are remembered to detect duplicates is full. The
+    /// client should retry later.
     Busy,
     /// The ledger accepts only listed clients, and this client is not listed.
     NotListed,
@@ -210,18 +217,20 @@ pub struct Executed {
     pub index: u32,
     /// The digest of the operation, which distinguishes a repeat from a conflict.
     pub operation: Digest,
-    /// The last height at which the transaction is remembered.
+    /// The last height at which the transaction is remembered to detect duplicates.
     pub expiry: Height,
-    /// The result. When it is remembered, it is truncated to [`super::OUTCOME_BYTES_MAX`] bytes.
+    /// The result. The copy that the ledger remembers for repeated submissions is truncated to
+    /// [`super::OUTCOME_BYTES_MAX`] bytes.
     pub outcome: Outcome,
     /// The digest of the untruncated result.
     pub outcome_digest: Digest,
 }
 
-/// The reason why a group was rejected at admission. None of its transactions entered the pool.
+/// The reason why a group of transactions was rejected at admission. None of the transactions
+/// entered the pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
-    /// The pool is full, or the group would wait too long.
+    /// The pool is full, or the transactions would wait too long.
     #[error("busy: the pool is full, try again in {retry_after_ms} ms")]
     Busy {
         /// How long the client should wait before it retries.
@@ -243,7 +252,7 @@ pub enum Denied {
     /// The member is still starting, or has halted.
     #[error("this member is {state}")]
     NotReady {
-        /// The name of its state in the normal operation machine.
+        /// The name of the member's current state in the state machine for normal operation.
         state: &'static str,
     },
 }
@@ -265,7 +274,7 @@ pub enum Event {
     /// Asks the driver to run the application on this block and respond with [`Command::Executed`].
     /// Blocks come in height order.
     Execute(Execute),
-    /// Reports whether the group with this digest was admitted.
+    /// Reports whether the transaction group with this digest was admitted.
     Submitted(Digest, Result<(), Denied>),
     /// All heights up to this one are decided. Carries the client and sequence number of each
     /// transaction at this height.
@@ -278,38 +287,41 @@ pub enum Event {
     Serve(MemberId, Wanted),
     /// Reports a change that operators should see.
     Changed(Change),
-    /// We have a seat on the next committee. Asks the driver to create a key for this call, or find
-    /// the one that it already created, and to respond with [`Command::Key`] once the key is
-    /// durable.
+    /// We have been selected for the next committee. Asks the driver to create a consensus key for
+    /// this attempt to form the view, or to find the key that it already created. The driver must
+    /// respond with [`Command::Key`] once the key is durable.
     MakeKey(Call),
     /// The certificate that ends the current view is durable, and this view is next. Asks the
     /// driver to erase the old secret key, unless it is carried over, and to respond with
     /// [`Command::Enter`].
     View(Box<View>),
-    /// Asks the driver to take a snapshot before it executes the next block. It responds with
-    /// [`Command::Taken`] if the snapshot becomes durable before the next one is due.
+    /// Asks the driver to take a snapshot before it executes the next block. The driver responds
+    /// with [`Command::Taken`] if the snapshot becomes durable before the next snapshot is due.
     Snapshot(Box<Base>),
     /// Responds to [`Command::Resave`] once the records are durable again. Lists the batches in the
     /// pool, which the log must retain even if they were not saved again.
     Resaved(u64, Vec<Digest>),
-    /// Responds to [`Command::Settle`] once the promises, open heights and faults are durable
-    /// again. Batches are not saved again.
+    /// Responds to [`Command::Settle`] once our votes, the proposals and decisions for uncertified
+    /// heights, and the recorded faults have been written to the log again and are durable. Batches
+    /// are not saved again.
     Settled(u64),
-    /// Asks the driver to add the header to our signed anchor and send it to a newcomer. See
-    /// [`crate::bootstrap::snapshot_source::anchor`].
+    /// Asks the driver to send a joining member our signature over a recent block (an *anchor*),
+    /// together with that block's header. See [`crate::bootstrap::snapshot_source::anchor`].
     Anchored(MemberId, Box<Standing>),
     /// Our peers have pruned the blocks that we need, so the driver must fetch a checkpoint. This
     /// is not repeated unless blocks arrive in between.
     TooFar,
     /// More than f members report that fetching a checkpoint would be much faster than fetching the
-    /// missing blocks. The driver may do so. This is not repeated while those reports still apply.
+    /// missing blocks. The driver may do so. The event is not repeated while those reports still
+    /// apply.
     Shorter,
 }
 
-/// Our signed response to a newcomer that asks for an anchor.
+/// Our signed response to a joining member that asks for a recent certified block to bootstrap
+/// from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standing {
-    /// Our signature over the newest certified block and the newcomer's nonce.
+    /// Our signature over the newest certified block and the joining member's nonce.
     pub vote: AnchorVote,
     /// The certificate of that block, or `None` if it is the block that opened the view.
     pub certificate: Option<Certificate>,
@@ -325,7 +337,8 @@ pub enum Wanted {
     /// The certificate that ended this view. The search goes backwards from the reconfiguration
     /// block at this height.
     End(ViewId, Height),
-    /// A newcomer's request. See [`crate::bootstrap::snapshot_source`].
+    /// A request from a joining member that is bootstrapping. See
+    /// [`crate::bootstrap::snapshot_source`].
     Bootstrap(bootstrap::Ask),
     /// The digest of the block at this height, which we know to be final.
     Final(Height),
@@ -334,9 +347,9 @@ pub enum Wanted {
 /// A change in the replica that operators should see.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// The normal operation machine has entered this state.
+    /// The state machine for normal operation has entered this state.
     State(&'static str),
-    /// This regency was installed, with this leader.
+    /// The leader term (regency) with this number has started, with this leader.
     Regency(u64, MemberId),
     /// The replica has entered this view.
     View(ViewId),
@@ -344,8 +357,8 @@ pub enum Change {
     Fault(Fault),
     /// The overlay considers a member reachable (`true`) or suspects it (`false`).
     Reached(MemberId, bool),
-    /// Our log was rolled back: this member has a promise of ours that the log does not contain. We
-    /// sign nothing more in this view.
+    /// Our log was rolled back: the given member holds a vote or other commitment of ours that the
+    /// log does not contain. To avoid contradicting it, we sign nothing more in this view.
     Lapsed(MemberId, Promised),
     /// The replica has halted, because our header differs from the certified one.
     Halted {
@@ -363,8 +376,8 @@ pub enum Change {
         /// The members that signed both.
         culprits: Vec<MemberId>,
     },
-    /// An engine could not be created, for this reason. Until the next view, this member only
-    /// follows what the others agree on.
+    /// A consensus engine could not be created, for this reason. Until the next view, this member
+    /// only follows what the others agree on.
     EngineRefused(String),
     /// The replica has halted, because our snapshot differs from the certified one at the same
     /// height.

@@ -22,15 +22,16 @@ pub const FAULTS_MAX: usize = 1_000;
 pub const FAULTS_PER_MEMBER_MAX: usize = 100;
 /// The maximum total size of the evidence against one member.
 pub const EVIDENCE_BYTES_MAX: usize = 1 << 20;
-/// The maximum total size of all evidence. It matters because all evidence is saved again in each
-/// log file.
+/// The maximum total size of all evidence. The total is limited because all evidence is saved again
+/// in each log file.
 pub const EVIDENCE_ALL_BYTES_MAX: usize = 16 << 20;
-/// The additional room, beyond [`FAULTS_MAX`], for faults that are a member's first of their kind.
+/// The additional room, beyond [`FAULTS_MAX`], for each member's first fault of each kind.
 pub const FIRST_FAULTS_MAX: usize = 4_096;
-/// The additional room, beyond [`EVIDENCE_ALL_BYTES_MAX`], for the evidence of such first faults.
+/// The additional room, beyond [`EVIDENCE_ALL_BYTES_MAX`], for evidence of a member's first fault
+/// of each kind.
 pub const FIRST_BYTES_MAX: usize = 32 << 20;
-/// The maximum size of one piece of evidence. A larger one could not be read back from the log, so
-/// its fault is reported without it.
+/// The maximum size of one piece of evidence. Larger evidence could not be read back from the log,
+/// so the fault is then reported without evidence.
 pub const PROOF_BYTES_MAX: usize = ENCODED_BYTES_MAX - 1024;
 
 /// The faults that this member has observed.
@@ -53,11 +54,11 @@ pub(crate) struct Faults {
 /// What to do with an observed fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kept {
-    /// Report it and save it in the log.
+    /// Report the fault and save it in the log.
     Durably,
-    /// Report it but do not save it, because it has no evidence.
+    /// Report the fault but do not save it, because it has no evidence.
     Told,
-    /// Only count it, because it is a duplicate or there is no room.
+    /// Only count the fault, because it is a duplicate or a limit has been reached.
     Counted,
 }
 
@@ -134,7 +135,8 @@ fn bounded(mut fault: Fault) -> Fault {
 }
 
 impl Consortium {
-    /// Records a fault of the member in `seat`, with its evidence if there is any.
+    /// Records a fault of the committee member with the index `seat`, with its evidence if there is
+    /// any.
     pub(crate) fn accuse(&mut self, seat: Seat, evidence: Option<Box<Evidence>>, out: &mut Out) {
         let Some(who) = self.view.member(seat) else {
             return;

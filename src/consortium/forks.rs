@@ -1,10 +1,11 @@
-//! Detects forks, meaning two certified blocks at one height, and identifies the seats that signed
-//! both.
+//! Detects forks, meaning two certified blocks at one height, and identifies the committee members
+//! that signed both.
 //!
-//! A fork proves that more than f seats are faulty. Every verified certificate of the view is
-//! therefore compared with the recent ones. The first fork is reported as [`Change::Forked`], and
-//! the member halts. If there is a gate, the group engine can still choose one of the blocks, so
-//! the member halts only when that height is final.
+//! A fork proves that more than f committee members are faulty. Every verified certificate of the
+//! view is therefore compared with the recent ones. The first fork is reported as
+//! [`Change::Forked`], and the member halts. If all members run a finality protocol on top of the
+//! committee (see `gate`), that protocol can still choose one of the blocks, so the member halts
+//! only when that height is final.
 
 use std::collections::BTreeMap;
 
@@ -94,8 +95,8 @@ impl Consortium {
         self.witness_unchecked(now, codec::decode(payload, PAYLOAD_BYTES_MAX).ok()?, out)
     }
 
-    /// Returns a valid certificate for the same block as `shown`. That is the stored one if we have
-    /// it, and otherwise `shown` itself after it has been verified and recorded.
+    /// Returns a valid certificate for the same block as `shown`. If we already store a certificate
+    /// for that block, returns it. Otherwise verifies, records and returns `shown`.
     pub(crate) fn witness_unchecked(
         &mut self,
         now: Time,
@@ -137,7 +138,7 @@ impl Consortium {
             return gate.keep_fork(fork, out);
         }
         if height <= self.certified() {
-            self.submit_to_gate(now, second, out); // The engine journals the fork.
+            self.submit_to_gate(now, second, out); // Makes the finality engine record the fork.
         }
         for certificate in fork {
             out.send(To::Members, Message::Certificate(certificate));

@@ -20,24 +20,27 @@ use crate::machine::Time;
 /// The maximum size of one participant's queued messages. Further ones are dropped, as the network
 /// might drop them.
 const WAITING_BYTES_MAX: usize = 4 << 20;
-/// The minimum charge for a message, which also bounds the number of messages.
+/// The minimum number of bytes that a message counts towards the queue limit, so that the limit
+/// also bounds the number of messages.
 const MESSAGE_BYTES_MIN: usize = 1 << 10;
 
-/// A slot for an engine, which can be replaced by its successor.
+/// Holds the current consensus engine and its queued inputs. The engine can be replaced, for
+/// example at the start of a view.
 pub(crate) struct Hosted {
     owner: Owner,
     /// `None` if there is no engine, or while it is running in a job.
     engine: Option<Box<dyn Engine>>,
     away: Option<Away>,
     has_thread: bool,
-    /// The inputs for the next job. `bytes` bounds the messages, and the engine and its host bound
-    /// the timers and submissions.
+    /// The inputs for the next job. Queued messages are limited per sender through `bytes`. Timers
+    /// and submissions need no limit here, because the engine and the replica only create a bounded
+    /// number.
     waiting: Vec<EngineInput>,
     bytes: BTreeMap<MemberId, usize>,
 }
 
 impl Hosted {
-    /// Creates an empty slot.
+    /// Creates a holder that has no engine yet.
     pub(crate) fn new(owner: Owner) -> Self {
         Self {
             owner,
@@ -49,7 +52,8 @@ impl Hosted {
         }
     }
 
-    /// Makes slow engines run only in jobs from now on.
+    /// From now on, queues the inputs of slow engines for another thread instead of handling them
+    /// inline.
     pub(crate) fn use_thread(&mut self) {
         self.has_thread = true;
     }
@@ -67,8 +71,8 @@ impl Hosted {
         self.engine.is_some() || self.away == Some(Away::Present)
     }
 
-    /// Passes `input` to the engine and returns its outputs. Returns none if the input was queued
-    /// for a job.
+    /// Passes `input` to the engine and returns its outputs. Returns no outputs if the input was
+    /// queued for a job.
     pub(crate) fn handle(&mut self, now: Time, input: EngineInput) -> Vec<EngineOutput> {
         let mut outputs = Vec::new();
         let here = self.engine.as_mut();
@@ -127,12 +131,14 @@ impl Consortium {
         self.hosted().for_each(Hosted::use_thread);
     }
 
-    /// Returns a job to run on that thread. Pass it to [`Consortium::finish_job`] afterwards.
+    /// Returns a job to run on the driver's thread for slow engines. Pass it to
+    /// [`Consortium::finish_job`] afterwards.
     pub(crate) fn take_job(&mut self, now: Time) -> Option<Job> {
         self.hosted().find_map(|hosted| hosted.take_job(now))
     }
 
-    /// Executes the outputs of a completed job, and then settles as after any other input.
+    /// Executes the outputs of a completed job, and then does the follow-up work that comes after
+    /// every input, such as applying blocks.
     pub(crate) fn finish_job(&mut self, now: Time, job: Job, out: &mut Out) {
         let before = self.ordering.normal_state();
         if job.owner == Owner::Committee {

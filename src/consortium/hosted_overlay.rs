@@ -1,8 +1,8 @@
-//! Wraps the selected overlay and maintains its membership list, for both the replica and a
-//! newcomer.
+//! Wraps the selected overlay and maintains its membership list, for both the replica and a member
+//! that is still bootstrapping.
 //!
-//! Members can run different overlays. Ours is told only about the members that run the same one,
-//! so that it neither sends to nor suspects the others.
+//! Members can run different overlays. Our overlay is told only about the members that run the same
+//! protocol, so that it neither sends to nor suspects the others.
 
 use std::collections::BTreeSet;
 
@@ -18,8 +18,8 @@ use crate::membership::{
 /// An overlay, and the members that it knows about.
 pub(crate) struct HostedOverlay {
     pub(super) overlay: Box<dyn Overlay>,
-    /// The members and observers in the last list that the overlay was given, or `None` before the
-    /// first.
+    /// The members and observers in the last list that the overlay was given, or `None` if it has
+    /// not been given a list yet.
     told: Option<BTreeSet<MemberId>>,
     /// The observers from the settings. The overlay learns of changes with the next list.
     pub(super) observers: Vec<(MemberId, PublicKey)>,
@@ -85,7 +85,8 @@ impl HostedOverlay {
         observers.retain(|(id, _)| self.shares(id) && told.insert(*id));
         let mut outputs = self.notice(now, Notice::Observers(observers));
         outputs.extend(self.handle(now, OverlayInput::Members(members)));
-        // Repeat the notification for peers that connected before the overlay knew them.
+        // Report the connections of newly listed peers again, because the overlay ignored them
+        // while those peers were unlisted.
         let before = self.told.take().unwrap_or_default();
         for member in connected.intersection(&told) {
             if !before.contains(member) {

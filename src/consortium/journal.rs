@@ -1,8 +1,8 @@
 //! The durable journal of an engine that runs for one view.
 //!
 //! Entries are kept until a block certificate covers their height, and are saved again before old
-//! log files are deleted. They are numbered, so that `log_replay` restores each entry once and in
-//! order, however often it was saved.
+//! log files are deleted. Entries are numbered, so that `log_replay` restores each entry once and
+//! in order, however often it was saved.
 //!
 //! The encoding is in `docs/reference/formats.md`.
 
@@ -12,11 +12,11 @@ use super::contract::Record;
 use crate::committee::{Height, ViewId};
 use crate::consensus::JournalRecord;
 
-/// The prefix that distinguishes an entry from the raw record of an engine that is not tied to a
-/// view.
+/// The prefix of an encoded journal entry. Engines that outlive a view save their records without
+/// it, so it tells the two kinds of record apart.
 const MAGIC: &[u8] = b"consort/journal";
 
-/// The journal of one owner in one view.
+/// The journal that one component (its [`Owner`]) writes during one view.
 #[derive(Debug)]
 pub(crate) struct Journal {
     owner: Owner,
@@ -73,9 +73,9 @@ impl Journal {
 /// The component that writes a journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Owner {
-    /// The group engine.
+    /// The group engine, with which all members agree that a block is final.
     Group = 0,
-    /// The gate, which hosts the group engine.
+    /// The finality gate, which is the part of the replica that runs the group engine.
     Gate = 1,
     /// The leaderless committee's engine.
     Committee = 2,

@@ -7,18 +7,19 @@
 
 use crate::machine::{Span, Time};
 
-/// The interval, in microseconds, in which the minimum rises by 1%. It doubles in about 70
-/// intervals.
+/// The interval, in microseconds, after which the recorded minimum lap time is raised by 1%. The
+/// minimum therefore doubles in about 70 intervals.
 const FORGOTTEN_US: u64 = 1_000_000;
-/// The maximum number of rises that are applied after a long pause. By then the old minimum is
-/// irrelevant.
+/// The maximum number of 1% increases that are applied to the minimum lap time after a long pause.
+/// After that many, the old minimum is irrelevant anyway.
 const STEPS_MAX: u64 = 2_000;
 
-/// The last lap time and the recent minimum.
+/// The latest duration of a repeated operation (a *lap*), and the shortest recent duration.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LapTimes {
     last: Span,
-    /// The minimum, and the time up to which its rises have been applied.
+    /// The shortest recent lap, and the time up to which its periodic 1% increases have been
+    /// applied.
     fastest: Option<(Span, Time)>,
 }
 

@@ -99,8 +99,8 @@ pub(crate) fn is_of_the_chain(kind: u8) -> bool {
     kind == BATCH || kind == BLOCK || kind == CERTIFICATE
 }
 
-/// Returns whether a restart can skip a record of this `kind` that the local database has already
-/// indexed.
+/// Returns whether a restart can skip records of this `kind`, provided that the local database has
+/// already indexed them.
 pub(crate) fn is_indexed(kind: u8) -> bool {
     kind == BATCH || kind == BLOCK
 }

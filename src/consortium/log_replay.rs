@@ -27,7 +27,7 @@ use crate::crypto::{Digest, PublicKey, SecretKey, Verified};
 use crate::fsm;
 
 /// How many views' records are retained during the replay: the current view, the previous one, and
-/// a next one that may not have been entered yet.
+/// a next view that may not have been entered yet.
 const VIEWS_KEPT: usize = 3;
 
 /// The state accumulated from the records so far.
@@ -54,11 +54,11 @@ pub(crate) struct LogReplay {
 pub(crate) struct Beside<'a> {
     /// The ledger after the last block.
     pub(crate) ledger: Ledger,
-    /// The result of [`recent`] for each block from [`LogReplay::certified`] up.
+    /// The result of [`recent`] for each block at or above the height [`LogReplay::certified`].
     pub(crate) recent: Vec<(Height, Digest, bool)>,
     /// The saved batches that are not in any block.
     pub(crate) batches: Vec<Verified<CheckedBatch>>,
-    /// View 0.
+    /// The first view, whose committee consists of the members in the genesis file.
     pub(crate) founders: &'a View,
     /// Reads an applied block.
     pub(crate) block: &'a dyn Fn(Height) -> Option<Block>,
@@ -115,8 +115,8 @@ impl LogReplay {
     fn certify(&mut self, certificate: &Certificate) {
         let ballot = &certificate.ballot;
         let newest = self.certificates.get(&ballot.view);
-        // An old certificate can follow newer ones, because the one that opened the view is saved
-        // again.
+        // An old certificate can follow newer ones, because the certificate that opened the view is
+        // written to the log again before old log files are deleted.
         let is_old = newest.is_some_and(|newest| ballot.height <= newest.ballot.height);
         if ballot.kind != Kind::Persist || is_old {
             return;
@@ -188,8 +188,8 @@ impl LogReplay {
         })
     }
 
-    /// Determines the current view, which is the newest one whose opening certificate is in the
-    /// log.
+    /// Determines the current view, which is the newest view for which the log contains the
+    /// certificate of the reconfiguration block that started it.
     fn place(&self, beside: &Beside<'_>) -> Result<Place, Height> {
         let parts = beside.ledger.parts();
         let (newest, link) = (parts.views.present, parts.reconfiguration);
@@ -247,7 +247,8 @@ struct Place {
     ending: Option<(Opening, Box<Reconfiguration>)>,
 }
 
-/// Reads the reconfiguration block at `link`, and returns the view that it opened with its body.
+/// Reads the reconfiguration block at `link`, and returns the view that the block started, together
+/// with the block's body.
 fn opened_at(beside: &Beside<'_>, link: Link) -> Result<(View, Reconfiguration), Height> {
     let block = (beside.block)(link.height).ok_or(link.height)?;
     let Body::Reconfiguration(body) = block.body else {
@@ -266,7 +267,8 @@ pub(crate) fn identities(body: &Reconfiguration) -> Vec<PublicKey> {
     body.members.iter().map(|member| member.identity).collect()
 }
 
-/// Returns the height, header digest and sealed flag of a stored block, for [`Restored::recent`].
+/// Returns a stored block's entry for [`Restored::recent`]: its height, its header digest, and
+/// whether it is sealed (the committee signs its header).
 pub(crate) fn recent(block: &Block, parameters: &Parameters) -> (Height, Digest, bool) {
     let height = block.header.height;
     let is_asked = block.header.state.is_some();

@@ -52,7 +52,8 @@ impl<K: Eq + Hash, V> Lookup<K, V> {
 }
 
 /// A hash index for items that are stored elsewhere. It stores only each item's position `P` and
-/// asks the caller for keys, so a four-byte position takes five bytes.
+/// asks the caller for keys, so an entry with a four-byte position takes only five bytes, including
+/// the hash table's control byte.
 #[derive(Clone, Debug)]
 pub(crate) struct Finder<P>(Vec<HashTable<P>>);
 

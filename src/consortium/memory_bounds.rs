@@ -13,9 +13,10 @@ use crate::fsm::PAYLOADS_MAX;
 /// The number of entries in each part of the replica's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemoryUse {
-    /// Heights with proposals or votes.
+    /// The number of heights for which proposals or votes are stored.
     pub(crate) heights: usize,
-    /// Heights with PERSIST votes.
+    /// The number of heights for which PERSIST votes (signatures over an executed block's header)
+    /// are stored.
     pub(crate) seals: usize,
     /// Certificates above the last applied block.
     pub(crate) certificates: usize,
@@ -23,7 +24,7 @@ pub(crate) struct MemoryUse {
     pub(crate) waiting: usize,
     /// Votes for snapshots.
     pub(crate) snapshots: usize,
-    /// Newcomers that were recently given an anchor.
+    /// The number of joining members for which we recently signed a block to bootstrap from.
     pub(crate) anchors: usize,
 }
 
@@ -31,8 +32,9 @@ impl MemoryUse {
     /// Returns the upper bounds for these parameters, which hold whatever peers send.
     pub(crate) fn most(parameters: &Parameters) -> Self {
         let (window, ahead) = (parameters.window as usize, parameters.ahead_max as usize);
-        // Ordering can run `ahead` heights past a certificate, with one window open above that. The
-        // rest allows for certified blocks that are not applied yet.
+        // Consensus can run `ahead` heights past the last certificate, and one window of undecided
+        // heights can be open above that. The other two windows allow for certified blocks that are
+        // not applied yet.
         let heights = ahead + 3 * window;
         Self {
             heights,

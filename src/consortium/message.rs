@@ -25,11 +25,13 @@ use crate::fsm;
 
 /// The maximum number of digests in one request or acknowledgement.
 pub const DIGESTS_MAX: usize = 256;
-/// The maximum number of blocks in one extent.
+/// The maximum number of blocks in one [`Extent`], the range of blocks that is sent to a member
+/// that is catching up.
 pub const EXTENT_BLOCKS_MAX: usize = 1024;
-/// The maximum size of a message on the [`Lane::Votes`] lane.
+/// The maximum size of a message on the connection for urgent messages, [`Lane::Votes`].
 pub const VOTES_BYTES_MAX: usize = 1 << 20;
-/// The maximum size of an overlay message on that lane. It is large enough for any certificate.
+/// The maximum size of an overlay message that is sent as urgent, on [`Lane::Votes`]. The limit is
+/// large enough for any certificate.
 const OVERLAY_URGENT_BYTES_MAX: usize = 32 << 10;
 
 /// A block in the form in which it is stored and served.
@@ -51,8 +53,8 @@ pub struct Extent {
 }
 
 impl Extent {
-    /// Checks the structure and hash links of the extent, and returns the signatures that remain to
-    /// be verified against `view`.
+    /// Checks the structure and hash links of this range of blocks, and returns the signatures that
+    /// remain to be verified against `view`.
     pub(crate) fn checks(&self, view: &View) -> Result<Vec<Check>, HearError> {
         let malformed = Err(HearError::Malformed { what: "extent" });
         if self.blocks.is_empty() || self.blocks.len() > EXTENT_BLOCKS_MAX {
@@ -84,9 +86,10 @@ impl Extent {
 /// A message between members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// A message of the ordering and leader change protocols, between seats.
+    /// A message of the ordering and leader change protocols, between committee members.
     Order(fsm::Message),
-    /// A PERSIST vote: the sender has executed and stored the block at a sealed height.
+    /// A PERSIST vote, which is the sender's signature over the header of a block that it has
+    /// executed and stored.
     Persist(Vote),
     /// An encoded batch.
     Batch(Bytes),
@@ -102,31 +105,34 @@ pub enum Message {
     Certificate(Certificate),
     /// An opaque message of the overlay.
     Overlay(Bytes),
-    /// An opaque message of the group engine, or of the gate that hosts it.
+    /// An opaque message of the finality protocol that all members run (the group engine, and the
+    /// gate that drives it).
     Engine(Bytes),
-    /// The sender's new key for the next view, in response to an assemble block.
+    /// The sender's new key for the next view, sent after a block has selected the sender for the
+    /// next committee.
     Key(Box<NextKey>),
-    /// A contribution to the random beacon for the freeze block with this digest.
+    /// A contribution to the random beacon from which the next committee is drawn. The digest
+    /// identifies the block that froze the membership list for that draw.
     Beacon(Digest, BeaconPart),
-    /// Announces that the sender can no longer vote with its seat in this view.
+    /// Announces that the sender is on this view's committee but can no longer vote.
     Vacant(ViewId),
-    /// A seat's vote for its snapshot.
+    /// A committee member's vote for the snapshot that it took.
     Snapshot(CheckpointVote),
-    /// A request from a newcomer, or a response to one.
+    /// A request from a joining member that is bootstrapping, or a response to such a request.
     Bootstrap(Box<bootstrap::Message>),
     /// Responds to a request for pruned blocks with the lowest height that the sender still has.
     Pruned(Height),
-    /// Accompanies requested blocks if fetching the checkpoint at this height would be much faster
-    /// than fetching the blocks up to it.
+    /// Advises the receiver that fetching the checkpoint at this height would be much faster than
+    /// fetching all blocks up to it. The advice is sent together with requested blocks.
     Shorter(Height),
-    /// An opaque message of the leaderless engine, between the seats of this view.
+    /// An opaque message of the leaderless engine, between the committee members of this view.
     Committee(ViewId, Bytes),
 }
 
-/// A seat's contribution to the random beacon, which is a threshold signature.
+/// A committee member's contribution to the random beacon, which is a threshold signature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BeaconPart {
-    /// The seat's signature share.
+    /// The sender's signature share.
     Share(Bytes),
     /// The combined signature.
     Whole(Bytes),
@@ -142,19 +148,20 @@ impl BeaconPart {
 /// The queue and connection that a message uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
-    /// Small, urgent messages. They may contain promises, so they wait until earlier saves are
-    /// durable.
+    /// Small, urgent messages. They may contain votes that the sender must remember after a crash,
+    /// so they are sent only once earlier log writes are durable.
     Votes,
-    /// Large messages. They promise nothing, so they may overtake a pending save.
+    /// Large messages. They commit the sender to nothing, so they may be sent before earlier log
+    /// writes are durable.
     Bulk,
 }
 
 impl Message {
-    /// Returns the lane on which this message is sent.
+    /// Returns the queue and connection on which this message is sent.
     pub fn lane(&self) -> Lane {
         match self {
             Message::Batch(_) | Message::Extent(_) => Lane::Bulk,
-            // Pushed blocks must not delay votes.
+            // Large overlay messages carry blocks, and must not delay votes.
             Message::Overlay(bytes) if bytes.len() > OVERLAY_URGENT_BYTES_MAX => Lane::Bulk,
             // Bootstrapping, including its requests, has lower priority than consensus.
             Message::Bootstrap(_) => Lane::Bulk,
@@ -240,7 +247,7 @@ pub enum HearError {
     /// The frame cannot be decoded.
     #[error("malformed frame: {0}")]
     Decode(#[from] DecodeError),
-    /// The message may only be sent by a seat, and the sender does not hold that seat.
+    /// Only a particular committee member may send this message, and the sender is not that member.
     #[error("the sender does not hold the seat that this message requires")]
     NoSeat,
     /// The message belongs to another view, so either the sender or this member lags.
@@ -427,9 +434,9 @@ impl FrameChecker {
             Message::Fetch(digests) => bounded(digests, "fetch").map(Heard::Fetch).map(plain),
             Message::Request(from) => Ok(plain(Heard::Request(from))),
             Message::Extent(extent) => self.extent(extent),
-            // The certificate that opened our view belongs to the previous view, but it does not
-            // show that the sender lags. Use a different error than `OtherView`, whose handler
-            // would respond with this same certificate.
+            // The certificate that started our view was signed in the previous view, so receiving
+            // it does not mean that the sender lags. Do not return `HearError::OtherView`, because
+            // its handler would send this same certificate back.
             Message::Certificate(Certificate { ballot, .. })
                 if ballot.view < self.view.id() && ballot.height == self.view.opening().height =>
             {

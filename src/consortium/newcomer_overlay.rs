@@ -23,11 +23,12 @@ const SAMPLE_EVERY: Span = Span::from_ms(2_000);
 /// An input from the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Command {
-    /// A notice derived from the settings. These come before the first membership list.
+    /// A notice derived from the settings. Such notices arrive before the first membership list.
     Notice(Notice),
     /// The members of the newest view that the bootstrap has verified.
     Members(Vec<Contact>),
-    /// Says whether this member runs the same overlay. By default, every member is assumed to.
+    /// Says whether this member runs the same overlay. By default, every member is assumed to run
+    /// it.
     Shares(MemberId, bool),
     /// A connection to this member was established (`true`) or lost (`false`).
     Link(MemberId, bool),
@@ -42,7 +43,7 @@ pub(crate) enum Timer {
     Sample,
 }
 
-/// A state machine that hosts the overlay during a bootstrap.
+/// A state machine that runs the gossip overlay during a bootstrap.
 pub(crate) struct NewcomerOverlay {
     hosted: HostedOverlay,
     members: Vec<(MemberId, PublicKey)>,
@@ -51,7 +52,7 @@ pub(crate) struct NewcomerOverlay {
 
 impl NewcomerOverlay {
     /// Creates the same overlay as the replica will use. Returns `None` if that overlay only
-    /// broadcasts, and so would provide no hints.
+    /// broadcasts, because it could then give the bootstrap no hints about which peers to ask.
     pub(crate) fn new(options: &Options) -> Result<Option<Self>, PlugError> {
         let hosted = HostedOverlay::make(options)?;
         Ok((!hosted.offers().is_plain()).then(|| Self {
@@ -85,7 +86,7 @@ impl NewcomerOverlay {
             Command::Shares(member, shares) => {
                 if self.hosted.set_shares(member, shares) && self.hosted.has_started() {
                     // Clear any suspicion. The member was silent only because it runs another
-                    // overlay, and ours would never report it as trusted again.
+                    // overlay, and our overlay would never report it as trusted again.
                     out.emit(Hint::Trust(member));
                     return self.list(now);
                 }

@@ -12,9 +12,10 @@ use crate::consensus::Finality;
 pub struct Overview {
     /// This member's role: `leader`, `follower` or `observer`.
     pub role: &'static str,
-    /// The state of the normal operation machine.
+    /// The current state of the state machine for normal operation, as opposed to leader changes
+    /// and view changes.
     pub state: &'static str,
-    /// The state of the regency machine.
+    /// The current state of the state machine for leader changes.
     pub regency_state: &'static str,
     /// The last applied height.
     pub height: Height,
@@ -22,17 +23,17 @@ pub struct Overview {
     pub certified: Height,
     /// The number of the current view.
     pub view: u64,
-    /// The installed regency.
+    /// The number of the current leader term (regency).
     pub regency: Regency,
-    /// The leader of that regency, or `None` if the committee is leaderless.
+    /// The leader of the current term, or `None` if the committee is leaderless.
     pub leader: Option<MemberId>,
-    /// The state of the view machine.
+    /// The current state of the state machine that changes to the next view and its committee.
     pub view_state: &'static str,
-    /// The number of connected seats, including our own.
+    /// The number of connected committee members, including this member if it is on the committee.
     pub connected: usize,
-    /// How many keys for the next view have arrived, and how many are requested.
+    /// How many consensus keys for the next view have arrived, and how many were requested.
     pub keys: (usize, usize),
-    /// The seats that are lost or reachable.
+    /// Which committee members can no longer vote, and how many of the others are reachable.
     pub losses: LostSeats,
     /// The number of observed faults of each kind.
     pub faults: BTreeMap<FaultKind, u64>,
@@ -40,9 +41,10 @@ pub struct Overview {
     pub pool: PoolOverview,
     /// The snapshot schedule.
     pub snapshots: Snapshots,
-    /// The finality guarantee of the group engine in this view.
+    /// The guarantee given by this view's group engine, the protocol with which all members make a
+    /// block final.
     pub finality: Finality,
-    /// The number of members that run the group engine.
+    /// The number of members that take part in the finality protocol (the group engine).
     pub participants: usize,
 }
 

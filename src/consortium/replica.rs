@@ -59,7 +59,7 @@ pub struct Options {
     /// See [`fsm::Options::resend`].
     pub resend: Span,
     /// Whether the driver can create keys for later views. If not, the replica proposes no control
-    /// bodies.
+    /// blocks, such as reconfigurations.
     pub makes_keys: bool,
 }
 
@@ -74,7 +74,7 @@ impl Options {
         }
     }
 
-    /// Returns the options of the ordering machines, which are the same in every view.
+    /// Returns the options of the consensus state machines, which are the same in every view.
     pub(crate) fn ordering(&self) -> fsm::Options {
         let parameters = &self.genesis.parameters;
         fsm::Options {
@@ -91,7 +91,8 @@ impl Options {
 pub struct Restored {
     /// The ledger after the last block in the log.
     pub ledger: Ledger,
-    /// The current view, which is the newest one whose opening certificate is durable.
+    /// The current view, which is the newest view that was started by a reconfiguration block whose
+    /// certificate is durable.
     pub view: View,
     /// The certificate that opened the view, or `None` in view 0.
     pub opened: Option<Certificate>,
@@ -99,12 +100,13 @@ pub struct Restored {
     pub listed: Vec<PublicKey>,
     /// The last block of the view, if it is applied but its certificate is not durable yet.
     pub ending: Option<(Opening, Box<Reconfiguration>)>,
-    /// The voter with its promises restored, or `None` if we have no key for a seat.
+    /// Our vote signer, with its earlier votes restored. It is `None` if we are not on the
+    /// committee or lack our consensus key.
     pub voter: Option<Voter>,
     /// The newest block certificate of the view.
     pub certificate: Option<Certificate>,
-    /// The height, header digest and sealed flag of each applied block, from the certificate's
-    /// height up.
+    /// For each applied block at or above the certificate's height: its height, its header digest,
+    /// and whether it is sealed (the committee signs its header).
     pub recent: Vec<(Height, Digest, bool)>,
     /// The headers of the applied blocks above the certificate.
     pub headers: Vec<Header>,
@@ -134,7 +136,8 @@ pub struct Consortium {
     pub(crate) catchup: CatchUp,
     pub(crate) plugins: Plugins,
     pub(crate) spreading: Spreading,
-    /// Present if the group engine runs an agreement protocol among all members.
+    /// Holds back certified blocks until all members agree that they are final. Present only if the
+    /// ledger's finality engine runs such an agreement protocol.
     pub(crate) gate: Option<Gate>,
     /// Present if the committee orders blocks with a leaderless engine.
     pub(crate) leaderless: Option<Leaderless>,
@@ -151,16 +154,17 @@ pub struct Consortium {
     /// Batches that we have acknowledged only to the leader so far. The pool's limits bound their
     /// number.
     pub(crate) untold: BTreeSet<Digest>,
-    /// The last workload report that was given to the ordering machines.
+    /// The last workload report that was given to the consensus state machines.
     pub(crate) told: fsm::Work,
-    /// Decisions from the current input, which `settle` saves.
+    /// Certificates of the heights that were decided while handling the current input. `settle`
+    /// writes them to the log.
     pub(crate) decisions: Vec<Certificate>,
     /// The number of transactions and control blocks applied since the start.
     pub(crate) ordered: u64,
     pub(crate) is_flush_armed: bool,
     /// The backoff exponent for retransmitting our batches, while that timer is running.
     pub(crate) spread_again: Option<u32>,
-    /// The position in our batches at which the next retransmission starts.
+    /// The index, among our uncommitted batches, at which the next retransmission starts.
     pub(crate) spread_turn: usize,
 }
 
@@ -208,8 +212,9 @@ impl Consortium {
         let list = List::of(ledger.register(), ledger.height()).map_err(PlugError::new)?;
         let mut pool = Pool::new(pool_options, &view);
         pool.remember(restored.committed);
-        // Keep the batches of every unapplied proposal, even if they would have no effect. The
-        // proposal may be decided, and on a committee of one they could not be fetched again.
+        // Keep the batches of every unapplied proposal, even if the batches would have no effect.
+        // The proposal may be decided, and on a committee of one there is no peer from which to
+        // fetch the batches again.
         let mut named = BTreeSet::new();
         let open = held_by(&resumed.payloads).split_off(&ledger.height().next());
         for (height, digests) in open {
@@ -352,7 +357,8 @@ impl Consortium {
         };
         if let fsm::Message::Status(status) = &*message {
             self.help(from, status, out);
-            self.tell_vacancy(To::One(from), out); // The member may have missed the notice.
+            // Tell the member again if we cannot vote, in case it missed our announcement.
+            self.tell_vacancy(To::One(from), out);
         }
         if matches!(&*message, fsm::Message::Vote(_)) {
             self.on_alive(&from);
@@ -367,7 +373,7 @@ impl Consortium {
         );
     }
 
-    /// Passes one input to the ordering machines and executes their outputs.
+    /// Passes one input to the consensus state machines and executes their outputs.
     pub(crate) fn order(&mut self, now: Time, input: Input<Ordering>, out: &mut Out) {
         let mut inner = Outbox::new();
         self.ordering.handle(now, input, &mut inner);
@@ -427,8 +433,9 @@ impl Consortium {
     }
 
     /// Handles a leader change. Batches of discarded proposals become available again. A follower
-    /// then acknowledges all its batches to the new leader and sends its own again, including any
-    /// that it meant to inline while it was leading.
+    /// then acknowledges every batch that it holds to the new leader, and retransmits the batches
+    /// that it created. That includes small batches that it never sent because it meant to inline
+    /// them while it was the leader.
     fn on_regency(&mut self, regency: Regency, is_synchronised: bool, out: &mut Out) {
         let leader = self.view.member(self.view.leader(regency));
         let Some(leader) = leader else { return };
@@ -449,11 +456,11 @@ impl Consortium {
     }
 
     /// Returns the batches, by height, that must not be proposed again after a leader change. They
-    /// belong to proposals that the new leader is bound to, or that we made in this regency before
-    /// a restart.
+    /// belong to proposals that may have been decided, which the new leader must therefore repeat,
+    /// or that we made in this leader term before a restart.
     ///
-    /// It includes the missing batches of waiting proposals. Those may be bound too, so the pool
-    /// must accept their batches from any member.
+    /// The result includes batches that pending proposals are still missing. The new leader may
+    /// have to repeat those proposals too, so the pool must accept their batches from any member.
     fn still_open(&self) -> BTreeMap<Height, Vec<Digest>> {
         let held = self.ordering.holdings().into_iter();
         let payloads = held.filter_map(|record| match record {
@@ -525,8 +532,8 @@ impl Consortium {
         }
     }
 
-    /// Does whatever the last input has made possible. `before` is the normal machine's state
-    /// before that input.
+    /// Does whatever the last input has made possible. `before` is the state that the normal
+    /// operation state machine had before that input.
     pub(crate) fn settle(&mut self, now: Time, before: NormalState, out: &mut Out) {
         self.pass_gate(now, out);
         self.apply(now, out);
@@ -536,8 +543,8 @@ impl Consortium {
             self.apply(now, out); // A committee of one has just decided its own proposal.
         }
         // Save the decisions last, so that execution need not wait for the sync. That is safe
-        // because a decision follows from durable locks, and our record only helps members that
-        // missed it.
+        // because a quorum has durably locked each decided proposal, and our record only helps
+        // members that missed the decision.
         for certificate in self.decisions.drain(..) {
             out.save(Record::Decision(certificate));
         }
@@ -559,8 +566,9 @@ impl Consortium {
         }
         let state = self.ordering.normal_state();
         if state != before {
-            // Test the old state, because a committee of one passes through all the startup states
-            // in a single input.
+            // Check whether the old state allowed voting, instead of matching a particular
+            // transition. A committee of one passes through all the startup states in a single
+            // input.
             if !before.votes() {
                 self.seal_again(now, out);
             }

@@ -1,17 +1,17 @@
 //! Uses the wall clock to timestamp our proposals and to check the timestamps of other leaders.
 //!
-//! Timers never use the wall clock, so it may jump in either direction. Only fresh proposals are
-//! checked against it, so it never affects safety.
+//! Timers never use the wall clock, so it may jump in either direction. A proposal that may already
+//! have been decided is never checked against the clock, so the clock cannot affect safety.
 
 use super::ledger::TIMESTAMP_US_MAX;
 use super::replica::Consortium;
 use crate::committee::{Height, MemberId};
 use crate::machine::{Span, Time};
 
-/// How far a leader's clock may be ahead of ours before we refuse to vote for its fresh proposals.
+/// How far a leader's clock may be ahead of ours before we refuse to vote for its new proposals.
 pub const SKEW_MAX: Span = Span::from_ms(600_000);
 
-/// A leader whose fresh proposals we reject, because its clock is too far ahead of ours.
+/// A leader whose new proposals we reject, because its clock is too far ahead of ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Untimely {
     /// The leader's ID.
@@ -23,7 +23,8 @@ pub struct Untimely {
 /// The wall clock as the driver last reported it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct WallClock {
-    /// The offset of the wall clock from the time of inputs, in microseconds.
+    /// The wall clock's offset, in microseconds, from the monotonic time that is passed with each
+    /// input.
     ahead_us: i64,
     untimely: Option<Untimely>,
 }
@@ -36,7 +37,7 @@ impl Consortium {
         self.wall.ahead_us = signed(wall) - signed(now);
     }
 
-    /// Returns the leader and its clock skew, if the last fresh proposal was rejected for its
+    /// Returns the leader and its clock skew, if the last new proposal was rejected for its
     /// timestamp.
     pub fn untimely(&self) -> Option<Untimely> {
         self.wall.untimely

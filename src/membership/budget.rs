@@ -17,7 +17,8 @@ pub(super) struct Share {
 /// How much unused allowance can accumulate.
 const BURST: Span = Span::from_ms(4_000);
 
-/// The state of one rate limiter: the times until which each allowance has been spent.
+/// The state of one rate limiter. Each message moves two timestamps forward, one for the message
+/// rate and one for the byte rate. The limit is reached when either is too far in the future.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Budget {
     messages_until: Time,

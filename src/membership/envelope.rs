@@ -1,9 +1,9 @@
 //! Signed overlay messages.
 //!
-//! Overlay messages are relayed by other members, so the origin signs each one with its identity
-//! key. An envelope's signature covers the overlay name, chain id, origin, kind, counter and
-//! content digest, which prevents its reuse in any other context. Decoding enforces a size limit.
-//! Callers check membership and duplicates.
+//! Overlay messages are relayed by other members, so their author, the *origin*, signs each one
+//! with its identity key. An envelope's signature covers the overlay name, chain id, origin, kind,
+//! counter and content digest, which prevents its reuse in any other context. Decoding enforces a
+//! size limit. Callers check membership and duplicates.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -13,14 +13,14 @@ use crate::blocks::codec;
 use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey, SecretKey, SignBytes, Signature, Tag, Verifier, sha256};
 
-/// The maximum size of a broadcast's content. The origin drops a larger broadcast, and receivers
-/// reject it.
+/// The maximum size of a broadcast's content. A larger broadcast is dropped by its sender, and
+/// receivers reject it.
 pub const CONTENT_BYTES_MAX: usize = 512 << 10;
 
 /// The maximum size of an encoded overlay message.
 pub const ENVELOPE_BYTES_MAX: usize = CONTENT_BYTES_MAX + 256;
 
-/// Identifies a broadcast by its origin and the origin's counter.
+/// Identifies a broadcast by the member that created it and that member's message counter.
 pub(super) type Name = (MemberId, u64);
 
 /// The kind of an envelope.
@@ -34,18 +34,18 @@ pub(super) enum Kind {
     Want,
 }
 
-/// A message signed by its origin.
+/// A message signed by the member that created it, so that others can relay it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Envelope {
     /// The member that created and signed the message.
     pub(super) origin: MemberId,
     /// Determines how `content` is interpreted.
     pub(super) kind: Kind,
-    /// Increases with every broadcast by the origin.
+    /// A sequence number that increases with every broadcast by the message's author.
     pub(super) counter: u64,
-    /// The broadcast's content, or an encoded list of broadcast names.
+    /// The broadcast's content, or an encoded list of broadcast ids, each an author and a counter.
     pub(super) content: Bytes,
-    /// Made with the origin's identity key.
+    /// The author's signature, made with its identity key.
     pub(super) signature: Signature,
 }
 
@@ -71,11 +71,12 @@ impl Accusation {
     }
 }
 
-/// The domain byte of an accusation, which follows the signer's id. [`Kind`] uses 0 to 2.
+/// The byte that marks a signed statement as an accusation. It follows the signer's id in the
+/// signed bytes, where [`Kind`] uses the values 0 to 2.
 const ACCUSES: u8 = 3;
-/// The domain byte of statements signed by [`Seal::say`].
+/// The byte that marks a signed statement as one made by [`Seal::say`], for domain separation.
 const SAYS: u8 = 4;
-/// The domain byte of an operator's request to send a user event.
+/// The byte that marks a signed statement as an operator's request to send a user event.
 const ORDERS: u8 = 5;
 
 fn accusing(chain: &Digest, accuser: &MemberId, accused: &MemberId, at: u64) -> SignBytes {
@@ -226,8 +227,8 @@ impl Envelope {
     }
 }
 
-/// Decodes the broadcast names in an offer or request. Returns `None` unless there are between 1
-/// and `most`.
+/// Decodes the broadcast ids in an offer or request. Returns `None` unless there are between 1 and
+/// `most` ids.
 pub(super) fn names_of(content: &[u8], most: usize) -> Option<Vec<Name>> {
     let names: Vec<Name> = codec::decode(content, 8 + 40 * most).ok()?;
     (!names.is_empty()).then_some(names)

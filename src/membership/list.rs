@@ -1,8 +1,8 @@
 //! The certified membership list, and a feed of its changes.
 //!
-//! A [`List`] is a snapshot of the register at one height. A [`Roster`] stores the latest list and
-//! turns each replacement into [`Change`]s. The list says who is a member, whereas the overlays
-//! report who is currently reachable.
+//! A [`List`] is a snapshot of the on-chain membership register at one height. A [`Roster`] stores
+//! the latest list and turns each replacement into [`Change`]s. The list says who is a member,
+//! whereas the overlays report who is currently reachable.
 //!
 //! Invariants:
 //! - Members are sorted by id, and each appears once.
@@ -37,7 +37,8 @@ pub struct Listed {
     pub address: String,
     /// The member's status in the register.
     pub status: Status,
-    /// The member's weight when a committee is drawn: its number of positions on each ring.
+    /// The member's weight when a committee is drawn. A higher weight makes the member more likely
+    /// to be selected.
     pub weight: u32,
     /// The member's on-chain tags, sorted.
     pub tags: Vec<String>,
@@ -46,7 +47,7 @@ pub struct Listed {
 }
 
 impl Listed {
-    /// Creates a seated member with weight 1 and no address, consensus key or tags.
+    /// Creates a committee member with weight 1 and no address, consensus key or tags.
     pub fn new(name: &str, identity: PublicKey) -> Self {
         Self {
             id: MemberId::of(&identity),
@@ -110,7 +111,8 @@ impl List {
         }
     }
 
-    /// Returns the list at height 0, which consists of the founders. All of them are seated.
+    /// Returns the list at height 0, which consists of the founders. All of them are on the first
+    /// committee.
     ///
     /// # Errors
     ///
@@ -121,7 +123,7 @@ impl List {
     }
 
     /// Returns the members of `register` after the block at `height`. Members that are only invited
-    /// are omitted, and so are excluded members that no longer have a seat.
+    /// are omitted, and so are excluded members that are no longer on the committee.
     ///
     /// # Errors
     ///

@@ -9,7 +9,7 @@
 //!
 //! Invariants:
 //! - An overlay may suspect listed members, but it never adds a member to the list.
-//! - Relayed messages are signed with their origin's identity key and verified by each receiver.
+//! - Relayed messages are signed with their author's identity key and verified by each receiver.
 
 pub(crate) mod basalt;
 pub(crate) mod brahms;
@@ -55,8 +55,8 @@ pub enum OverlayInput {
     /// The certified list of members. It is the first input, and is sent again on every change.
     Members(Vec<(MemberId, PublicKey)>),
     /// A new link to this member is up (`true`), or its last link went down (`false`). All links
-    /// start as down. The input is ignored for an unlisted member, so repeat it once the member is
-    /// listed.
+    /// start as down. The overlay ignores this input for a member that is not on its list, so send
+    /// it again once the member has been added.
     Reachable(MemberId, bool),
     /// Broadcast these bytes to every listed member. They are not delivered locally.
     Broadcast(Bytes),
@@ -71,7 +71,8 @@ pub enum OverlayInput {
     Timer(u64),
 }
 
-/// An action that an overlay requests. The host performs actions in order.
+/// An action that an overlay requests. The program that runs the overlay (its host) performs
+/// actions in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OverlayOutput {
     /// Send a message to one peer.
@@ -108,8 +109,8 @@ pub enum OverlayOutput {
 /// Misbehaviour that an overlay detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OverlayFault {
-    /// The member at fault: the direct sender, or the origin if its signature proves that it is
-    /// responsible.
+    /// The member at fault: the direct sender, or the message's author if the signature proves that
+    /// the author is responsible.
     pub who: MemberId,
     /// The kind of misbehaviour.
     pub what: OverlayFaultKind,
@@ -138,7 +139,7 @@ pub const KEPT_BYTES_MAX: usize = 1 << 20;
 /// Counters of an overlay's activity since it was created.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OverlayStats {
-    /// Messages passed to the host for sending.
+    /// Messages that the overlay has asked its caller to send.
     pub sent: u64,
     /// Broadcasts delivered locally.
     pub delivered: u64,
@@ -159,7 +160,7 @@ pub struct OverlaySetup {
     pub identity: SecretKey,
     /// The signature scheme used to verify messages.
     pub verifier: Verifier,
-    /// The seed for all of the overlay's randomness, chosen by the host.
+    /// The seed for all of the overlay's randomness, chosen by the program that runs it.
     pub seed: [u8; 32],
     /// The initial message counter. It must exceed every counter that this member has ever signed,
     /// because peers drop a reused counter as a duplicate. The node passes its start time as
@@ -170,9 +171,9 @@ pub struct OverlaySetup {
 /// A protocol that tracks which members are reachable and broadcasts messages to all listed
 /// members.
 ///
-/// The host creates the overlay, calls [`Overlay::set`] for each configured parameter, passes any
-/// [`Notice`]s, and then passes the first list. The methods with default implementations are
-/// optional.
+/// The *host*, which is the program that runs the overlay, creates it, calls [`Overlay::set`] for
+/// each configured parameter, passes any [`Notice`]s, and then passes the first list. The methods
+/// with default implementations are optional.
 pub trait Overlay: Send {
     /// Returns the name under which the overlay is registered.
     fn name(&self) -> &'static str;
@@ -198,8 +199,8 @@ pub trait Overlay: Send {
         Vec::new()
     }
 
-    /// Sets one of [`Overlay::parameters`] to a value in its range. The host calls this before any
-    /// input or notice.
+    /// Sets one of [`Overlay::parameters`] to a value in its range. This is called before any input
+    /// or notice.
     fn set(&mut self, _name: &str, _value: u64) {}
 
     /// Processes one notice at time `now`, in the same way as [`Overlay::handle`].
@@ -208,9 +209,10 @@ pub trait Overlay: Send {
     /// Returns whether this outgoing message may be sent as a datagram, which can be lost or
     /// reordered even while the link is up.
     ///
-    /// The host still uses the link if the message exceeds [`DATAGRAM_BYTES_MAX`] or if datagrams
-    /// do not get through. It binds each datagram to the chain, sender and receiver and drops
-    /// replays, so messages from both transports arrive as [`OverlayInput::Message`].
+    /// The program that runs the overlay still uses the link if the message exceeds
+    /// [`DATAGRAM_BYTES_MAX`] or if datagrams do not get through. That program binds each datagram
+    /// to the chain, sender and receiver and drops replays, so messages from both transports arrive
+    /// as [`OverlayInput::Message`].
     fn is_datagram(&self, _bytes: &[u8]) -> bool {
         false
     }
@@ -232,9 +234,10 @@ pub trait Overlay: Send {
         Vec::new()
     }
 
-    /// Returns the state to persist, if it changed since the last call. The host passes it back as
-    /// [`Notice::Kept`] after a restart. It may be at most [`KEPT_BYTES_MAX`] bytes. The host polls
-    /// periodically, so a crash can lose the latest state.
+    /// Returns the state to persist, if it changed since the last call. The program that runs the
+    /// overlay passes the state back as [`Notice::Kept`] after a restart. The state may be at most
+    /// [`KEPT_BYTES_MAX`] bytes. This method is only called periodically, so a crash can lose the
+    /// latest state.
     fn take_kept(&mut self) -> Option<Bytes> {
         None
     }

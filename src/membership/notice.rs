@@ -1,4 +1,5 @@
-//! Optional information that a host passes to an overlay: notices, tags and parameters.
+//! Optional information that a program passes to the overlay that it runs: notices, tags and
+//! parameters.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -18,13 +18,14 @@ pub struct Offers {
     pub broadcast: bool,
     /// Broadcasts also reach observers. See [`super::Notice::Observers`].
     pub observers: bool,
-    /// Some messages may be sent as datagrams, so the host opens a UDP socket.
+    /// Some messages may be sent as datagrams, so the node opens a UDP socket.
     pub datagrams: bool,
 }
 
 impl Offers {
-    /// Returns whether the overlay has no capability other than broadcast. Such an overlay is not
-    /// named in handshakes, so it interoperates with members of every version.
+    /// Returns whether the overlay has no capability other than broadcast. The name of such an
+    /// overlay is left out of the connection handshake, so that it also works with members that run
+    /// an older release.
     pub(crate) fn is_plain(mut self) -> bool {
         self.broadcast = false;
         self == Self::default()

@@ -27,8 +27,8 @@ use crate::fsm;
 use crate::machine::{Span, Time, To};
 use crate::mutants::{self, Mutant};
 
-/// The minimum size of a proposal that is made while an earlier one is undecided. A smaller one
-/// waits for that decision.
+/// The minimum size of a proposal that is made while an earlier proposal is still undecided. With
+/// less data than this, the leader waits for that decision first.
 const PIPELINE_BYTES: usize = 64 << 10;
 
 /// A block that waits to be applied.
@@ -53,14 +53,15 @@ impl Source {
 #[derive(Debug)]
 pub(crate) struct Chain {
     pub(crate) ledger: Ledger,
-    /// The decided or fetched blocks above the tip. The window and the size of an extent bound
-    /// their number.
+    /// The decided or fetched blocks above the tip. Their number is bounded by the consensus window
+    /// and by the limits on fetching blocks.
     pub(crate) pending: BTreeMap<Height, Source>,
-    /// For the block that is executing, whether it is sealed, and its certified header digest if it
-    /// was fetched.
+    /// Set while a block is executing. Says whether the block is sealed (the committee signs its
+    /// header) and, if the block was fetched, gives the header digest that execution must
+    /// reproduce.
     under_way: Option<(bool, Option<Digest>)>,
-    /// The header digest and sealed flag of each applied block, from the newest certified height
-    /// up.
+    /// For each applied block at or above the newest certified height, its header digest and
+    /// whether it is sealed (the committee signs its header).
     pub(crate) recent: BTreeMap<Height, (Digest, bool)>,
     /// Whether our state contradicts a certificate. If so, we sign nothing more, even in later
     /// views.
@@ -151,7 +152,8 @@ impl Consortium {
         }
         // This cannot fail, because the payload was decoded on arrival or encoded by us.
         if let Ok(proposal) = Proposal::from_bytes(&payload.bytes) {
-            // A decision above the last block of its view is void.
+            // Ignore a proposal from a view that has already ended, because decisions above a
+            // view's last block are void.
             if proposal.view == self.chain.ledger.views().present {
                 let source = Source::Decided(Box::new(proposal));
                 self.chain.pending.entry(height).or_insert(source);
@@ -197,7 +199,7 @@ impl Consortium {
         out.emit(Event::Execute(execute));
     }
 
-    /// Returns the groups in `body`. Every batch that it names must be in the pool.
+    /// Returns the transaction groups in `body`. Every batch that it names must be in the pool.
     fn groups(&self, body: &Body) -> Vec<Group> {
         let bounds = self.options.genesis.parameters.bounds();
         let mut groups = Vec::new();
@@ -210,7 +212,8 @@ impl Consortium {
                     unreachable!("all batches of the block are in the pool")
                 }
                 (None, BatchRef::Inline(bytes)) => {
-                    // This cannot fail, because correct seats decoded the batch before they voted.
+                    // This cannot fail, because correct committee members decoded the batch before
+                    // they voted.
                     let chain = self.view.chain();
                     let batch = CheckedBatch::decode(bytes.clone(), chain, &bounds);
                     groups.extend(batch.into_iter().flat_map(|(batch, _)| batch.groups));
@@ -239,7 +242,8 @@ impl Consortium {
         let batches: Vec<Digest> = applied.block.body.batches().map(BatchRef::digest).collect();
         let transactions = applied.answers.len();
         let bytes = applied.block.body.batches().map(|b| self.bytes_of(b)).sum();
-        // A control block counts as much progress as one transaction.
+        // A control block, such as a reconfiguration, has no transactions, so count it as one to
+        // show progress.
         let is_control = applied.block.body.is_control();
         let ordered = transactions as u64 + u64::from(is_control);
         self.chain.recent.insert(height, (digest, is_sealed));
@@ -289,8 +293,8 @@ impl Consortium {
     }
 
     /// Updates the pool's measurements for a decided block, and checks the leader for censorship.
-    /// Batches are sent again before we complain, because the leader may lack them or their
-    /// acknowledgements.
+    /// Before we complain that the leader has left out a batch, we send the batch again, because
+    /// the leader may lack the batch or its acknowledgements.
     fn look_back(&mut self, now: Time, block: &Committed<'_>, out: &mut Out) {
         let patience = self.ordering.timeout();
         let overtaken = self.pool.measure(now, patience, block);
@@ -341,7 +345,8 @@ impl Consortium {
         self.stop(now, out);
     }
 
-    /// Stops signing and announces that our seat is vacant. The caller reports the reason.
+    /// Stops signing and announces that we can no longer vote on the committee. The caller reports
+    /// the reason.
     pub(crate) fn stop(&mut self, now: Time, out: &mut Out) {
         if std::mem::replace(&mut self.chain.has_halted, true) {
             return;
@@ -351,13 +356,14 @@ impl Consortium {
         self.tell_vacancy(To::Members, out);
     }
 
-    /// Proposes as many blocks as are due, if we lead. A due control body comes before
-    /// transactions. A height that must be closed after a leader change gets a proposal even if it
-    /// is empty.
+    /// If we are the leader, proposes as many blocks as are ready. A pending control block, such as
+    /// a reconfiguration, comes before transactions. If a leader change has left a height that must
+    /// be decided, that height gets a proposal even if the block is empty.
     pub(crate) fn lead(&mut self, now: Time, out: &mut Out) {
         while let Some((height, must_close)) = self.ordering.next_height() {
-            // While we apply a fetched extent, ordering still considers its heights open, because
-            // it learns the certificate only after the last block. Do not propose for them.
+            // While we apply a range of fetched blocks, consensus still considers their heights
+            // undecided, because it learns the certificate only after the last block. Do not
+            // propose for those heights.
             if height <= self.chain.ledger.height() {
                 return;
             }
@@ -396,7 +402,8 @@ impl Consortium {
                 view: self.view.id(),
                 height,
                 timestamp_us: self.timestamp(now),
-                // Without a backlog, no later block would certify this one soon.
+                // Ask the committee to sign this block's header if there is no backlog, because no
+                // later block's certificate would then cover it soon.
                 is_sealed: !self.pool.has_choice(),
                 body,
                 carried: self.certificate().cloned(),
@@ -415,7 +422,7 @@ impl Consortium {
                 .next_height()
                 .is_some_and(|(next, _)| next == height)
             {
-                return; // Ordering declined the proposal. We try again after the next input.
+                return; // Consensus declined the proposal, so retry after the next input.
             }
             self.pacing.proposed(height, bytes, now);
             self.on_proposed(height, is_control, ends);
@@ -443,9 +450,10 @@ impl Consortium {
 
     /// Returns whether the last block needs a successor even though there is no work.
     ///
-    /// That is the case if it is not sealed, because its leader saw a backlog that has since
-    /// disappeared. It is also the case for a checkpoint block, because pruning and newcomers can
-    /// only use the checkpoint once a later header links to it.
+    /// That is the case if the block is not sealed, which means that only a later block's
+    /// certificate can cover it. This happens if its leader saw a backlog that has since
+    /// disappeared. A checkpoint block also needs a successor, because pruning and joining members
+    /// can only use the checkpoint once a later header links to it.
     pub(crate) fn needs_successor(&self) -> bool {
         let ledger = &self.chain.ledger;
         let tip = ledger.height();

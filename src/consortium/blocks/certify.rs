@@ -1,9 +1,10 @@
 //! Collects PERSIST votes into block certificates (the PERSIST phase of SmartChain, Bessani et al.,
 //! 2020).
 //!
-//! A seat signs the header of each sealed block that it applies, and a quorum of matching votes is
-//! a certificate. A certificate above our tip is kept for later and makes us catch up. Any other is
-//! compared with our own header and then passed to the group engine, which makes it final.
+//! A committee member signs the header of each applied block that is *sealed*, meaning marked for
+//! certification, and a quorum of matching votes is a certificate. A certificate above our tip is
+//! kept for later and makes us catch up. Any other certificate is compared with our own header and
+//! then passed to the finality protocol (the group engine), which makes the block final.
 //!
 //! Invariants:
 //! - A PERSIST vote is sent only after its block is saved.
@@ -30,12 +31,12 @@ const LOG_TARGET: &str = "consortium::consortium::seal";
 pub(crate) struct Seals {
     votes: BTreeMap<Height, BTreeMap<Seat, Verified<Vote>>>,
     /// The certificates above our tip. Each is processed when we reach its height, so that we store
-    /// the certificate of every extent that we fetched.
+    /// the certificate of every range of blocks that we fetched.
     ahead: BTreeMap<Height, Verified<Certificate>>,
 }
 
-/// The maximum number of certificates kept above our tip. At the limit, only the newest one is
-/// replaced.
+/// The maximum number of certificates kept above our tip. At the limit, a newer certificate
+/// replaces the newest stored one, and any other is dropped.
 pub(crate) const AHEAD_MAX: usize = 1024;
 
 impl Seals {
@@ -76,7 +77,8 @@ impl Seals {
 }
 
 impl Consortium {
-    /// Signs and sends PERSIST for a sealed block that has been saved.
+    /// Signs the header of a saved block that needs a certificate, and sends the signature as a
+    /// PERSIST vote.
     pub(crate) fn seal(&mut self, now: Time, height: Height, digest: Digest, out: &mut Out) {
         if !self.ordering.normal_state().votes() {
             return;
@@ -97,7 +99,7 @@ impl Consortium {
                 self.on_persist(now, vote, out);
             }
             // We have already voted at this height. Either execution produced a different header
-            // than before the restart, or the height is settled.
+            // than before the restart, or the height is already certified.
             Err(refused) if voter.persisted(height).is_some() => {
                 tracing::debug!(target: LOG_TARGET, %refused, "PERSIST refused");
                 self.halt_at(now, height, None, out);
@@ -106,8 +108,8 @@ impl Consortium {
         }
     }
 
-    /// Sends PERSIST for all sealed blocks that are not certified yet, when we start to vote. This
-    /// includes blocks that were saved just before a crash and never voted on.
+    /// Sends PERSIST votes for all blocks that still need a certificate. Called when we start to
+    /// vote, so that it also covers blocks that were saved just before a crash and never voted on.
     pub(crate) fn seal_again(&mut self, now: Time, out: &mut Out) {
         let above = self.chain.recent.range(self.certified().next()..);
         let sealed: Vec<(Height, Digest)> = above
@@ -119,8 +121,8 @@ impl Consortium {
         }
     }
 
-    /// Counts a PERSIST vote. A seat that votes for two different headers at one height is reported
-    /// as faulty.
+    /// Counts a PERSIST vote. A committee member that votes for two different headers at one height
+    /// is reported as faulty.
     pub(crate) fn on_persist(&mut self, now: Time, vote: Verified<Vote>, out: &mut Out) {
         self.ordering.note(&vote);
         let height = vote.ballot.height;
@@ -174,7 +176,9 @@ impl Consortium {
             return;
         }
         if self.gate.is_some() || self.witnessed.fork.is_some() {
-            return; // The gate decides what is final. After a fork without a gate, nothing is.
+            // If there is a finality gate, it decides which blocks are final. Without a gate, no
+            // block becomes final after a fork.
+            return;
         }
         match self.chain.recent.get(&ballot.height) {
             Some((ours, _)) if *ours == ballot.digest => {
@@ -193,13 +197,13 @@ impl Consortium {
         }
     }
 
-    /// Makes a block final, after the group engine has agreed on a certificate that matches our
-    /// header.
+    /// Makes a block final, after the finality protocol (the group engine) has agreed on a
+    /// certificate that matches our header.
     pub(crate) fn certify(&mut self, now: Time, certificate: Certificate, out: &mut Out) {
         let height = certificate.ballot.height;
         self.pacing.answered(height, self.pool.ready_bytes(), now);
-        // The certificate can be announced before it is saved, because it is its own proof and a
-        // quorum has stored the block.
+        // The certificate can be announced before it is saved, because anyone can verify it without
+        // us, and a quorum has already stored the block.
         self.spread(now, &certificate, out);
         out.emit(Event::Certified(certificate.clone()));
         out.save(Record::Certificate(certificate.clone()));

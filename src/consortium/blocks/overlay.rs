@@ -32,7 +32,7 @@ impl Consortium {
     }
 
     /// Records whether `member` runs the same overlay as we do. By default, every member is assumed
-    /// to.
+    /// to run it.
     pub fn set_shares_overlay(
         &mut self,
         now: Time,
@@ -42,7 +42,7 @@ impl Consortium {
     ) {
         if self.plugins.overlay.set_shares(member, shares) {
             // Clear any suspicion. The member was silent only because it runs another overlay, and
-            // ours would never report it as trusted again.
+            // our overlay would never report it as trusted again.
             self.catchup.suspect(member, false);
             self.tell_members_again(now, out);
         }

@@ -1,9 +1,10 @@
 //! Packs certified blocks and their batches into *parcels*, each of which fits in one overlay
 //! broadcast.
 //!
-//! Batches are sent before the extent that names them, and the receiver buffers up to
-//! [`PUSHED_BYTES_MAX`] of them. A batch or extent that is too large for a broadcast is left out,
-//! and receivers fetch it instead. `spread` decides who sends parcels and what is trusted.
+//! Batches are sent before the range of blocks (the *extent*) that refers to them, and the receiver
+//! buffers up to [`PUSHED_BYTES_MAX`] of them. A batch or extent that is too large for a broadcast
+//! is left out, and receivers fetch it instead. `spread` decides who sends parcels and what is
+//! trusted.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +17,16 @@ use crate::consortium::message::{Block, EXTENT_BLOCKS_MAX, Extent};
 use crate::crypto::{Digest, Domain};
 use crate::membership::CONTENT_BYTES_MAX;
 
-/// The first byte of a parcel. It distinguishes a parcel from a certificate, which starts with its
-/// kind.
+/// The first byte of an encoded [`Parcel`]. The overlay also carries bare certificates, which start
+/// with their vote kind and so never with this byte.
 const PARCEL: u8 = 0xff;
-/// The room for batches and an extent in one parcel, after the parcel's own encoding overhead.
+/// The room for batches and blocks in one broadcast, after subtracting the overhead of encoding it
+/// as a [`Parcel`].
 const LOAD_BYTES_MAX: usize = CONTENT_BYTES_MAX - 16;
 /// The size of the length prefix of each batch.
 const LENGTH_BYTES: usize = 8;
-/// The size of the buffer for pushed batches. The oldest is evicted first.
+/// The size of the buffer for batches that the leader broadcasts ahead of their blocks. The oldest
+/// batch is evicted first.
 const PUSHED_BYTES_MAX: usize = 32 << 20;
 /// The bookkeeping overhead that is charged for each buffered batch.
 const PUSHED_CHARGE_BYTES: usize = 256;
@@ -31,9 +34,9 @@ const PUSHED_CHARGE_BYTES: usize = 256;
 /// The content of one broadcast by the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Parcel {
-    /// Encoded batches that are named by this parcel's extent or by the next one.
+    /// Encoded batches, to which the blocks in this broadcast or in a following one refer.
     pub(super) batches: Vec<Bytes>,
-    /// Certified blocks, if this is the last parcel for them.
+    /// The certified blocks. They are sent only in the last broadcast, after all their batches.
     pub(super) extent: Option<Extent>,
 }
 
@@ -49,7 +52,8 @@ impl Parcel {
     }
 }
 
-/// The blocks that the leader has applied and not pushed yet, at most [`EXTENT_BLOCKS_MAX`].
+/// The blocks that the leader has applied and not yet broadcast to the observers, at most
+/// [`EXTENT_BLOCKS_MAX`].
 #[derive(Debug, Default)]
 pub(super) struct Gathered {
     /// Consecutive blocks, each with the batches that it names.
@@ -68,8 +72,8 @@ impl Gathered {
         self.blocks.push((block, batches));
     }
 
-    /// Records a certificate that matches our header, and returns whether its block is among those
-    /// gathered.
+    /// Records a certificate that matches our header, and returns whether its block is among the
+    /// blocks that wait to be broadcast.
     pub(super) fn certify(&mut self, certificate: &Certificate) -> bool {
         let height = certificate.ballot.height;
         let mut heights = self.blocks.iter().map(|(block, _)| block.header.height);
@@ -98,8 +102,8 @@ impl Gathered {
     }
 }
 
-/// Packs the batches and then the extent into as few broadcasts as their order allows. If the
-/// extent is too large, only its certificate is sent.
+/// Packs the batches and then the blocks into as few broadcasts as their order allows. If the
+/// blocks do not fit in one broadcast, only their certificate is sent.
 fn cut(batches: Vec<Bytes>, extent: Extent) -> Vec<Bytes> {
     let extent_bytes = codec::encode(&extent).len();
     let (mut made, mut open, mut load) = (Vec::new(), Parcel::default(), 0);
@@ -128,7 +132,7 @@ fn cut(batches: Vec<Bytes>, extent: Extent) -> Vec<Bytes> {
     made
 }
 
-/// Pushed batches that no block has needed yet. They are not verified.
+/// Batches that arrived by broadcast and that no block has needed yet. They are not verified.
 #[derive(Debug, Default)]
 pub(super) struct PushedBatches {
     /// The arrival number, sender and bytes of each batch.

@@ -1,8 +1,8 @@
 //! Creates the replica's plug-ins, the group engine and the overlay, and runs simple group engines.
 //!
-//! A block certificate is submitted to the group engine, and the block becomes final when the
-//! engine emits it. An engine that emits at once runs here. An engine that *agrees*, meaning that
-//! it runs a protocol with the other members first, runs in `gate`.
+//! The *group engine* is the finality protocol of the whole membership. A block certificate is
+//! submitted to it, and the block becomes final when the engine emits it. An engine that emits at
+//! once runs here. An engine that must first reach agreement with the other members runs in `gate`.
 //!
 //! Invariants:
 //! - No block is final before the engine has emitted its certificate.
@@ -30,9 +30,10 @@ use crate::membership::{List, UserEvent};
 
 /// The plug-ins that the genesis file and this member's settings select.
 pub(crate) struct Plugins {
-    /// The group engine, or `None` if it runs in the gate.
+    /// The engine that makes blocks final, or `None` if it needs agreement among the members and
+    /// therefore runs in `gate`.
     engine: Option<Box<dyn Engine>>,
-    /// The finality guarantee of that engine's emissions.
+    /// The finality guarantee for the blocks that the engine outputs.
     pub(crate) finality: Finality,
     pub(crate) overlay: HostedOverlay,
     /// Delivered user events that wait for the driver, with their senders.
@@ -81,8 +82,9 @@ impl Plugins {
         })
     }
 
-    /// Creates a group engine that emits without agreement. It lasts for the life of the process,
-    /// and its participants are the founders.
+    /// Creates a finality engine that outputs each certificate at once, without a round of
+    /// agreement. The engine lasts for the life of the process, and its participants are the
+    /// members in the genesis file.
     pub(crate) fn make_engine(
         &mut self,
         options: &crate::consortium::Options,
@@ -121,8 +123,8 @@ impl Plugins {
             emitted,
             journal,
         };
-        // The log no longer says when these records may be dropped, so keep them. Such an engine
-        // writes at most one per view.
+        // The log no longer says when these records may be dropped, so keep them. That is cheap,
+        // because an engine of this kind writes at most one record per view.
         let kept = setup.journal.iter().map(|bytes| (u64::MAX, bytes.clone()));
         let kept = kept.collect();
         let choice = EngineChoice::parse(&genesis.parameters.group_engine);
@@ -140,7 +142,7 @@ impl Plugins {
     }
 }
 
-/// Converts a block certificate to an engine's input item.
+/// Converts a block certificate to the form that a consensus engine takes as input.
 pub(crate) fn item_of(certificate: &Certificate) -> Item {
     Item {
         place: certificate.ballot.height.0,
@@ -150,7 +152,7 @@ pub(crate) fn item_of(certificate: &Certificate) -> Item {
 }
 
 impl Consortium {
-    /// Starts the group engine and the overlay.
+    /// Starts the finality protocol (the group engine) and the gossip overlay.
     pub(crate) fn start_plugins(&mut self, now: Time, out: &mut Out) {
         match self.gate {
             Some(_) => self.start_gate(now, out),
@@ -159,7 +161,8 @@ impl Consortium {
         self.tell_members(now, out);
     }
 
-    /// Updates the roster and the overlay after the block at `height` has changed the register.
+    /// Updates our membership list and the overlay after the block at `height` has changed the
+    /// on-chain membership state.
     pub(crate) fn follow_register(
         &mut self,
         now: Time,
@@ -174,12 +177,12 @@ impl Consortium {
         self.tell_members(now, out);
     }
 
-    /// Submits a certificate that matches our header to the group engine.
+    /// Submits a certificate that matches our header to the finality protocol (the group engine).
     pub(crate) fn submit_to_gate(&mut self, now: Time, certificate: &Certificate, out: &mut Out) {
         self.tell_engine(now, EngineInput::Submit(item_of(certificate)), out);
     }
 
-    /// Passes one input to the group engine and executes its outputs.
+    /// Passes one input to the finality engine and executes its outputs.
     pub(crate) fn tell_engine(&mut self, now: Time, input: EngineInput, out: &mut Out) {
         let Some(engine) = &mut self.plugins.engine else {
             return self.drive_engine(now, input, out);

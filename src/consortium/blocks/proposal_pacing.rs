@@ -25,26 +25,29 @@ use crate::machine::{Span, Time};
 /// The backlog at which a block is proposed without delay, because the fixed cost of a block is
 /// small by comparison.
 pub(crate) const BLOCK_BYTES_GOAL: usize = 512 << 10;
-/// The longest wait for the previous block to be answered. It is about ten times the cost of making
-/// a block.
+/// The longest wait for the previous block to complete, meaning to be certified or, if it needs no
+/// certificate of its own, applied. It is about ten times the cost of making a block.
 const PAUSE_MAX: Span = Span::from_ms(100);
-/// The longest wait for the previous block's clients to submit again, if the lap was only queued
-/// and not crowded.
+/// The longest wait for the previous block's clients to submit again. It applies when the last
+/// block was delayed by queueing, and not when the leader is merging two sets of clients into one
+/// block.
 const RETURN_MAX: Span = Span::from_ms(10);
 /// A block with more bytes than this is assumed to serve several clients.
 const CROWD_BYTES: usize = 2048;
-/// A lap shorter than this cannot have been dominated by network latency.
+/// If a block completes in less time than this after its proposal, network latency cannot have been
+/// the main delay.
 const QUICK: Span = Span::from_ms(50);
 
 /// The leader's measurements of its own proposals.
 #[derive(Debug, Default)]
 pub(crate) struct Pacing {
-    /// The time at which each unanswered proposal was made. The limits on open heights bound their
-    /// number.
+    /// The time at which each of our proposals was made, until its block completes. The limits on
+    /// undecided heights bound the number of entries.
     open: BTreeMap<Height, Time>,
     /// The time and the size in bytes of the last proposal.
     made: (Time, usize),
-    /// The time of the last answer, and the bytes that were ready to be proposed at that moment.
+    /// When a block of ours last completed, and how many bytes were ready to be proposed at that
+    /// moment.
     answered: (Time, usize),
     laps: LapTimes,
 }
@@ -56,7 +59,8 @@ impl Pacing {
         self.made = (now, bytes);
     }
 
-    /// Records that all blocks up to `height` are answered, with a backlog of `ready` bytes.
+    /// Records that all blocks up to `height` have completed, so that their clients have a
+    /// response. `ready` is the size of the remaining backlog in bytes.
     pub(crate) fn answered(&mut self, height: Height, ready: usize, now: Time) {
         let later = self.open.split_off(&height.next());
         let answered = std::mem::replace(&mut self.open, later);
@@ -77,14 +81,15 @@ impl Pacing {
         let until = match self.open.is_empty() {
             _ if !is_queued && !is_crowded => return Span(0),
             false => made + PAUSE_MAX.min(most),
-            // The clients have split into two sets that take turns: those just answered, and those
-            // that waited meanwhile. To merge them into one block, wait up to half a lap for 7/8 of
-            // their combined size. The margin allows for clients that do not return.
+            // The clients have split into two sets that take turns: those whose block has just
+            // completed, and those that waited meanwhile. To merge both sets into one block, wait
+            // for 7/8 of their combined size, but at most for half of the last block's latency. The
+            // missing eighth allows for clients that do not submit again.
             true if is_crowded && waited > 0 && ready < (bytes + waited) / 8 * 7 => {
                 answered + Span(self.laps.last().0 / 2).min(most)
             }
-            // Wait up to a quarter of a lap for the backlog to reach the size of the last block,
-            // which means that its clients have submitted again.
+            // Wait for the backlog to reach the size of the last block, which suggests that the
+            // block's clients have submitted again. Wait at most a quarter of that block's latency.
             true if is_queued && ready < bytes => {
                 let returns = Span(self.laps.last().0 / 4);
                 answered + returns.min(RETURN_MAX).min(most)

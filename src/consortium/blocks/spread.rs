@@ -1,9 +1,10 @@
-//! Distributes certified blocks to the members that have no seat.
+//! Distributes certified blocks to the members that are not on the committee (the observers).
 //!
 //! If the overlay can reach observers, the leader *pushes* blocks and their batches through it, so
-//! that no seat has to serve every observer. Seats then only *remind* those observers of a
-//! certificate after a delay, so that any that missed the push can fetch the blocks. All other
-//! observers are sent each certificate at once, and fetch the blocks from a seat.
+//! that no committee member has to serve every observer. After a delay, committee members send
+//! those observers a certificate as a *reminder*, so that an observer that missed the push can
+//! fetch the blocks. All other observers are sent each certificate at once, and fetch the blocks
+//! from a committee member.
 //!
 //! The overlay only authenticates the sender of a broadcast, so its content is verified like any
 //! other message.
@@ -28,8 +29,8 @@ use crate::membership::OverlayInput;
 pub(super) const CERTIFICATE_BYTES_MAX: usize = 64 << 10;
 /// The minimum interval between rounds of broadcasts, so that one round can cover several blocks.
 const SPREAD_EVERY: Span = Span::from_ms(50);
-/// The delay before a reminder, which gives the push time to arrive. It is also the minimum
-/// interval between reminders.
+/// How long to wait before a certificate is sent directly to observers as a reminder, which gives
+/// the broadcast of its blocks time to arrive. It is also the minimum interval between reminders.
 const REMIND_AFTER: Span = Span::from_ms(400);
 
 /// The blocks and certificates that are being sent or received through the overlay.
@@ -37,7 +38,7 @@ const REMIND_AFTER: Span = Span::from_ms(400);
 pub(crate) struct Spreading {
     /// Whether [`Timer::Tell`] is running.
     is_armed: bool,
-    /// Whether a certificate must be broadcast without its blocks when that timer fires.
+    /// Whether a certificate must be broadcast without its blocks when [`Timer::Tell`] fires.
     is_due: bool,
     gathered: Gathered,
     pushed: PushedBatches,
@@ -46,22 +47,24 @@ pub(crate) struct Spreading {
 }
 
 impl Consortium {
-    /// Returns whether `member` receives blocks through the overlay. Nothing is pushed if there is
-    /// a gate, because a certificate alone is then not final, and the gate sends its own offers.
+    /// Returns whether `member` receives blocks through the overlay. No member does if all members
+    /// run a finality protocol (see `gate`). A certificate alone then does not make a block final,
+    /// and that protocol distributes the certificates itself.
     fn is_pushed_to(&self, member: &MemberId) -> bool {
         let carries = self.plugins.overlay.offers().observers && self.gate.is_none();
         carries && self.plugins.overlay.shares(member)
     }
 
-    /// Returns whether we push blocks. In a leaderless committee, the seat that would otherwise
-    /// lead does so.
+    /// Returns whether we are the member that broadcasts blocks to observers. That is the leader
+    /// or, in a leaderless committee, the member that would otherwise lead.
     fn pushes(&self) -> bool {
         let leader = self.view.member(self.ordering.regency().1);
         let mut unseated = self.catchup.observers();
         leader == Some(self.options.me) && unseated.any(|member| self.is_pushed_to(member))
     }
 
-    /// Collects a decided block for the next push. Call this before its batches leave the pool.
+    /// Collects a decided block for the next broadcast to observers. Call this before its batches
+    /// leave the pool.
     pub(crate) fn gather_block(&mut self, block: &Block) {
         if self.pushes() {
             let digests = named(&block.body);
@@ -71,7 +74,7 @@ impl Consortium {
         }
     }
 
-    /// Announces a new certificate to the members without a seat.
+    /// Announces a new certificate to the members that are not on the committee.
     pub(crate) fn spread(&mut self, now: Time, certificate: &Certificate, out: &mut Out) {
         let mut is_any_pushed_to = false;
         for member in self.catchup.observers() {
@@ -86,8 +89,8 @@ impl Consortium {
         let has_blocks = self.spreading.gathered.certify(certificate);
         self.spreading.is_due =
             !has_blocks && (self.spreading.is_due || self.ordering.is_leading());
-        // Push the last block of a view at once, because an extent cannot span views and observers
-        // need that block to enter the next one.
+        // Broadcast the last block of a view at once, because one message cannot contain blocks
+        // from two views, and observers need this block to enter the next view.
         if has_blocks && (!self.spreading.is_armed || self.handover.has_last()) {
             self.push(now, out);
         } else if self.spreading.is_due {
@@ -126,8 +129,8 @@ impl Consortium {
         }
     }
 
-    /// Sends a recent certificate directly to the observers, so that any that missed the push can
-    /// fetch the blocks.
+    /// Sends a recent certificate directly to the observers, so that an observer that missed the
+    /// broadcast can fetch the blocks.
     pub(crate) fn remind(&mut self, out: &mut Out) {
         let Some(certificate) = self.spreading.reminder.take() else {
             return;
@@ -142,7 +145,7 @@ impl Consortium {
         }
     }
 
-    /// Handles a parcel or certificate that `who` has broadcast.
+    /// Handles the blocks, batches or certificate that `who` has broadcast.
     pub(crate) fn on_delivery(&mut self, now: Time, who: MemberId, bytes: &Bytes, out: &mut Out) {
         let taken = match Parcel::from_bytes(bytes) {
             Some(Ok(parcel)) => self.on_parcel(now, who, parcel, out),
@@ -175,7 +178,7 @@ impl Consortium {
         parcel: Parcel,
         out: &mut Out,
     ) -> Result<(), HearError> {
-        // Seats do not need pushed blocks, because they take part in deciding them.
+        // Committee members do not need broadcast blocks, because they take part in deciding them.
         let follows = self.view.seat_of(&self.options.me).is_none();
         let follows = follows && self.gate.is_none() && !self.chain.has_halted;
         if follows && self.view.seat_of(&who).is_some() {
@@ -203,8 +206,8 @@ impl Consortium {
             let certificate = Verified::vouch(extent.certificate.clone());
             self.catch_up(now, Input::Pushed, out);
             self.on_extent(now, extent, out);
-            // If there is a gap before the extent, its blocks were ignored, and the certificate
-            // makes us fetch them.
+            // If there is a gap between our chain and these blocks, they were ignored above.
+            // Handling the certificate then makes us fetch them.
             self.on_certificate(now, certificate, out);
         }
         Ok(())
@@ -225,7 +228,8 @@ impl Consortium {
         Ok(())
     }
 
-    /// Moves the pushed batches that the next `blocks_max` pending blocks name into the pool.
+    /// Finds the batches that the next `blocks_max` pending blocks refer to, and moves them from
+    /// the buffer of broadcast batches into the pool.
     pub(crate) fn take_pushed_batches(&mut self, now: Time, blocks_max: usize, out: &mut Out) {
         if self.spreading.pushed.is_empty() {
             return;
@@ -244,8 +248,9 @@ impl Consortium {
         }
     }
 
-    /// Adds a pushed batch to the pool without verifying its signatures. A decided block names its
-    /// digest, so correct seats have verified them.
+    /// Adds a batch that arrived by broadcast to the pool without verifying its signatures. That is
+    /// safe because a decided block contains the batch's digest, so correct committee members have
+    /// verified the signatures.
     fn take_batch(&mut self, now: Time, from: MemberId, bytes: Bytes, out: &mut Out) {
         let bounds = self.options.genesis.parameters.bounds();
         let Ok((batch, _)) = CheckedBatch::decode(bytes.clone(), self.view.chain(), &bounds) else {

@@ -1,8 +1,8 @@
 //! Connects the catch-up machine to the replica.
 //!
 //! The adapter reports events to the machine together with the replica's position, and executes the
-//! machine's outputs in order. It decides only which extents to accept and how far ahead to fetch
-//! batches.
+//! machine's outputs in order. It decides only which ranges of fetched blocks to accept and how far
+//! ahead to fetch batches.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::crypto::{Digest, Verified};
 use crate::fsm;
 use crate::machine::{Time, To};
 
-/// While more blocks than this wait to be applied, no further extent is requested or accepted.
+/// While more blocks than this wait to be applied, no further blocks are requested or accepted.
 const PENDING_MAX: usize = 1024;
 /// How many pending blocks have their batches fetched in advance.
 const PREFETCH_BLOCKS: usize = 32;
@@ -24,8 +24,9 @@ const PREFETCH_BLOCKS: usize = 32;
 const PREFETCH_BYTES: usize = 8 << 20;
 
 impl CatchUp {
-    /// Starts catching up in `view`. A member whose seat has no key here polls like an observer,
-    /// because it takes no part in ordering and would otherwise wait for the others to speak.
+    /// Starts catching up in `view`. A committee member that lacks its consensus key polls for
+    /// blocks like an observer. It takes no part in consensus, so it would otherwise learn of new
+    /// blocks only if another member happened to tell it.
     pub(crate) fn in_view(me: MemberId, view: &View, has_key: bool) -> Self {
         let seats: Vec<MemberId> = view.seats().iter().map(|seat| seat.member).collect();
         let mut catch_up = Self::new(me, &seats);
@@ -119,8 +120,8 @@ impl Consortium {
         self.carry_out(now, wanted, out);
     }
 
-    /// Handles a lost connection. Ordering is informed first, and then pending requests go to
-    /// another peer.
+    /// Handles a lost connection. The consensus state machines are informed first, and then pending
+    /// requests go to another peer.
     pub(crate) fn on_disconnected(&mut self, now: Time, member: &MemberId, out: &mut Out) {
         let input = Input::Disconnected(*member);
         let wanted = self.catchup.handle(input, &self.surroundings());
@@ -132,8 +133,9 @@ impl Consortium {
         self.carry_out(now, wanted, out);
     }
 
-    /// Fetches the `missing` batches of a proposal. Stops waiting for proposals at the same height
-    /// that ordering has evicted, because they are validated again if they return.
+    /// Fetches the `missing` batches of a proposal. Also stops waiting for the batches of any
+    /// proposal at the same height that consensus has evicted. If such a proposal arrives again, it
+    /// is validated again.
     pub(crate) fn await_batches(
         &mut self,
         now: Time,
@@ -160,7 +162,7 @@ impl Consortium {
     }
 
     /// Requests the missing batches of the next pending blocks, and exempts them from their
-    /// origins' quotas. Returns whether the next block has no missing batches.
+    /// senders' pool quotas. Returns whether the next block has no missing batches.
     pub(crate) fn prefetch(&mut self, now: Time, out: &mut Out) -> bool {
         self.take_pushed_batches(now, PREFETCH_BLOCKS, out);
         let next = self.chain.ledger.height().next();
@@ -207,7 +209,7 @@ impl Consortium {
         self.catch_up(now, input, out);
     }
 
-    /// Queues the blocks of an extent, if it continues our chain without a gap.
+    /// Queues a range of fetched blocks to be applied, if it continues our chain without a gap.
     pub(crate) fn on_extent(&mut self, now: Time, extent: Verified<Extent>, out: &mut Out) {
         let Extent {
             blocks,

@@ -1,8 +1,9 @@
-//! Handles requests from newcomers. A seat signs anchors here, and leaves all other requests to the
-//! driver.
+//! Handles requests from joining members (*newcomers*) that are bootstrapping. A committee member
+//! signs *anchors* here, and leaves all other requests to the driver.
 //!
-//! An anchor is our newest certified block, signed together with the newcomer's nonce. It needs no
-//! new block, so an idle ledger can provide one too.
+//! An anchor is our newest certified block, signed together with the newcomer's nonce. The nonce
+//! proves that the signature is fresh, so no new block is needed and an idle ledger can provide an
+//! anchor too.
 //!
 //! Invariants:
 //! - A newcomer gets at most one signature per [`ANCHOR_EVERY`].
@@ -16,19 +17,22 @@ use crate::consortium::contract::{Event, Standing, Wanted};
 use crate::consortium::replica::{Consortium, Out};
 use crate::machine::{Span, Time};
 
-/// The minimum interval between anchors for one newcomer.
+/// The minimum interval between two anchors (signed statements of our newest certified block) for
+/// the same joining member.
 pub(crate) const ANCHOR_EVERY: Span = Span::from_ms(200);
-/// The maximum number of newcomers that get an anchor within that interval.
+/// The maximum number of joining members for which we sign our newest block within one
+/// [`ANCHOR_EVERY`].
 pub(crate) const ANCHORED_MAX: usize = 256;
 
-/// The rate limiter for anchors, with the time at which each newcomer last got one.
+/// Limits how often we sign our newest block for joining members. It stores the time at which each
+/// of them last got a signature.
 #[derive(Debug, Default)]
 pub(crate) struct AnchorVotes {
     given: BTreeMap<MemberId, Time>,
 }
 
 impl AnchorVotes {
-    /// Returns the number of newcomers that are being tracked.
+    /// Returns the number of joining members that the rate limiter is tracking.
     pub(crate) fn kept(&self) -> usize {
         self.given.len()
     }
@@ -57,7 +61,7 @@ impl Consortium {
             Message::Ask(Ask::Anchor(view, nonce)) if view == self.view.id() => {
                 self.give_anchor(now, from, nonce, out);
             }
-            // We lag, so we cannot help.
+            // The requester is in a later view than we are, so we cannot help it.
             Message::Ask(Ask::Anchor(view, _)) if view > self.view.id() => {}
             Message::Ask(ask) => out.emit(Event::Serve(from, Wanted::Bootstrap(ask))),
             Message::Answer(_) => {}

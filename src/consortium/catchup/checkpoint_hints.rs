@@ -1,9 +1,9 @@
-//! Counts the seats that advise us to fetch a checkpoint, because it is much smaller than the
-//! blocks that we lack.
+//! Counts the committee members that advise us to fetch a checkpoint, because it is much smaller
+//! than the blocks that we lack.
 //!
-//! We act only on the advice of more than f seats, so after the first hint we ask other seats too.
-//! A hint no longer counts once we have passed its height. `docs/operate/checkpoints.md` describes
-//! the behaviour.
+//! We act only on the advice of more than f committee members, so after the first hint we ask the
+//! others too. A hint no longer counts once we have passed its height.
+//! `docs/operate/checkpoints.md` describes the behaviour.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,13 @@ use super::peers::Peers;
 use crate::committee::{Height, MemberId};
 use crate::mutants::{self, Mutant};
 
-/// The hints received since we were last caught up.
+/// The hints to fetch a checkpoint that peers have sent since we were last caught up.
 #[derive(Debug, Default)]
 pub(crate) struct CheckpointHints {
-    /// The seats that have advised a checkpoint above our tip, with its height.
+    /// The committee members that have advised us to fetch a checkpoint above our tip, each with
+    /// that checkpoint's height.
     known: BTreeMap<MemberId, Height>,
-    /// Whether the driver has been told.
+    /// Whether the driver has been told that fetching a checkpoint would be faster.
     is_told: bool,
     /// How many times we have asked other peers for confirmation.
     probes: usize,
@@ -51,7 +52,8 @@ impl CheckpointHints {
         }
     }
 
-    /// Records a seat's hint. Returns true when the number of hints first exceeds `faulty`.
+    /// Records a committee member's advice to fetch the checkpoint at `height`. Returns true when
+    /// the number of hints first exceeds `faulty`.
     pub(crate) fn hear(&mut self, from: MemberId, height: Height, faulty: usize) -> bool {
         self.known.insert(from, height);
         let planted = mutants::is(Mutant::LoneHint);

@@ -16,7 +16,7 @@ use crate::committee::{Height, MemberId, Sizes};
 use crate::crypto::Digest;
 use crate::machine::Span;
 
-/// The length of a turn, after which the next peer is asked.
+/// How long one peer has to respond (its *turn*) before the next peer is asked.
 pub(super) const PATIENCE: Span = Span::from_ms(200);
 /// How often an observer polls for new blocks.
 pub(super) const POLL: Span = Span::from_ms(2_000);
@@ -36,15 +36,15 @@ pub(crate) enum Input {
     Timer,
     /// We have learned of a newer certificate above our tip.
     Certificate,
-    /// The overlay has delivered new blocks, so their batches and later blocks should arrive that
-    /// way too.
+    /// The overlay has delivered new blocks by broadcast, so we expect their batches and later
+    /// blocks to arrive by broadcast too.
     Pushed,
-    /// An extent with new blocks has arrived.
+    /// A range of new blocks has arrived.
     Blocks {
         /// Whether no blocks were pending before.
         are_first: bool,
     },
-    /// The extent is being applied, so the next one can be requested.
+    /// The fetched blocks are being applied, so the next range can be requested.
     More,
     /// The next block has been applied.
     Applied,
@@ -52,7 +52,7 @@ pub(crate) enum Input {
     Proposal {
         proposal: Proposed,
         missing: Vec<Digest>,
-        /// The proposals at the same height that ordering has evicted.
+        /// The proposals at the same height that consensus has evicted.
         replaced: Vec<Proposed>,
     },
     /// The complete set of batches that the next pending blocks are missing.
@@ -83,7 +83,7 @@ pub(crate) enum Output {
     Complete(Proposed),
     /// Report that our peers have pruned the blocks that we need.
     TooFar,
-    /// Report that more than f seats advise fetching a checkpoint.
+    /// Report that more than f committee members advise fetching a checkpoint.
     Shorter,
 }
 
@@ -96,7 +96,8 @@ pub(crate) struct Surroundings {
     pub(crate) reach: Height,
     /// The height of the newest known certificate, or `applied` if that is higher.
     pub(crate) newest: Height,
-    /// The height up to which we expect to learn blocks through ordering, without fetching them.
+    /// The height up to which we expect to learn blocks by taking part in consensus, without
+    /// fetching them.
     pub(crate) deciding: Height,
     /// The leader, which is the most likely member to have a proposal's batches.
     pub(crate) leader: Option<MemberId>,
@@ -124,25 +125,27 @@ pub(crate) struct CatchUp {
     pub(super) batches: MissingBatches,
     /// The peers that have pruned blocks that we need. Its size is bounded by `peers`.
     pub(super) pruned_peers: PrunedPeers,
-    /// The advice to fetch a checkpoint, with at most one hint per seat.
+    /// The advice to fetch a checkpoint, with at most one hint per committee member.
     pub(super) checkpoint_hints: CheckpointHints,
     /// The view's fault threshold f.
     pub(super) faulty: usize,
-    /// Whether we have no seat or no key for it, in which case we poll for new blocks.
+    /// Whether we cannot vote, because we are not on the committee or lack our consensus key. If
+    /// so, we poll for new blocks.
     pub(super) is_observer: bool,
-    /// Whether blocks have been pushed to us since the last poll was due.
+    /// Whether blocks have arrived by broadcast since the last scheduled poll, which makes the next
+    /// poll unnecessary.
     pub(super) is_fed: bool,
-    /// Whether we have requested batches since the pending blocks were last complete.
+    /// Whether we have requested batches since the last time that no pending block was missing any.
     pub(super) is_pulling: bool,
     /// Whether a request for blocks is outstanding.
     pub(super) awaits_blocks: bool,
-    /// Whether a turn is running. The timer ends it.
+    /// Whether we are waiting for the current peer to respond. The timer ends that peer's turn.
     pub(super) is_turn: bool,
-    /// Whether batches were requested in the middle of the turn. If so, they get one more turn to
-    /// arrive.
+    /// Whether batches were requested partway through the current peer's turn. If so, they get one
+    /// more turn to arrive before another peer is asked.
     pub(super) is_fresh: bool,
-    /// The number of turns since the last progress in which a request for a pending block's batches
-    /// got no response.
+    /// Counts the peers' turns in which we requested a pending block's batches and none arrived.
+    /// Any progress resets the count.
     pub(super) barren: usize,
 }
 
@@ -191,7 +194,8 @@ impl CatchUp {
                 self.pruned_peers.end_turn(self.faulty, here.distance());
                 self.next_turn(here, &mut out);
             }
-            // Fetch at once if ordering will not give us these blocks. Otherwise wait one turn.
+            // Fetch at once if we will not get these blocks through consensus. Otherwise give
+            // consensus one timeout to deliver them.
             Input::Certificate if here.newest > here.deciding && !self.awaits_blocks => {
                 self.ask_blocks(here, &mut out);
             }
@@ -200,8 +204,8 @@ impl CatchUp {
             Input::Blocks { are_first } => {
                 self.awaits_blocks = false;
                 if are_first {
-                    // Only the first extent counts as progress. Further ones are useless if no peer
-                    // has their batches.
+                    // Fetched blocks count as progress only if none were pending. Further blocks
+                    // are useless while no peer supplies the batches for the earlier ones.
                     self.progress();
                 }
             }
@@ -230,7 +234,8 @@ impl CatchUp {
                 let complete = self.batches.complete(&digest);
                 out.extend(complete.into_iter().map(Output::Complete));
             }
-            // Otherwise the report is stale, because another peer has supplied the blocks.
+            // Act on the report only if we still lack a block that the peer has pruned. Otherwise
+            // another peer has supplied the blocks meanwhile.
             Input::Pruned {
                 from,
                 first,
@@ -250,7 +255,7 @@ impl CatchUp {
         self.peers.connected()
     }
 
-    /// Records whether the overlay suspects `member`. Suspects get fewer turns.
+    /// Records whether the overlay suspects `member`. Suspected members are asked less often.
     pub(crate) fn suspect(&mut self, member: MemberId, is_suspected: bool) {
         self.peers.suspect(member, is_suspected);
     }
@@ -260,7 +265,7 @@ impl CatchUp {
         self.peers.suspects()
     }
 
-    /// Returns the connected members that have no seat.
+    /// Returns the connected members that are not on the committee.
     pub(crate) fn observers(&self) -> impl Iterator<Item = &MemberId> {
         self.peers.observers()
     }

@@ -19,16 +19,18 @@ pub(crate) type Proposed = (Height, Digest);
 /// The missing batches, and the progress of the last request.
 #[derive(Debug, Default)]
 pub(super) struct MissingBatches {
-    /// The waiting proposals, each with its missing batches. The window, the number of proposals
-    /// per height and the number of batches per body bound its size.
+    /// The waiting proposals, each with its missing batches. The map is bounded by the consensus
+    /// window and by the limits on proposals per height and batches per block.
     waiting: BTreeMap<Proposed, BTreeSet<Digest>>,
     /// The batches that decided blocks are missing.
     lacking: BTreeSet<Digest>,
     /// The batches of decided blocks that were in the last request and have not arrived yet.
     fetching: BTreeSet<Digest>,
-    /// The total size of those that have arrived.
+    /// The total size of the decided blocks' batches that have arrived in response to the last
+    /// request.
     fetched: usize,
-    /// The position of the rotation through the batches of proposals.
+    /// The last digest that was requested for an undecided proposal. The next request continues
+    /// after it, so that all such batches get a turn.
     asked_last: Digest,
 }
 
@@ -91,7 +93,8 @@ impl MissingBatches {
         self.fetching.is_empty() || self.fetched >= FETCH_BYTES
     }
 
-    /// Returns whether none of the decided blocks' batches in the last request has arrived.
+    /// Returns whether the last request asked for batches of decided blocks, and none of them has
+    /// arrived.
     pub(super) fn is_unanswered(&self) -> bool {
         !self.fetching.is_empty() && self.fetched == 0
     }
@@ -106,8 +109,8 @@ impl MissingBatches {
         self.lacking.iter().take(most).copied().collect()
     }
 
-    /// Selects the batches for the next request: first those of decided blocks, and then the next
-    /// ones in the rotation.
+    /// Selects the batches for the next request: first those of decided blocks, and then those of
+    /// undecided proposals, in round-robin order.
     pub(super) fn next(&mut self) -> Vec<Digest> {
         if mutants::is(Mutant::NoFetch) {
             return Vec::new();

@@ -9,8 +9,8 @@ use crate::committee::{MemberId, SEATS_MAX};
 
 /// The maximum number of peers in the rotation, including members that were added from later views.
 const PEERS_MAX: usize = 2 * SEATS_MAX;
-/// Suspects get a turn in one of this many rounds, because the overlay may be wrong about the only
-/// peer that can help.
+/// A peer that the overlay suspects is still asked in one of this many rounds, because the overlay
+/// may be wrong about the only peer that can help.
 const DOUBT_ROUNDS: usize = 4;
 
 /// The rotation of peers, and their connection state.
@@ -22,8 +22,8 @@ pub(crate) struct Peers {
     connected: BTreeSet<MemberId>,
     /// The members that the overlay suspects. Its membership list bounds the set.
     suspected: BTreeSet<MemberId>,
-    /// The rotation. It contains the other seats, and members that are in a later view, because all
-    /// seats of our view may have left.
+    /// The peers to ask, in round-robin order. They are the other committee members, plus members
+    /// that are in a later view, because the whole committee of our view may have left.
     order: Vec<MemberId>,
     /// The index in `order` of the peer whose turn it is.
     turn: usize,
@@ -68,7 +68,7 @@ impl Peers {
         };
     }
 
-    /// Returns the connected suspects.
+    /// Returns the connected members that the overlay suspects.
     pub(super) fn suspects(&self) -> impl Iterator<Item = &MemberId> {
         self.suspected.intersection(&self.connected)
     }
@@ -87,7 +87,7 @@ impl Peers {
         self.seated.contains(member)
     }
 
-    /// Returns whether `member` is in the rotation. This member itself never is.
+    /// Returns whether `member` is one of the peers that we fetch from. The local member never is.
     pub(super) fn is_asked(&self, member: &MemberId) -> bool {
         self.order.contains(member)
     }
@@ -97,7 +97,7 @@ impl Peers {
         &self.connected
     }
 
-    /// Returns the connected members that have no seat.
+    /// Returns the connected members that are not on the committee.
     pub(super) fn observers(&self) -> impl Iterator<Item = &MemberId> {
         self.connected.difference(&self.seated)
     }

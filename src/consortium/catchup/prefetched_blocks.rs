@@ -4,7 +4,8 @@
 //! from this buffer first.
 //!
 //! Invariants:
-//! - Only blocks that are certified under the view chain are kept, with the batches that they name.
+//! - Only blocks that are certified by a committee that we have verified are kept, with the batches
+//!   that they name.
 //! - The buffer holds at most [`PREFETCHED_BYTES_MAX`]. The replica fetches the rest itself.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -29,7 +30,7 @@ const PATIENCE: Span = Span::from_ms(1_000);
 /// A frame with its sender.
 type Sent = (MemberId, Bytes);
 
-/// A buffered extent.
+/// A buffered range of consecutive blocks.
 #[derive(Debug)]
 struct Stretch {
     first: Height,
@@ -41,7 +42,7 @@ struct Stretch {
 /// A buffered batch.
 #[derive(Debug)]
 struct Named {
-    /// The last height of the extent that names the batch.
+    /// The last height of the range of blocks that refers to this batch.
     last: Height,
     /// `None` once the frame has been given to the replica.
     frame: Option<Sent>,
@@ -55,7 +56,7 @@ struct Turn {
     at: Time,
     /// The requested batches that have not arrived yet.
     awaited: BTreeSet<Digest>,
-    /// The total size of those that have arrived.
+    /// The total size of the requested batches that have arrived.
     given: usize,
 }
 
@@ -63,16 +64,17 @@ struct Turn {
 #[derive(Debug)]
 pub struct PrefetchedBlocks {
     snapshot: Height,
-    /// The views against which extents are verified. Each reconfiguration block that arrives
-    /// extends it.
+    /// The committees against which fetched blocks are verified. Each reconfiguration block that
+    /// arrives adds the next committee.
     views: ViewChain,
     verifier: Verifier,
-    /// Consecutive extents.
+    /// The buffered ranges of blocks, in order and without gaps.
     stretches: VecDeque<Stretch>,
     batches: BTreeMap<Digest, Named>,
     /// The next height to request.
     next: Height,
-    /// The missing batches of the last extent, which are requested before the next extent.
+    /// The batches that the last range of blocks still lacks. They are requested before any further
+    /// blocks.
     lacking: BTreeSet<Digest>,
     bytes: usize,
     /// [`PREFETCHED_BYTES_MAX`], or less in tests.
@@ -114,7 +116,7 @@ impl PrefetchedBlocks {
         self.snapshot
     }
 
-    /// Returns whether no extent is buffered.
+    /// Returns whether no blocks are buffered.
     pub fn is_empty(&self) -> bool {
         self.stretches.is_empty()
     }
@@ -163,7 +165,7 @@ impl PrefetchedBlocks {
     ///
     /// # Errors
     ///
-    /// Returns [`HearError`] for an invalid extent, which shows that the peer is faulty.
+    /// Returns [`HearError`] for invalid blocks, which show that the peer is faulty.
     pub fn hear(&mut self, now: Time, from: MemberId, message: &Message) -> Result<(), HearError> {
         let is_turn = self.turn.as_ref().is_some_and(|turn| turn.who == from);
         if !is_turn && !self.silent.contains(&from) {
@@ -199,7 +201,8 @@ impl PrefetchedBlocks {
         })
     }
 
-    /// Verifies an extent. Returns `Ok(false)` if its view is unknown.
+    /// Verifies a range of blocks against its certificate. Returns `Ok(false)` if we do not know
+    /// the view that signed it.
     fn prove(&mut self, extent: &Extent) -> Result<bool, HearError> {
         let ballot = &extent.certificate.ballot;
         let Some(seated) = self.views.certifier(ballot.view, ballot.height) else {

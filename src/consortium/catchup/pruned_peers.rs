@@ -1,9 +1,10 @@
 //! Decides when to stop fetching blocks and load a checkpoint, because our peers have pruned the
 //! blocks that we need.
 //!
-//! Up to f peers may lie in either direction. We therefore give up only if more than f report
-//! pruning. We then still try the others, but a peer that supplies nothing or too little cannot
-//! delay us for long. `docs/operate/checkpoints.md` describes the behaviour.
+//! Up to f peers may falsely claim either to have the blocks or to have pruned them. We therefore
+//! give up only if more than f report pruning. We then still try the others, but a peer that
+//! supplies nothing or too little cannot delay us for long. `docs/operate/checkpoints.md` describes
+//! the behaviour.
 
 use std::collections::BTreeMap;
 
@@ -21,12 +22,14 @@ const PACE_TURNS: usize = 16;
 pub(crate) struct PrunedPeers {
     /// The peers that have reported pruning, each with the lowest height that it still has.
     pruned: BTreeMap<MemberId, Height>,
-    /// The number of turns without progress since the first report.
+    /// The number of peers' turns to respond that have passed without progress since a peer first
+    /// reported pruning.
     turns: usize,
-    /// While more than f peers have reported pruning: the turns since we last kept the pace, and
-    /// our lag at that time.
+    /// Tracks whether we are catching up fast enough, while more than f peers have reported
+    /// pruning. Holds the number of turns since our lag last shrank sufficiently, and the lag in
+    /// blocks at that time.
     pace: Option<(usize, u64)>,
-    /// Whether the driver has been told.
+    /// Whether the driver has been told that it must fetch a checkpoint.
     is_told: bool,
 }
 
@@ -43,7 +46,8 @@ impl PrunedPeers {
         self.pruned.contains_key(peer)
     }
 
-    /// Records the end of a turn, at which we are `distance` blocks behind the newest certificate.
+    /// Records the end of a peer's turn to respond. At that moment we are `distance` blocks behind
+    /// the newest certificate.
     pub(crate) fn end_turn(&mut self, faulty: usize, distance: u64) {
         self.turns += usize::from(!self.pruned.is_empty());
         let (turns, before) = self.pace.unwrap_or((0, distance));
@@ -61,21 +65,22 @@ impl PrunedPeers {
         self.is_told = false;
     }
 
-    /// Records an applied block, and forgets the reports of peers that still have the next one.
+    /// Records an applied block, and forgets the reports of peers that still have the following
+    /// block.
     pub(crate) fn applied(&mut self, height: Height) {
         self.progressed();
         self.pruned.retain(|_, first| *first > height.next());
     }
 
-    /// Returns true, once, if we should give up. More than f connected peers must have reported
-    /// pruning. Any others must have had two turns each without progress, or have failed to keep
-    /// the pace.
+    /// Returns true, once, if we should stop fetching blocks and load a checkpoint. That requires
+    /// more than f connected peers to have reported pruning. Any other peers must have had two
+    /// turns each without progress, or must be supplying blocks too slowly (see [`PACE_BLOCKS`]).
     pub(crate) fn tell(&mut self, peers: &Peers, faulty: usize, distance: u64) -> bool {
         let reachable = peers.reachable();
         let (pruned, others): (Vec<_>, Vec<_>) = reachable.partition(|peer| self.has_pruned(peer));
         let seats = pruned.iter().filter(|peer| peers.has_seat(peer));
-        // Only seats can show that we are behind, because any number of other members may be
-        // faulty.
+        // Only reports from committee members can prove that we are behind, because any number of
+        // the other members may be faulty.
         let is_behind = distance > 0 || seats.count() > faulty;
         let count = peers.order().len();
         let is_late = self.turns > 2 * count;

@@ -1,15 +1,16 @@
 //! The actions of the catch-up machine: sending requests, ending turns and giving up.
 //!
-//! A request in the middle of a turn does not extend the turn. While nothing arrives, everything
-//! that is missing is requested again in each turn.
+//! A *turn* is the time that one peer has to respond. A request in the middle of a turn does not
+//! extend the turn. While nothing arrives, everything that is missing is requested again in each
+//! turn.
 
 use super::checkpoint_hints::CheckpointHints;
 use super::machine::{CatchUp, Output, PATIENCE, POLL, Surroundings};
 use crate::committee::{Height, MemberId};
 use crate::crypto::Digest;
 
-/// A member that is more blocks behind than this fetches batches at once, without waiting for
-/// pushed ones.
+/// If we are more than this many blocks behind, we request missing batches at once instead of
+/// waiting for them to arrive by broadcast.
 const PUSHED_BLOCKS_MAX: u64 = 32;
 
 impl CatchUp {
@@ -27,7 +28,7 @@ impl CatchUp {
         self.checkpoint_hints.applied(height, self.faulty);
     }
 
-    /// Starts a turn, unless one is running.
+    /// Starts the timer for the current peer's turn to respond, unless it is already running.
     pub(super) fn begin_turn(&mut self, out: &mut Vec<Output>) {
         if !self.is_turn {
             self.is_turn = true;
@@ -35,7 +36,8 @@ impl CatchUp {
         }
     }
 
-    /// Ends the turn, and requests whatever is still missing from the next peer.
+    /// Ends the current peer's turn to respond, and requests whatever is still missing from the
+    /// next peer.
     pub(super) fn next_turn(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
         self.is_turn = false;
         if here.has_halted {
@@ -60,10 +62,11 @@ impl CatchUp {
         }
     }
 
-    /// Returns a peer to ask for the next block, even though we have it, because its batches are
-    /// not arriving. A peer ignores requests for pruned batches, but reports pruning when it is
-    /// asked for the block. Each connected peer is asked in the second of every eight rounds, since
-    /// the cause may just be a slow connection.
+    /// Returns a peer to ask for the next block if the batches of pending blocks are not arriving.
+    /// We already have that block, but asking for it reveals pruning: a peer ignores requests for
+    /// pruned batches, but reports pruning when it is asked for a pruned block. The cause may just
+    /// be a slow connection, so each connected peer is asked only in the second of every eight
+    /// rounds.
     fn doubted(&mut self) -> Option<MemberId> {
         if !self.batches.is_unanswered() {
             return None;
@@ -73,8 +76,8 @@ impl CatchUp {
         self.peers.current().filter(|_| round % 8 == 1)
     }
 
-    /// Requests the batches that pending blocks are missing. If the blocks were pushed, first waits
-    /// one turn, because the batches may be right behind them.
+    /// Requests the batches that pending blocks are missing. If the blocks arrived by broadcast,
+    /// first waits for one timeout, because their batches may still be in transit.
     pub(super) fn on_lacking(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
         let lacks = self.batches.hold_up_blocks();
         self.is_pulling &= lacks;
@@ -88,9 +91,9 @@ impl CatchUp {
     /// Requests missing batches. If only proposals are waiting, asks the leader, because it
     /// proposed them.
     pub(super) fn ask_batches(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
-        // During a turn, leave a proposal's batches to the timer, because they are usually already
-        // in transit. A member that is catching up gets no batches unless it asks, so it asks again
-        // as soon as the last response is complete.
+        // While a peer's turn is running, do not request a proposal's batches until the timer
+        // fires, because they are usually already in transit. A member that is catching up gets no
+        // batches unless it asks, so it asks again as soon as the last response is complete.
         let missing = if !self.is_turn {
             self.batches.next()
         } else if self.batches.is_answered() && here.follows {
@@ -140,8 +143,8 @@ impl CatchUp {
         self.begin_turn(out); // If there was no room, the timer retries.
     }
 
-    /// Asks for new blocks, unless they are being pushed to us. An observer must poll, because a
-    /// certificate that it missed is not sent again.
+    /// Asks for new blocks, unless they are already arriving by broadcast. An observer must poll,
+    /// because a certificate that it missed is not sent again.
     pub(super) fn poll(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
         let is_fed = std::mem::take(&mut self.is_fed);
         if let Some(peer) = self.peers.current().filter(|_| !is_fed) {
@@ -185,7 +188,8 @@ impl CatchUp {
 
     /// Handles a member's advice to fetch the checkpoint at `height`.
     pub(super) fn on_shorter(&mut self, from: MemberId, height: Height, out: &mut Vec<Output>) {
-        // Only seats count, because any number of the peers from later views may be faulty.
+        // Only advice from committee members counts, because any number of the peers from later
+        // views may be faulty.
         let is_seat = self.peers.has_seat(&from) && self.peers.is_asked(&from);
         if is_seat && self.checkpoint_hints.hear(from, height, self.faulty) {
             out.push(Output::Shorter);

@@ -1,7 +1,7 @@
 //! Builds the responses to other members' requests for stored blocks, batches and certificates.
 //!
-//! The driver calls this with its own storage as the [`Archive`]. An extent always ends at a
-//! certified height, so that the receiver can verify it.
+//! The driver calls this with its own storage as the [`Archive`]. A range of blocks (an *extent*)
+//! always ends at a certified height, so that the receiver can verify it.
 
 use bytes::Bytes;
 
@@ -13,14 +13,14 @@ use crate::consortium::gate::Say;
 use crate::consortium::message::{Block, DIGESTS_MAX, EXTENT_BLOCKS_MAX, Extent, Message};
 use crate::crypto::Digest;
 
-/// The maximum total size of the blocks in one extent.
+/// The maximum total size of the blocks in one response to a request for blocks.
 pub const EXTENT_BYTES_MAX: usize = 3 << 20;
 
 /// The size after which no further batch is added to a response.
 pub const BATCHES_BYTES_MAX: usize = 4 << 20;
 
-/// The minimum number of log files that the missing blocks must span before a checkpoint is
-/// advised, because bootstrapping has a fixed cost.
+/// We advise a lagging member to fetch a checkpoint only if its missing blocks span at least this
+/// many log files, because loading a checkpoint has a fixed cost.
 const LONG_FILES: u64 = 2;
 
 /// Returns the height of the snapshot `taken`, if fetching it would be much faster than fetching
@@ -66,8 +66,8 @@ pub trait Archive {
         Height(1)
     }
 
-    /// Returns the height of a certified snapshot that is much smaller than the blocks from `from`
-    /// up to it.
+    /// Returns the height of a certified snapshot, if fetching it would take far fewer bytes than
+    /// fetching the blocks from height `from` up to the snapshot.
     fn shorter(&self, _from: Height) -> Option<Height> {
         None
     }
@@ -107,13 +107,13 @@ pub fn answer(archive: &dyn Archive, wanted: &Wanted) -> Vec<Message> {
             None if *height < archive.first() => vec![Message::Pruned(archive.first())],
             None => Vec::new(),
         },
-        // The driver serves these from its snapshots.
+        // The driver serves bootstrap requests itself, from its snapshots.
         Wanted::Bootstrap(_) => Vec::new(),
     }
 }
 
-/// Converts a newcomer's request for blocks or batches to a [`Wanted`]. Returns `None` for other
-/// requests.
+/// Converts a bootstrapping member's request for blocks or batches to a [`Wanted`]. Returns `None`
+/// for other requests.
 pub fn above(ask: &Ask) -> Option<Wanted> {
     if let Ask::Blocks(from) = ask {
         return Some(Wanted::Blocks(*from));
@@ -124,7 +124,8 @@ pub fn above(ask: &Ask) -> Option<Wanted> {
     None
 }
 
-/// Builds the longest extent that fits, so that a member that is far behind needs few round trips.
+/// Builds the longest range of blocks that fits in one response, so that a member that is far
+/// behind needs few round trips.
 fn extent(archive: &dyn Archive, from: Height) -> Option<Extent> {
     let (mut blocks, mut bytes) = (Vec::new(), 0);
     let mut last: Option<Certificate> = None;
@@ -165,8 +166,9 @@ fn end(archive: &dyn Archive, view: ViewId, newest: Height) -> Option<Certificat
     }
 }
 
-/// Reads the blocks from `next` to the first certified height. Returns `None` if one is missing, or
-/// if they do not fit in the extent that starts at `from` and already has `bytes`.
+/// Reads the blocks from `next` to the first certified height. Returns `None` if a block is
+/// missing, or if the blocks do not fit in the response. The response starts at height `from`, and
+/// `bytes` is its size so far.
 fn stretch(
     archive: &dyn Archive,
     from: Height,

@@ -1,12 +1,13 @@
-//! Collects votes for snapshots, and turns a quorum of matching votes into a checkpoint body.
+//! Collects votes for snapshots, and turns a quorum of matching votes into the body of a checkpoint
+//! block.
 //!
 //! The ledger determines when a snapshot is due, and the driver takes it while blocks continue. A
-//! member whose snapshot differs from the certified one halts. This module also saves the records
-//! that are still needed again, so that old log files can be deleted.
+//! member whose snapshot differs from the certified one halts. This module also rewrites the log
+//! records that are still needed, so that old log files can be deleted.
 //!
 //! Invariants:
 //! - We vote for a snapshot only once it is durable, and never after we have halted.
-//! - We keep only the newest vote of each seat.
+//! - We keep only the newest vote of each committee member.
 
 pub mod snapshot;
 
@@ -25,8 +26,8 @@ use crate::machine::{Span, Time, To};
 /// How often our vote is retransmitted while its snapshot can still become a checkpoint.
 const VOTE_EVERY: Span = Span::from_ms(1_000);
 
-/// The maximum size of the batches that are saved again at once. It is limited because votes must
-/// wait for these saves.
+/// The maximum total size of the batches that are rewritten to the log before old log files are
+/// deleted. It is limited because outgoing votes must wait for these writes.
 const RESAVED_BYTES: usize = 8 << 20;
 
 /// How many recent checkpoints are remembered, so that a snapshot of ours that finishes late can
@@ -40,7 +41,7 @@ pub(crate) struct Checkpoints {
     own: Option<Taken>,
     /// The newest snapshots that have become checkpoints since this process started.
     settled: BTreeMap<Height, Taken>,
-    /// The newest vote of each seat.
+    /// Each committee member's newest vote for a snapshot.
     votes: BTreeMap<Seat, Verified<CheckpointVote>>,
     is_armed: bool,
 }
@@ -72,7 +73,7 @@ impl Consortium {
         }
     }
 
-    /// Votes for our snapshot if it is still open, and schedules a retransmission.
+    /// Votes for our snapshot if it can still become a checkpoint, and schedules a retransmission.
     fn vote_snapshot(&mut self, out: &mut Out) {
         let open = self.open_own().filter(|_| !self.chain.has_halted);
         let Some(taken) = open else { return };
@@ -101,7 +102,8 @@ impl Consortium {
         self.checkpoints.own.filter(is_it)
     }
 
-    /// Stores a seat's newest vote. It may be for a snapshot that we have not reached yet.
+    /// Stores a committee member's newest vote for a snapshot. The vote may be for a snapshot that
+    /// we have not reached yet.
     pub(crate) fn on_snapshot(&mut self, vote: Verified<CheckpointVote>) {
         let held = self.checkpoints.votes.get(&vote.seat);
         if held.is_none_or(|held| held.taken.height <= vote.taken.height) {
@@ -109,7 +111,8 @@ impl Consortium {
         }
     }
 
-    /// Returns the checkpoint body, if a quorum has cast the same vote for the open snapshot.
+    /// Returns the body of a checkpoint block, if a quorum has cast the same vote for the snapshot
+    /// that can currently become a checkpoint.
     pub(crate) fn checkpoint_due(&self) -> Option<Body> {
         let open = self.chain.ledger.open_snapshot()?;
         let mut tally: BTreeMap<Taken, Vec<&Verified<CheckpointVote>>> = BTreeMap::new();
@@ -149,8 +152,8 @@ impl Consortium {
         self.halt(now, Change::Diverged { ours, certified }, out);
     }
 
-    /// Saves the records that are still needed again, because old log files are about to be
-    /// deleted.
+    /// Writes the records that are still needed to the log again, because old log files are about
+    /// to be deleted.
     pub(crate) fn resave(&mut self, number: u64, out: &mut Out) {
         self.save_again(out);
         // Save the oldest batches first, because they would keep the oldest files from being
@@ -167,7 +170,7 @@ impl Consortium {
         out.emit(Event::Resaved(number, held));
     }
 
-    /// Saves every record that a restart needs again, apart from blocks and batches.
+    /// Writes every record that a restart needs to the log again, except for blocks and batches.
     pub(crate) fn save_again(&self, out: &mut Out) {
         let view = self.view.id();
         for certificate in [self.handover.opened(), self.ordering.certificate()] {

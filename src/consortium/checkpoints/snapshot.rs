@@ -1,10 +1,11 @@
 //! Encodes the state of the ledger and the application as snapshot segments, and decodes the ledger
 //! from them.
 //!
-//! A snapshot has three sections. The first is the ledger's parts and register, split by length.
-//! The second is the remembered transactions, split at fixed indexes of the receipt log, so that an
-//! unchanged range gives the same segment in the next snapshot. The third is the application's own
-//! pieces. The encodings are in `docs/reference/formats.md`.
+//! A snapshot has three sections. The first is the ledger's chain state and membership register,
+//! split into segments of a fixed length. The second is the remembered transactions, split at fixed
+//! indexes of the receipt log, so that an unchanged range gives the same segment in the next
+//! snapshot. The third is the application's own pieces. The encodings are in
+//! `docs/reference/formats.md`.
 //!
 //! Invariants:
 //! - Members that have applied the same blocks produce the same segments.
@@ -30,8 +31,8 @@ const VERSION: u8 = 1;
 /// An upper bound on the encoded size of one remembered transaction, including the list's overhead.
 const ENTRY_BYTES: usize = 512;
 
-/// The number of length-prefixed fields in the ledger's section: the parts, and then the register's
-/// rows.
+/// The number of length-prefixed fields in the ledger's section: one for the chain state
+/// ([`Parts`]), and one for each row of the membership register.
 const HEAD_PARTS: usize = 1 + ROW_KEYS.len();
 
 /// The reason why a snapshot could not be split into segments.
@@ -47,9 +48,10 @@ pub enum CutError<E> {
 
 /// The complete state that goes into a snapshot.
 pub struct Whole<M, P> {
-    /// The ledger's parts and register.
+    /// The ledger's chain state and membership register.
     pub base: Base,
-    /// The remembered transactions, ordered by their index in the receipt log.
+    /// The executed transactions that are remembered to detect duplicates, ordered by their index
+    /// in the receipt log.
     pub memory: M,
     /// The application's state, with one piece per segment.
     pub pieces: P,
@@ -63,7 +65,7 @@ where
     P: Iterator<Item = Bytes>,
 {
     /// Splits the state into segments of about `segment_bytes`, and passes them to `sink` in order.
-    /// Returns the manifest and the summary that seats vote on.
+    /// Returns the manifest and the summary that committee members vote on.
     ///
     /// # Errors
     ///
@@ -151,8 +153,8 @@ fn read_head(bytes: &[u8]) -> Option<[&[u8]; HEAD_PARTS]> {
     (*version == VERSION && rest.is_empty()).then_some(parts)
 }
 
-/// Computes the state digest. It covers the version, the parts, the register, the remembered
-/// transactions in receipt order, their count, and the application's digest.
+/// Computes the state digest. It covers the version, the chain state, the membership register, the
+/// remembered transactions in receipt order, their count, and the application's digest.
 struct State {
     hasher: Hasher,
     count: u64,
@@ -180,7 +182,7 @@ impl State {
 }
 
 /// The segments do not form a valid ledger. A quorum certified their manifest, so this indicates a
-/// bug, or that more than f seats were faulty.
+/// bug, or that more than f committee members were faulty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// A segment cannot be decoded.
@@ -191,7 +193,7 @@ pub enum ReadError {
         /// A description of the problem.
         what: String,
     },
-    /// The register cannot be decoded.
+    /// The membership register cannot be decoded.
     #[error(transparent)]
     Register(#[from] RowsError),
     /// The decoded state does not match the checkpoint.
@@ -211,7 +213,8 @@ pub struct Content {
     pub parts: Parts,
     /// The members, ballots and clients.
     pub register: Register,
-    /// The remembered transactions, ordered by their index in the receipt log.
+    /// The executed transactions that are remembered to detect duplicates, ordered by their index
+    /// in the receipt log.
     pub memory: Vec<(Name, Executed)>,
 }
 
@@ -276,7 +279,8 @@ impl Reader {
     }
 }
 
-/// Makes equal results share their bytes. A segment repeats them for every read of one value.
+/// Makes equal transaction results share one allocation. If many transactions read the same value,
+/// the segment contains a separate copy of the value for each of them.
 fn share_results(run: &mut [(Name, Executed)]) {
     let mut distinct = BTreeSet::<Bytes>::new();
     for (_, executed) in run {

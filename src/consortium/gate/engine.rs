@@ -1,4 +1,5 @@
-//! Creates the group engine for a view, and executes its outputs.
+//! Creates a view's group engine, which is the protocol by which all members make a block final,
+//! and executes its outputs.
 //!
 //! Invariants:
 //! - Only participants run an engine, and it receives messages only from participants.
@@ -23,8 +24,8 @@ use crate::crypto::{Domain, Hasher, PublicKey};
 use crate::fsm::NormalState;
 use crate::machine::{Time, To};
 
-/// Returns a view's participants, sorted by ID, given the identity keys in the block that opened
-/// it.
+/// Returns the participants in a view's finality protocol, sorted by ID. `listed` contains the
+/// identity keys from the block that started the view.
 pub(crate) fn participants(listed: impl IntoIterator<Item = PublicKey>) -> Vec<Participant> {
     let all = listed.into_iter().map(|identity| Participant {
         id: MemberId::of(&identity),
@@ -37,8 +38,9 @@ pub(crate) fn participants(listed: impl IntoIterator<Item = PublicKey>) -> Vec<P
 }
 
 impl Gate {
-    /// Returns whether the ledger's group engine runs an agreement protocol, and so needs a gate.
-    /// Only an instance can tell, so this creates a trial one with us as a participant.
+    /// Returns whether the ledger's finality engine runs an agreement protocol, in which case the
+    /// replica needs a [`Gate`] to drive it. Only an engine instance can answer that, so this
+    /// creates a temporary one with us as a participant.
     pub(super) fn is_wanted(&self, options: &Options, view: &View) -> bool {
         let keys = self.participants.iter().filter_map(|one| one.key);
         let setup = EngineSetup {
@@ -88,8 +90,8 @@ impl Gate {
     }
 }
 
-/// Returns the engine's validity check, which accepts an item if it is a certificate of the view
-/// for the item's height and digest.
+/// Returns the function with which the engine validates an input. It accepts an input whose payload
+/// is a valid certificate of this view for the input's height and digest.
 fn judge(checker: FrameChecker) -> ItemJudge {
     Arc::new(move |item: &Item| {
         codec::decode(&item.payload, PAYLOAD_BYTES_MAX).is_ok_and(|shown: Certificate| {
@@ -100,8 +102,8 @@ fn judge(checker: FrameChecker) -> ItemJudge {
 }
 
 impl Consortium {
-    /// Creates and starts a new engine. If that fails, the member follows what the other
-    /// participants report.
+    /// Creates and starts a new engine. If that fails, this member relies on the other
+    /// participants' reports to learn which blocks are final.
     pub(super) fn renew_engine(&mut self, now: Time, out: &mut Out) {
         let Some(gate) = &mut self.gate else { return };
         match gate.make_engine(&self.options, &self.view) {
@@ -115,8 +117,8 @@ impl Consortium {
         self.submit_to_engine(now, out);
     }
 
-    /// Gives the engine the last certificate that was noted as submitted, unless it has already
-    /// emitted that height.
+    /// Passes the certificate that we last recorded as submitted to the engine, unless the engine
+    /// has already output that height.
     pub(super) fn submit_to_engine(&mut self, now: Time, out: &mut Out) {
         let newest = self.gate().newest;
         let item = self.witnessed.get(newest.submitted).map(item_of);

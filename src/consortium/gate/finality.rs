@@ -1,4 +1,5 @@
-//! Decides when a block that the group engine has emitted is final.
+//! Decides when a block that the group engine (the agreement protocol among all members) has
+//! emitted is final.
 //!
 //! This is the READY step of Bracha's reliable broadcast (1987). A participant durably records and
 //! announces that a block is *agreed* when its engine emits it, or when f + 1 participants have
@@ -7,7 +8,7 @@
 //!
 //! At least f + 1 correct participants therefore know about every final block and can tell members
 //! that lag. That makes it safe to discard the journal up to that block, and the engine of a view
-//! that has ended. A fetched extent is executed only once it is final.
+//! that has ended. A fetched range of blocks is executed only once it is final.
 
 use std::collections::BTreeSet;
 
@@ -21,23 +22,24 @@ use crate::consortium::replica::{Consortium, Out};
 use crate::crypto::Verified;
 use crate::machine::{Time, To};
 
-/// The maximum number of extents that wait to become final, with at most one per sender. Others are
-/// dropped and requested again.
+/// The maximum number of fetched block ranges that wait to be confirmed as final, with at most one
+/// per sender. Further ranges are dropped and requested again later.
 const FETCHED_MAX: usize = 8;
-/// The number of ticks after which a waiting extent is dropped.
+/// The number of timer ticks after which a fetched block range is dropped if it has not been
+/// confirmed as final.
 const FETCHED_TICKS: u64 = 32;
-/// How many ticks to wait for f + 1 confirmations before fewer are accepted, in the cases that
-/// `may_pass_gate` allows.
+/// How many timer ticks to wait for f + 1 members to confirm that a block is final. After that,
+/// fewer confirmations are accepted in the cases that `may_pass_gate` describes.
 const PATIENCE_TICKS: u64 = 8;
 
-/// A fetched extent that is not known to be final yet.
+/// A fetched range of blocks that is not known to be final yet.
 pub(super) struct Fetched {
     pub(super) extent: Verified<Extent>,
     ticks: u64,
 }
 
 impl Gate {
-    /// Returns how many of `members` are participants.
+    /// Returns how many of `members` take part in this view's finality protocol.
     fn count(&self, members: &BTreeSet<MemberId>) -> usize {
         members.iter().filter(|who| self.takes_part(who)).count()
     }
@@ -71,8 +73,9 @@ impl Consortium {
     /// earlier agreed block.
     fn agree(&mut self, now: Time, certificate: &Certificate, out: &mut Out) {
         let (me, block) = (self.options.me, block_of(certificate));
-        // A member that lags announces only its own emissions. Others do not need its help, and its
-        // notes would accumulate.
+        // A member that lags announces only the blocks that its own engine has output. The other
+        // members do not need it to echo their announcements, and the saved records of those echoes
+        // would pile up.
         let is_lagging = self.is_lagging();
         let gate = self.gate_mut();
         let before = gate.newest.agreed;
@@ -91,7 +94,8 @@ impl Consortium {
         }
     }
 
-    /// Advances the newest agreed block and the newest final block, according to the tally.
+    /// Advances the newest agreed block and the newest final block, according to the announcements
+    /// that we have received.
     pub(super) fn count_words(&mut self, now: Time, out: &mut Out) {
         // The engine may emit a block that a faulty member supplied, so wait for the headers that
         // show whether it extends the agreed chain.
@@ -130,7 +134,8 @@ impl Consortium {
         candidates.find(|held| holds(held)).cloned()
     }
 
-    /// Returns whether `certificate`, which has waited for `ticks`, can be treated as final.
+    /// Returns whether `certificate`, which has waited for `ticks` timer ticks, can be treated as
+    /// final.
     fn may_pass_gate(&self, certificate: &Certificate, ticks: u64) -> bool {
         let (gate, block) = (self.gate(), block_of(certificate));
         if gate.is_final(block) || gate.tally.extends(gate.newest.settled, block) == Some(true) {
@@ -146,8 +151,9 @@ impl Consortium {
         if certificate.signers.count() >= gate.sizes().q {
             return true;
         }
-        // A non-participant trusts the committee, as a newcomer does, unless f + 1 participants
-        // deny the block.
+        // A member that does not take part in the finality protocol trusts the committee's
+        // certificate, as a bootstrapping member does, unless f + 1 participants contradict the
+        // block.
         let reached = self.catchup.connected().iter();
         let denials = reached.filter(|who| gate.takes_part(who) && gate.tally.denies(who, block));
         !gate.takes_part(&self.options.me) && denials.count() <= gate.sizes().f
@@ -161,14 +167,14 @@ impl Consortium {
         }
         gate.newest.settled = gate.newest.settled.max(block);
         if gate.finals.len() >= AHEAD_MAX {
-            gate.finals.pop_last(); // The extent that contains its block will bring a certificate.
+            gate.finals.pop_last(); // That block will be fetched with a certificate.
         }
         gate.finals.insert(block.0, certificate.clone());
         self.on_certificate(now, Verified::vouch(certificate), out);
     }
 
-    /// Handles a fetched extent. Unless it is known to be final, keeps it and asks the participants
-    /// to confirm it.
+    /// Handles a fetched range of blocks. Unless the range is known to be final, keeps it and asks
+    /// the participants to confirm it.
     pub(crate) fn hold_extent(
         &mut self,
         now: Time,
@@ -216,8 +222,9 @@ impl Consortium {
         }
     }
 
-    /// Counts a tick for the waiting extents. If one times out because the participants have pruned
-    /// its block, asks the driver to fetch a checkpoint.
+    /// Counts a timer tick for each fetched block range that waits to be confirmed as final. If a
+    /// range times out because the participants have pruned its last block, asks the driver to
+    /// fetch a checkpoint.
     pub(super) fn age_extents(&mut self, out: &mut Out) {
         let gate = self.gate_mut();
         gate.fetched.values_mut().for_each(|held| held.ticks += 1);
@@ -252,8 +259,9 @@ impl Consortium {
         }
     }
 
-    /// Certifies `last`, and also the earlier certificates that the engine skipped. They are needed
-    /// to serve extents, each of which must end at a certificate and fit in a frame.
+    /// Certifies `last`, and also the earlier certificates that the engine skipped. We need those
+    /// to serve blocks to other members, because each response must end at a certificate and still
+    /// fit in one frame.
     fn certify_up_to(&mut self, now: Time, last: Certificate, out: &mut Out) {
         let block = block_of(&last);
         let is_covered = |held: &&Certificate| {

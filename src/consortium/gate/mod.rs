@@ -1,5 +1,5 @@
-//! The *gate* hosts a group engine, with which all members agree on each certified block before it
-//! counts as final.
+//! The finality *gate* runs a *group engine*, a consensus protocol with which all members agree on
+//! each certified block before it counts as final.
 //!
 //! The *participants* are the members that were listed when the view began. The gate submits block
 //! certificates to the engine, collects the participants' announcements of what it emitted, and
@@ -45,8 +45,8 @@ use crate::machine::{Time, To};
 /// How many of the newest certificates are examined after an input.
 const CANDIDATES_MAX: usize = 64;
 
-/// Derives the chain ID that the group engine uses in `view`, so that its signatures are invalid in
-/// any other view.
+/// Derives the chain ID that the finality protocol (the group engine) uses in `view`, so that its
+/// signatures are invalid in any other view.
 pub(crate) fn engine_chain(chain: &Digest, view: ViewId) -> Digest {
     let mut hasher = Hasher::new(Domain::Chain);
     hasher.update(b"group engine").update(chain.as_bytes());
@@ -54,7 +54,8 @@ pub(crate) fn engine_chain(chain: &Digest, view: ViewId) -> Digest {
     hasher.finish()
 }
 
-/// The state of the gate in one view.
+/// The state of the finality gate in one view. The gate holds back each certified block until all
+/// members have agreed that it is final.
 pub(crate) struct Gate {
     participants: Vec<Participant>,
     pub(crate) engine: Hosted,
@@ -65,7 +66,7 @@ pub(crate) struct Gate {
     newest: Newest,
     /// The certificates of final blocks that have not been executed yet.
     finals: BTreeMap<Height, Certificate>,
-    /// The extents that are not known to be final yet, by sender.
+    /// The fetched block ranges that are not known to be final yet, by sender.
     fetched: BTreeMap<MemberId, Fetched>,
     early: Early,
     ticks: Ticks,
@@ -74,8 +75,8 @@ pub(crate) struct Gate {
 }
 
 impl Gate {
-    /// Restores the gate from the recovered state. Returns `None` if the ledger's group engine
-    /// needs no gate, and fails if the engine cannot be created.
+    /// Restores the gate from the recovered state. Returns `None` if the ledger's finality engine
+    /// runs no agreement protocol and so needs no gate, and fails if the engine cannot be created.
     pub(crate) fn restore(options: &Options, disk: &Restored) -> Result<Option<Self>, PlugError> {
         let participants = match disk.view.id() {
             ViewId(0) => participants(options.genesis.founders.iter().map(|one| one.identity)),
@@ -142,7 +143,8 @@ impl Gate {
         }
     }
 
-    /// Saves the gate's notes and the engine's journal again.
+    /// Writes the gate's own records and the engine's journal to the log again, so that old log
+    /// files can be deleted.
     pub(crate) fn save_again(&self, out: &mut Out) {
         let records = self.notes.records().chain(self.journal.records());
         records.for_each(|record| out.save(record));
@@ -172,11 +174,13 @@ impl Gate {
         Sizes::of(self.participants.len())
     }
 
-    /// Returns whether `block` extends both the agreed block and our last submission.
+    /// Returns whether `block` descends from both the newest agreed block and the last block that
+    /// we submitted to the engine.
     fn may_submit(&self, block: BlockId) -> bool {
         let (submitted, agreed) = (self.newest.submitted, self.newest.agreed);
-        // If our last submission is below the agreed block, the headers that link to it may be
-        // unavailable, and then the link to the agreed block is enough.
+        // If our last submission is below the agreed block, we may lack the headers that link
+        // `block` to that submission. It is then enough that `block` descends from the agreed
+        // block.
         let follows_own = self.tally.extends(block, submitted);
         follows_own.unwrap_or(submitted.0 < agreed.0)
             && self.tally.extends(block, agreed) == Some(true)
@@ -184,7 +188,7 @@ impl Gate {
 }
 
 impl Consortium {
-    /// Restores the gate's progress from its notes, and starts the engine.
+    /// Restores the finality gate's progress from its saved records, and starts the engine.
     pub(crate) fn start_gate(&mut self, now: Time, out: &mut Out) {
         for note in self.gate().noted() {
             match note {
@@ -206,7 +210,8 @@ impl Consortium {
         self.start_engine(now, out);
     }
 
-    /// Replaces the gate for a new view, whose participants have the identity keys `listed`.
+    /// Replaces the finality gate for a new view, whose participants have the identity keys
+    /// `listed`.
     pub(crate) fn enter_gate(&mut self, now: Time, listed: Vec<PublicKey>, out: &mut Out) {
         let Some(old) = self.gate.take() else { return };
         let base = (self.view.opening().height, self.view.opening().digest);
@@ -222,7 +227,8 @@ impl Consortium {
         }
     }
 
-    /// Takes every step that the gate's new information allows.
+    /// Advances the finality gate as far as its new information allows: counts announcements,
+    /// certifies final blocks and submits the newest certificate to the engine.
     pub(crate) fn pass_gate(&mut self, now: Time, out: &mut Out) {
         while self.gate.as_ref().is_some_and(Gate::is_stirred) {
             self.gate_mut().is_stirred = false;
@@ -237,8 +243,8 @@ impl Consortium {
         }
     }
 
-    /// Returns whether ordering is blocked until the gate lets a certificate pass, in which case
-    /// the leader is not to blame.
+    /// Returns whether consensus cannot continue until the finality protocol has made a certified
+    /// block final. If so, the leader is not to blame for the delay.
     pub(crate) fn waits_for_gate(&self) -> bool {
         let certified = self.certified();
         let most = certified.plus(self.options.genesis.parameters.ahead_max.into());
@@ -246,8 +252,8 @@ impl Consortium {
         self.gate.is_some() && is_full && self.witnessed.above(certified).next().is_some()
     }
 
-    /// Returns whether we have stopped participating. A member that halted because of a fork
-    /// continues, to help the others choose a branch.
+    /// Returns whether we have stopped taking part in the finality protocol. A member that halted
+    /// because of a fork continues, to help the others choose a branch.
     fn has_left_gate(&self) -> bool {
         self.chain.has_halted && self.witnessed.fork.is_none()
     }
@@ -260,7 +266,8 @@ impl Consortium {
         let above = gate.newest.submitted.max(gate.newest.certified);
         let newest = self.newest_above(above, |held| gate.may_submit(block_of(held)));
         let Some(certificate) = newest else { return };
-        // Members without a seat do not see the votes, so seats send them the certificate.
+        // Members outside the committee do not see the votes, so committee members send them the
+        // certificate.
         let is_seat = self.view.seat_of(&self.options.me).is_some();
         if is_seat && self.catchup.observers().next().is_some() {
             let offer = self.offer(&certificate);
@@ -287,7 +294,7 @@ impl Consortium {
     }
 }
 
-/// The newest block at each stage of the gate.
+/// The newest block at each stage on the way from certification by the committee to finality.
 #[derive(Clone, Copy, Debug)]
 struct Newest {
     /// The newest block submitted to the engine.
@@ -306,10 +313,12 @@ struct Newest {
 #[derive(Debug, Default)]
 struct Ticks {
     is_armed: bool,
-    /// Ticks in which a certificate was waiting and none passed.
+    /// The number of ticks in which a certified block was waiting and no block became final.
     still: u64,
-    /// Ticks in which our engine was behind the certified block and emitted nothing.
+    /// The number of ticks in which our engine was behind the newest final block that we have
+    /// executed, and output nothing.
     outrun: u64,
-    /// Ticks in which some members, but too few, reported a block as final.
+    /// The number of ticks in which some members had reported a block as final, but too few for us
+    /// to accept it.
     doubtful: u64,
 }

@@ -1,4 +1,5 @@
-//! Handles messages from other members' gates, and retransmits while no block passes.
+//! Handles messages of the finality protocol from other members, and retransmits ours while no
+//! block becomes final.
 //!
 //! The timer runs only while a certificate is waiting or the engine is behind. A request about a
 //! final block is served whichever view it comes from. A response never triggers another response.
@@ -22,8 +23,8 @@ const EARLY_MAX: usize = 1024;
 const EARLY_BYTES_MAX: usize = 4 << 20;
 /// How many ticks an engine may lag behind the certified block before it is replaced.
 const OUTRUN_TICKS: u64 = 4;
-/// How many ticks an engine's emission may wait to become final before the engine is replaced,
-/// once.
+/// If a block that our engine has output is still not final after this many timer ticks, the engine
+/// is restarted once.
 const ALONE_TICKS: u64 = 16;
 /// The interval between retransmissions doubles up to this many ticks.
 const PAUSE_TICKS_MAX: u64 = 8;
@@ -45,7 +46,7 @@ impl Early {
 }
 
 impl Consortium {
-    /// Handles a frame from another member's gate.
+    /// Handles a frame of the finality protocol from another member.
     pub(crate) fn on_gate_frame(
         &mut self,
         now: Time,
@@ -85,8 +86,8 @@ impl Consortium {
         }
     }
 
-    /// Records that `from` considers a block final. It says so explicitly, or by sending the
-    /// block's certificate or an extent.
+    /// Records that `from` considers a block final. A member says so explicitly, or implies it by
+    /// sending the block or its certificate.
     pub(crate) fn hear_final(&mut self, from: MemberId, block: BlockId) {
         if let Some(gate) = &mut self.gate {
             gate.tally.hear_final(from, block);
@@ -101,8 +102,8 @@ impl Consortium {
         }
     }
 
-    /// Handles the gate's timer: replaces a stuck engine, retransmits, and ages the waiting
-    /// extents.
+    /// Handles the finality gate's timer: replaces a stuck engine, retransmits, and counts a tick
+    /// for the fetched blocks that wait to become final.
     pub(crate) fn on_gate_tick(&mut self, now: Time, out: &mut Out) {
         let Some(gate) = &self.gate else { return };
         let is_vouched = |held: &Certificate| !gate.tally.vouchers(block_of(held)).is_empty();
@@ -115,13 +116,13 @@ impl Consortium {
         gate.ticks.outrun += u64::from(is_outrun);
         gate.ticks.doubtful += u64::from(vouched.is_some());
         let (still, outrun) = (gate.ticks.still, gate.ticks.outrun);
-        // The others may have restarted their engines below our emission, and need ours to agree on
-        // it again.
+        // The other members may have restarted their engines below the block that ours has output.
+        // They can agree on that block again only if our engine restarts too.
         let is_alone = is_open && still == ALONE_TICKS && gate.newest.emitted > gate.newest.settled;
         if (outrun >= OUTRUN_TICKS || is_alone) && !self.is_lagging() {
             self.renew_engine(now, out);
         }
-        // Skip the first tick, which may come just after a block has passed.
+        // Skip the first tick, which may come just after a block has become final.
         if still > 1 && (still.is_power_of_two() || still.is_multiple_of(PAUSE_TICKS_MAX)) {
             self.repeat_to_hosts(vouched.as_ref(), out);
         }
@@ -135,7 +136,8 @@ impl Consortium {
         }
     }
 
-    /// Builds an offer of `certificate`, with the headers that link it to the last certified block.
+    /// Builds a message that announces `certificate`, with the headers that link its block to the
+    /// last certified block.
     pub(super) fn offer(&self, certificate: &Certificate) -> Message {
         let headers = self.gate().tally.below(block_of(certificate));
         let open = headers.take_while(|header| header.height > self.certified());
@@ -158,7 +160,8 @@ impl Consortium {
         gate.engine.is_running() && gate.newest.emitted.0 < gate.newest.certified.0
     }
 
-    /// Offers our waiting certificates again, and asks which blocks are final at their heights.
+    /// Retransmits our certificates that are not final yet, and asks which blocks are final at
+    /// their heights.
     fn repeat_to_hosts(&self, vouched: Option<&Certificate>, out: &mut Out) {
         let gate = self.gate();
         let own = BTreeSet::from([gate.newest.agreed, gate.newest.submitted]);

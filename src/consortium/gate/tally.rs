@@ -10,8 +10,8 @@ use crate::blocks::Header;
 use crate::committee::{Height, MemberId};
 use crate::consortium::forks::BlockId;
 
-/// The maximum number of stored headers, chosen so that they all fit in one frame. The lowest is
-/// evicted first.
+/// The maximum number of stored headers, chosen so that they all fit in one frame. The header with
+/// the lowest height is evicted first.
 pub(crate) const HEADERS_MAX: usize = 2 << 10;
 /// How many reports of final blocks are kept per member. The oldest is evicted first.
 const FINALS_MAX: usize = 32;
@@ -29,8 +29,8 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// Stores `headers`, which are in descending order, for as long as they form a hash chain down
-    /// from `top`.
+    /// Stores `headers`, which are in descending order, starting with the header of the block
+    /// `top`. Stops at the first header that is not the parent of the previous one.
     pub(super) fn link(&mut self, mut top: BlockId, headers: impl IntoIterator<Item = Header>) {
         for header in headers {
             if (header.height, header.digest()) != top {

@@ -1,5 +1,5 @@
-//! The messages between gates, which travel in [`Message::Engine`], and the notes that a gate saves
-//! for a restart.
+//! The messages between the members' finality gates, which travel in [`Message::Engine`], and the
+//! records that a gate saves for a restart.
 //!
 //! The encodings are in `docs/reference/formats.md`.
 
@@ -11,10 +11,11 @@ use crate::committee::{Certificate, Height, ViewId};
 use crate::consortium::forks::BlockId;
 use crate::consortium::message::{Message, VOTES_BYTES_MAX};
 
-/// A message between gates. It is not signed, so only the connection authenticates it.
+/// A message of the finality protocol, sent from one member's gate to another's. It is not signed,
+/// so only the connection authenticates it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Say {
-    /// An opaque message of the group engine.
+    /// An opaque message of the consensus engine that all members run (the group engine).
     Engine(Bytes),
     /// A certificate that may not be final yet, with the headers from its block downwards.
     Offer(Certificate, Vec<Header>),
@@ -38,7 +39,7 @@ impl Say {
     }
 }
 
-/// A record that the gate must remember across a restart.
+/// A record that the finality gate must remember across a restart.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Note {
     /// We submitted this certificate to the engine.

@@ -1,10 +1,10 @@
-//! Derives a block from the contributions of n − f seats, in a leaderless committee.
+//! Derives a block from the contributions of n − f committee members, in a leaderless committee.
 //!
-//! Every seat must compute the same block, so these functions are part of the ledger's rules and
+//! Every member must compute the same block, so these functions are part of the ledger's rules and
 //! must not change. Up to f faulty contributions cannot:
-//! - include a batch that no correct seat has,
-//! - move the timestamp outside the range of the correct seats' clocks, or
-//! - exclude a batch that all correct seats name.
+//! - include a batch that no correct member has,
+//! - move the timestamp outside the range of the correct members' clocks, or
+//! - exclude a batch that all correct committee members name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,14 +21,16 @@ pub(super) const BATCHES_MAX: usize = 2 * BLOCK_BATCHES_MAX;
 /// The total size of batches after which no further one is added to a block.
 const BLOCK_BYTES: u64 = 2 << 20;
 
-/// One seat's input for a height.
+/// One committee member's input for the block at one height.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Contribution {
-    /// The seat's wall clock.
+    /// The contributing member's wall clock time, in microseconds since the Unix epoch.
     pub(super) timestamp_us: u64,
-    /// The digests and sizes of batches that the seat has stored, in order of priority.
+    /// The digests and sizes of batches that the contributing member has stored, in order of
+    /// priority.
     pub(super) batches: Vec<(Digest, u64)>,
-    /// The control body that is due, if the seat can build it.
+    /// The body of a control block, such as a reconfiguration, if one should come next and the
+    /// contributing member can build it.
     pub(super) control: Option<Body>,
 }
 
@@ -46,8 +48,9 @@ pub(super) fn timestamp_us(all: &[Contribution]) -> u64 {
     times.get(times.len() / 2).copied().unwrap_or_default()
 }
 
-/// Selects the batches that more than `faults` seats name. They are ordered by their (`faults` +
-/// 1)-th best rank, which faulty seats alone cannot improve.
+/// Selects the batches that more than `faults` committee members have listed. A batch's rank is its
+/// position in a member's list. The batches are sorted by their (`faults` + 1)-th best rank, so
+/// that faulty members alone cannot move a batch forward.
 pub(super) fn batches(all: &[Contribution], faults: usize) -> Vec<BatchRef> {
     let mut ranks: BTreeMap<(Digest, u64), Vec<usize>> = BTreeMap::new();
     for one in all {

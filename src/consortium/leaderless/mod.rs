@@ -1,13 +1,13 @@
 //! Orders blocks without a leader, using HoneyBadger.
 //!
-//! For each height, every seat submits a contribution, and the engine agrees on n − f of them.
-//! `contribution` turns that set into a proposal, which is then executed and certified like any
-//! other. The ordering machines in `fsm` still track the member's role and check for a rolled-back
-//! log.
+//! For each height, every committee member submits a contribution, and the engine agrees on n − f
+//! of them. `contribution` turns that set into a proposal, which is then executed and certified
+//! like any other. The ordering machines in `fsm` still track the member's role and check for a
+//! rolled-back log.
 //!
 //! Invariants:
 //! - No decision depends on a timer.
-//! - A seat contributes to a height only after the previous one is certified, so a member that
+//! - A member contributes to a height only after the previous one is certified, so a member that
 //!   falls behind the engine can always fetch a certified block.
 
 mod contribution;
@@ -34,7 +34,7 @@ use crate::consensus::{
 use crate::crypto::{Digest, Domain, Hasher, PublicKey};
 use crate::machine::{Time, To};
 
-/// An engine that agrees on a subset of the seats' contributions.
+/// An engine that agrees on a subset of the committee members' contributions to a block.
 #[derive(Clone, Copy)]
 struct Subsets {
     name: &'static str,
@@ -55,19 +55,20 @@ const ENGINES: &[Subsets] = &[
 /// The committee's engine, and its progress in the current view.
 pub(crate) struct Leaderless {
     subsets: Subsets,
-    /// The seats with their identity keys. The engine signs with those, because only the voter may
-    /// use a consensus key.
+    /// The committee members with their identity keys. The engine signs with identity keys, because
+    /// only the `Voter`, which guards against double signing, may use a consensus key.
     seats: Vec<Participant>,
     pub(crate) engine: Hosted,
     pub(crate) journal: Journal,
     /// The last height that the engine emitted or started from, or `None` if there is no engine.
     emitted: Option<Height>,
-    /// The engine's newest emission, until the previous block has executed. Older emissions can be
-    /// dropped, because some member has their certified blocks.
+    /// The engine's newest output, which is kept until the previous block has executed. Older
+    /// outputs can be dropped, because their blocks are certified and can be fetched from another
+    /// member.
     agreed: Option<Item>,
     /// The last height to which we contributed.
     contributed: Height,
-    /// The last height on which another seat has started to work.
+    /// The last height on which another committee member has started to work.
     begun: Height,
 }
 
@@ -181,7 +182,7 @@ impl Consortium {
         self.apply(now, out);
     }
 
-    /// Handles a message from another seat's engine.
+    /// Handles a message from another committee member's engine.
     pub(crate) fn hear_committee(
         &mut self,
         now: Time,
@@ -274,7 +275,8 @@ impl Consortium {
     }
 
     /// Builds the next block from its agreed contributions. This waits until the previous block is
-    /// applied, because control bodies are checked against the ledger's state.
+    /// applied, because a proposed control block, such as a reconfiguration, is checked against the
+    /// ledger's state.
     fn decide(&mut self, out: &mut Out) {
         let height = self.chain.ledger.height().next();
         let Some(item) = self
@@ -291,7 +293,8 @@ impl Consortium {
             codec::decode(&item.payload, ENCODED_BYTES_MAX);
         let all = all.expect("the contributions of all seats fit");
         let all: Vec<_> = all.iter().map(|(_, one)| Contribution::read(one)).collect();
-        // Several control bodies may be valid, so rotate which seat's comes first.
+        // Several members may have contributed different valid control blocks, so rotate by height
+        // which member's is tried first.
         let in_turn = all
             .iter()
             .cycle()
@@ -320,8 +323,8 @@ impl Consortium {
             .insert(height, Source::Decided(Box::new(proposal)));
     }
 
-    /// Returns whether `body` is a valid control body that would take effect. Any other would waste
-    /// a block.
+    /// Returns whether `body` is a valid body for a control block, such as a reconfiguration, and
+    /// would take effect. Choosing one that has no effect would waste a block.
     fn has_effect(&self, body: &Body, height: Height) -> bool {
         let holds = |checks: Vec<_>| self.options.verifier.all_valid(&checks);
         body.is_control()
@@ -330,8 +333,9 @@ impl Consortium {
             && self.chain.ledger.effective(body.clone()).is_control()
     }
 
-    /// Sends our ready batches again after an empty block. Some of their acknowledgements may have
-    /// been false, and then too few seats would name them and empty blocks would continue forever.
+    /// After an empty block, retransmits the batches that a quorum has acknowledged. Faulty members
+    /// may have acknowledged a batch without storing it. Too few members would then list the batch
+    /// in their contributions, and empty blocks would continue forever.
     fn spread_passed(&self, out: &mut Out) {
         for digest in named(&Body::Transactions(self.pool.pick(FETCH_BYTES, usize::MAX))) {
             if let Some(batch) = self.pool.get(&digest) {

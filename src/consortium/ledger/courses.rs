@@ -1,4 +1,4 @@
-//! Routes each executing transaction to the application or to the ledger's own register.
+//! Routes each executing transaction to the application or to the ledger's own membership register.
 //!
 //! The rules are in `membership::register`. Some of the ledger's own operations are evaluated at
 //! once, on a draft of the register, and the rest when the block is finished. The ledger itself
@@ -17,15 +17,16 @@ use crate::membership::register::{Course, Draft, Drafted};
 /// The transactions of a block that the ledger handles itself.
 #[derive(Clone, Debug)]
 pub(super) struct Own {
-    /// Their indexes among the executing transactions, in ascending order. Each has its outcome if
-    /// that is already known. The register executes the others when the block is finished.
+    /// The indexes of these transactions among the block's executing transactions, in ascending
+    /// order. Each index comes with the outcome, if that is already known. The membership register
+    /// executes the remaining transactions when the block is finished.
     pub(super) places: Vec<(usize, Option<Outcome>)>,
     /// The changes to the register made by the transactions whose outcome is known.
     pub(super) drafted: Option<Drafted>,
 }
 
-/// Splits `fresh`, the transactions that execute at `height`, into the application's operations
-/// with their signers, and the ledger's own.
+/// Splits `fresh`, the transactions that execute at `height`, into two sets. Returns the
+/// application's operations, their signers, and the operations that the ledger handles itself.
 pub(super) fn sort(ledger: &Ledger, height: Height, fresh: &[Fresh]) -> (Vec<Bytes>, Signers, Own) {
     let mut draft = Draft::new(&ledger.register, height, &ledger.verifier);
     let mut operations = Vec::with_capacity(fresh.len());

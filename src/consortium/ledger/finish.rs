@@ -132,8 +132,9 @@ impl Ledger {
         fresh.enumerate().map(outcome).collect()
     }
 
-    /// Appends a receipt for each executed transaction and remembers the transaction. Returns both
-    /// in order, and adds the receipt tree's newly completed nodes to `nodes`.
+    /// Appends a receipt for each executed transaction and remembers the transaction. Returns the
+    /// receipts and the remembered results in order, and adds the receipt tree's newly completed
+    /// nodes to `nodes`.
     fn record(
         &mut self,
         block: &UnderWay,
@@ -142,8 +143,9 @@ impl Ledger {
     ) -> (Vec<Receipt>, Vec<Executed>) {
         let mut receipts = Vec::with_capacity(outcomes.len());
         let mut all: Vec<Executed> = Vec::with_capacity(outcomes.len());
-        // Reads of one long value share its bytes, which are hashed once. An address identifies
-        // them because `all` keeps every result alive.
+        // Transactions that read the same long value share one buffer, so cache its digest by the
+        // buffer's address. No address can be reused during this loop, because `all` keeps every
+        // result alive.
         let mut digests = BTreeMap::new();
         let pairs = block.judgement.fresh.iter().zip(outcomes);
         for (index, (fresh, outcome)) in (0u32..).zip(pairs) {
@@ -210,7 +212,8 @@ impl Ledger {
             .collect()
     }
 
-    /// Computes the header, applies any control body, and makes the block the tip.
+    /// Computes the header, applies the effect of a control block such as a reconfiguration, and
+    /// makes the block the tip.
     fn extend_chain(&mut self, block: UnderWay, state: Option<Digest>) -> (Block, Option<Effect>) {
         let parts = &mut self.parts;
         let header = Header {

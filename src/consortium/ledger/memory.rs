@@ -30,7 +30,8 @@ use crate::committee::Height;
 use crate::consortium::contract::Executed;
 use crate::consortium::lookup::Finder;
 
-/// The remembered transactions, which take about 90 bytes each.
+/// The executed transactions that are remembered to detect duplicates. They take about 90 bytes
+/// each.
 #[derive(Clone, Debug, Default)]
 pub struct Memory {
     entries: Slab<Entry>,
@@ -51,8 +52,8 @@ struct Ending {
 }
 
 impl Memory {
-    /// Remembers a transaction. If `name` is already present, only extends its expiry, as a repeat
-    /// does.
+    /// Remembers a transaction. If `name` is already present, only extends its expiry, as a
+    /// resubmission of the transaction would.
     pub fn put(&mut self, name: &Name, executed: &Executed) {
         match self.get(name) {
             Some(_) => self.extend(name, executed.expiry),
@@ -103,7 +104,7 @@ impl Memory {
         self.by_expiry().into_iter().map(|at| self.lend_at(at))
     }
 
-    /// Adds a transaction, whose name must not be present yet.
+    /// Adds a transaction, whose client and sequence number (`name`) must not be present yet.
     pub(super) fn remember(&mut self, name: &Name, executed: &Executed) {
         assert!(
             self.number(name).is_none(),
@@ -135,8 +136,8 @@ impl Memory {
         }
     }
 
-    /// Removes the entries whose expiry is below `height`. Returns their names, ordered by expiry
-    /// and name.
+    /// Removes the entries whose expiry is below `height`. Returns their clients and sequence
+    /// numbers, ordered by expiry, client and sequence number.
     pub(super) fn forget_below(&mut self, height: Height) -> Vec<Name> {
         self.lent.clear();
         let mut forgotten = Vec::new();
@@ -217,8 +218,8 @@ pub trait Entries {
     ///
     /// # Errors
     ///
-    /// Returns the name of an entry that `belongs` rejects, that is a duplicate, or that exceeds
-    /// the limit of `most` entries.
+    /// Returns the client and sequence number of an entry that `belongs` rejects, that is a
+    /// duplicate, or that exceeds the limit of `most` entries.
     fn into_memory(self, most: usize, belongs: impl Fn(&Executed) -> bool) -> Result<Memory, Name>;
 }
 

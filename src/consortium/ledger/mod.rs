@@ -9,8 +9,8 @@
 //! - Blocks are applied in height order, without gaps.
 //! - The state changes only in [`Ledger::finish`].
 //! - A client's sequence number does not execute again while it is remembered.
-//! - The ledger's own operations never reach the application, although a ballot can carry an
-//!   operation for it.
+//! - The ledger's own operations never reach the application, although the members can vote to have
+//!   the application execute an operation.
 //! - Members that have applied the same blocks have the same [`Ledger::digest`].
 
 mod courses;
@@ -53,8 +53,8 @@ pub type Name = (PublicKey, u64);
 pub const TIMESTAMP_US_MAX: u64 = i64::MAX as u64;
 
 /// Returns whether a block is sealed, which means that it includes the state root and gets PERSIST
-/// votes. That applies at every `seal_every`-th height, to control blocks, and if the proposal asks
-/// for it.
+/// votes. A block is sealed at every `seal_every`-th height, if it is a control block such as a
+/// reconfiguration, or if its proposal asks for it.
 pub fn is_sealed(height: Height, body: &Body, is_asked: bool, parameters: &Parameters) -> bool {
     let every = u64::from(parameters.seal_every.max(1));
     is_asked || body.is_control() || height.0.is_multiple_of(every)
@@ -69,20 +69,22 @@ pub struct Decided {
     pub view: ViewId,
     /// The proposed timestamp in microseconds since the Unix epoch.
     pub proposed_us: u64,
-    /// Whether the proposal asks for the block to be sealed.
+    /// Whether the proposal asks for the block to be sealed, meaning that it includes the state
+    /// root and the committee signs its header.
     pub is_sealed: bool,
     /// The proposed body.
     pub body: Body,
-    /// The groups in the body's batches, in order. A control body has none.
+    /// The transaction groups in the body's batches, in order. A control block, such as a
+    /// reconfiguration, has none.
     pub groups: Vec<Group>,
 }
 
 impl Decided {
     /// Reconstructs the decision from a stored or fetched block, so that it can be executed again.
     ///
-    /// The header does not record whether the proposal asked for a seal, so that is inferred from
-    /// the presence of a state root. If the application has no state root, the flag does not affect
-    /// the header.
+    /// The header does not record whether the proposal asked for the block to be sealed (given a
+    /// state root and signed by the committee), so that is inferred from the presence of a state
+    /// root. If the application has no state root, the flag does not affect the header.
     pub fn replay(block: Block, groups: Vec<Group>) -> Self {
         Self {
             height: block.header.height,
@@ -103,7 +105,7 @@ struct UnderWay {
     timestamp_us: u64,
     is_sealed: bool,
     body: Body,
-    /// The block's weight in the snapshot schedule.
+    /// How many bytes the block counts towards the threshold for the next snapshot.
     bytes: u64,
     judgement: Judgement,
     own: courses::Own,
@@ -121,12 +123,13 @@ pub struct Ledger {
     tip_digest: Digest,
     memory: Memory,
     under_way: Option<UnderWay>,
-    /// The control body that is due in the next block, if any.
+    /// The step of a view change that the next block should take, if any: freezing the membership
+    /// list or selecting the next committee.
     due: Option<Due>,
     /// The next committee's threshold key, once its generation has succeeded.
     made: Option<Arc<ThresholdKey>>,
-    /// The transactions that a predecessor ledger remembered, each with the height up to which it
-    /// must not execute here.
+    /// If this ledger continues an earlier one, the transactions that the earlier ledger had
+    /// executed. Each has the height up to which it must not execute here.
     inherited: Arc<BTreeMap<Name, Height>>,
 }
 
@@ -205,7 +208,8 @@ impl Ledger {
         })
     }
 
-    /// Returns the state apart from the register and the remembered transactions.
+    /// Returns the chain state, which is everything except the membership register and the
+    /// remembered transactions.
     pub fn parts(&self) -> &Parts {
         &self.parts
     }
@@ -269,14 +273,15 @@ impl Ledger {
     }
 
     /// Returns whether `client` may submit `operation`. A permitted client may submit anything, and
-    /// an identity key that the register knows may submit the ledger's own operations.
+    /// the identity key of a member or an applicant may submit the ledger's own operations, such as
+    /// votes.
     pub fn may_submit(&self, client: &PublicKey, operation: &[u8]) -> bool {
         let register = &self.register;
         register.is_client(client) || register::is_own(operation) && register.knows(client)
     }
 
-    /// Checks that `group` could execute in the next block, as far as is known before it is
-    /// ordered.
+    /// Checks that the transactions in `group` could execute in the next block, as far as is known
+    /// before it is ordered.
     ///
     /// # Errors
     ///
@@ -399,7 +404,7 @@ pub fn remembered(executed: &Executed) -> Executed {
     }
 }
 
-/// Every byte value, so that one-byte results need no allocation.
+/// A table of all 256 byte values. One-byte results point into it, so that they need no allocation.
 static BYTES: [u8; 256] = {
     let (mut bytes, mut at) = ([0; 256], 0);
     while at < 256 {

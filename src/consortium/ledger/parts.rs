@@ -1,4 +1,4 @@
-//! The small part of the ledger's state, which excludes the register and the remembered
+//! The small part of the ledger's state, which excludes the membership register and the remembered
 //! transactions.
 
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,8 @@ use crate::blocks::{Genesis, Header, Link};
 use crate::crypto::{Digest, PublicKey};
 use crate::membership::register::Marks;
 
-/// The state from which the ledger derives the next header and the control bodies that are due.
+/// The state from which the ledger derives the next header and decides when a control block, such
+/// as a reconfiguration, is needed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Parts {
     /// The last applied header.
@@ -21,7 +22,8 @@ pub struct Parts {
     pub reconfiguration: Link,
     /// The right edge of the receipt log's Merkle tree.
     pub frontier: Frontier,
-    /// Recent blocks, one of which a newcomer cites to show that it has caught up.
+    /// The digests of recent blocks. A joining member cites one of them to show that it has caught
+    /// up.
     pub marks: Marks,
     /// The current view, and the progress towards the next one.
     pub views: Views,
@@ -68,7 +70,7 @@ pub enum RestoreError {
         /// The size in the header.
         want: u64,
     },
-    /// The register belongs to a different chain.
+    /// The membership register belongs to a different chain.
     #[error("the stored membership list belongs to chain {got}, not {want}")]
     OtherRegister {
         /// The register's chain ID.

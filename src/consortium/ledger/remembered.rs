@@ -1,4 +1,4 @@
-//! Responds to resubmitted groups from the remembered transactions, without ordering them again.
+//! Responds to resubmitted transactions with their remembered results, without ordering them again.
 //!
 //! A verdict is given here only if ordering the transaction would produce the same verdict and
 //! change nothing.
@@ -55,7 +55,8 @@ impl Ledger {
     /// extend its remembered expiry.
     pub(in crate::consortium) fn has_ended(&self, group: &Group) -> bool {
         let height = self.height();
-        // An entry that expires at the current height no longer conflicts in the next block.
+        // An entry that expires at the current height is forgotten before the next block, so a
+        // different operation with its sequence number would no longer be a conflict.
         let settles = |before: &Entry, transaction: &Transaction| {
             let is_taken = || before.expiry > height && before.operation != transaction.digest();
             transaction.expiry <= before.expiry || is_taken()
@@ -67,9 +68,9 @@ impl Ledger {
         group.transactions.iter().all(is_over) && !mutants::is(Mutant::TakenAgain)
     }
 
-    /// Returns whether ordering `batch` would have no effect. A restart needs this too, because a
-    /// batch that was logged after its block looks uncommitted, and no other member would accept it
-    /// again.
+    /// Returns whether ordering `batch` would have no effect. This check is also used after a
+    /// restart. A batch that was written to the log after its block looks uncommitted, and
+    /// retransmitting it would be futile because no other member would accept it again.
     pub(in crate::consortium) fn has_settled(&self, batch: &CheckedBatch) -> bool {
         batch.groups.iter().all(|group| self.has_ended(group))
     }

@@ -2,8 +2,8 @@
 //!
 //! A snapshot is due after a number of blocks or bytes, or on a member's request. Time plays no
 //! part, so all members choose the same heights. The latest snapshot is *open*, meaning that it can
-//! become a checkpoint, until it does, the next one is due or the view ends. A checkpoint body for
-//! any other snapshot is treated as an empty block.
+//! become a checkpoint. It stays open until it has become one, the next snapshot is due or the view
+//! ends. A checkpoint block for any other snapshot is treated as an empty block.
 
 use std::sync::Arc;
 
@@ -16,12 +16,12 @@ use crate::committee::Height;
 use crate::crypto::Hasher;
 use crate::membership::register::Register;
 
-/// The minimum number of blocks before a requested snapshot, so that a member cannot force one
-/// after every block.
+/// The minimum number of blocks between the last snapshot and one that a member requests, so that a
+/// member cannot force one after every block.
 const ASKED_BLOCKS_MIN: u64 = 8;
 
-/// How many blocks an open snapshot has to become a checkpoint before a requested one may replace
-/// it.
+/// How many blocks the latest snapshot has to become a checkpoint before a snapshot that a member
+/// requests may replace it.
 const TRY_BLOCKS: u64 = 1024;
 
 /// The state of the snapshot schedule.
@@ -29,7 +29,8 @@ const TRY_BLOCKS: u64 = 1024;
 pub struct Snapshots {
     /// The height of the last snapshot that was due, or 0 before the first.
     pub last: Height,
-    /// The bytes of operations ordered since then, including a fixed overhead for each.
+    /// The bytes of operations ordered since the last snapshot, including a fixed overhead per
+    /// operation.
     pub bytes: u64,
     /// Whether a member has requested a snapshot.
     pub is_asked: bool,
@@ -57,7 +58,8 @@ pub(super) fn weigh(group: &Group) -> u64 {
 }
 
 impl Snapshots {
-    /// Advances the schedule past the block at `link`, whose groups weigh `bytes`.
+    /// Advances the schedule past the block at `link`, whose transactions count as `bytes` towards
+    /// the next snapshot.
     pub(super) fn apply(&mut self, link: Link, body: &Body, bytes: u64, rules: &CheckpointRules) {
         if matches!(body, Body::Checkpoint(_) | Body::Reconfiguration(_)) {
             self.open = None;
@@ -80,13 +82,13 @@ impl Snapshots {
     fn spacing(&self) -> u64 {
         match (self.last, self.open) {
             (Height(0), _) => 1,
-            // Give the open snapshot time to become a checkpoint first.
+            // Give the previous snapshot time to become a checkpoint first.
             (_, Some(_)) => TRY_BLOCKS,
             (_, None) => ASKED_BLOCKS_MIN,
         }
     }
 
-    /// Returns whether `body` refers to the open snapshot.
+    /// Returns whether `body` refers to the snapshot that can currently become a checkpoint.
     pub(super) fn takes(&self, body: &Checkpoint) -> bool {
         let named = Link {
             height: body.height,
@@ -97,7 +99,7 @@ impl Snapshots {
 
     /// Returns the height at which the next snapshot is due at the latest, and the number of
     /// further bytes after which it is due. Either is `None` if that trigger is inactive. A
-    /// requested snapshot can come earlier, once the open one has become a checkpoint.
+    /// requested snapshot can come earlier, once the previous snapshot has become a checkpoint.
     pub fn due(&self, rules: &CheckpointRules) -> (Option<Height>, Option<u64>) {
         let count = u64::from(rules.every_blocks);
         let by_count = (count > 0).then(|| self.last.plus(count));

@@ -20,11 +20,11 @@ use crate::mutants::{self, Mutant};
 /// The decision for one transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// It executes, and is the next entry of [`Judgement::fresh`].
+    /// The transaction executes, and is the next entry of [`Judgement::fresh`].
     Executes,
     /// The same transaction is remembered, or executes earlier in this block.
     Repeats,
-    /// It is rejected with this verdict.
+    /// The transaction is rejected with this verdict.
     Refused(Verdict),
 }
 
@@ -32,13 +32,13 @@ pub(super) enum Fate {
 #[derive(Clone, Debug)]
 pub(super) struct Fresh {
     pub(super) name: Name,
-    /// The digest of its group.
+    /// The digest of the signed group of transactions in which it was submitted.
     pub(super) group: Digest,
-    /// Its index in the group.
+    /// The transaction's index in that signed group.
     pub(super) index: u32,
     /// The digest of its operation.
     pub(super) digest: Digest,
-    /// The last height at which it will be remembered.
+    /// The last height at which the transaction will be remembered to detect duplicates.
     pub(super) expiry: Height,
     /// The encoded operation.
     pub(super) operation: Bytes,
@@ -51,13 +51,14 @@ pub(super) struct Judgement {
     pub(super) fates: Vec<(Name, Fate)>,
     /// The transactions that execute, in order.
     pub(super) fresh: Vec<Fresh>,
-    /// The remembered transactions that a repeat gives a later expiry.
+    /// The remembered transactions that this block repeats with a later expiry, each with that new
+    /// expiry.
     pub(super) extended: Vec<(Name, Height)>,
 }
 
 impl Ledger {
-    /// Sets the transactions that a predecessor ledger has executed. Each is rejected as expired up
-    /// to its given height, so that it cannot execute a second time here.
+    /// Sets the transactions that were executed by an earlier ledger that this one continues. Each
+    /// is rejected as expired up to its given height, so that it cannot execute a second time here.
     pub fn inheriting(mut self, names: Arc<BTreeMap<Name, Height>>) -> Self {
         self.inherited = names;
         self
@@ -107,7 +108,7 @@ struct Bench<'a> {
     height: Height,
     /// The highest allowed expiry.
     most: Height,
-    /// The number of transactions that will be remembered after this block, so far.
+    /// A running count of the transactions that will be remembered after this block.
     held: usize,
     /// The index in [`Judgement::fresh`] of each transaction that executes in this block.
     places: Lookup<Name, usize>,

@@ -1,10 +1,11 @@
-//! Determines from the decided blocks which step of a view change is due, and which control bodies
+//! Determines from the decided blocks which step of a view change is due, and which control blocks
 //! take effect.
 //!
-//! The steps are freeze, assemble and reconfiguration, as `docs/internals/protocol.md` describes.
-//! Members vote on a control body without the ledger's state, so a faulty leader can get one
-//! decided that is not due. The ledger replaces such a body with an empty one. Deadlines are
-//! counted in blocks, so that all members agree on them.
+//! Each step is a *control block*. A *freeze* block fixes the membership list, an *assemble* block
+//! selects the next committee, and a *reconfiguration* block installs it, as
+//! `docs/internals/protocol.md` describes. Members vote on a control body without the ledger's
+//! state, so a faulty leader can get one decided that is not due. The ledger replaces such a body
+//! with an empty one. Deadlines are counted in blocks, so that all members agree on them.
 //!
 //! Invariants:
 //! - A view ends with the first reconfiguration that matches the latest assemble block, including
@@ -27,9 +28,9 @@ use crate::mutants::{self, Mutant};
 
 /// Returns the next committee if a sample is needed but no beacon is available to draw it.
 ///
-/// The current seats that are still eligible keep their places. If more than f are no longer
-/// eligible, all eligible members are seated instead. Returns `None` if those are too many, and the
-/// current view then continues.
+/// The current committee members that are still eligible stay on the committee. If more than f are
+/// no longer eligible, all eligible members form the committee instead. Returns `None` if that
+/// would exceed the maximum committee size, and the current view then continues.
 fn kept(register: &Register, footing: &Footing) -> Option<Vec<MemberId>> {
     let seats = register.seats().iter().map(|seat| seat.member);
     let sizes = Sizes::of(seats.len());
@@ -43,7 +44,8 @@ fn kept(register: &Register, footing: &Footing) -> Option<Vec<MemberId>> {
     (footing.members.len() <= SEATS_MAX).then(|| all.collect())
 }
 
-/// The effect of a control body.
+/// The effect of a control block, which is a block that the ledger itself requires and that
+/// contains no transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// The membership list from which the next committee will be drawn is fixed.
@@ -56,21 +58,22 @@ pub enum Effect {
     Checkpointed,
 }
 
-/// The control body that the next block should contain.
+/// The step of a view change that the next block should take, instead of carrying transactions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Due {
-    /// Exactly this body.
+    /// The next block should have exactly this body.
     Body(Body),
-    /// An assemble body with the committee drawn by the beacon for this freeze block.
+    /// The next block should select the next committee, drawn with the random beacon. The link
+    /// identifies the block that froze the membership list for this draw.
     Draw(Link),
 }
 
-/// The next committee, as named by an assemble block.
+/// The next committee, after a block has selected it and before it takes over.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announced {
-    /// The assemble block.
+    /// The block that selected this committee.
     pub at: Link,
-    /// The members in seat order.
+    /// The members, in order of their index in the committee.
     pub committee: Vec<MemberId>,
 }
 
@@ -81,9 +84,11 @@ pub struct Views {
     pub present: ViewId,
     /// The block that opened the view.
     pub opening: Link,
-    /// The committee named by the view's latest assemble block.
+    /// The next committee, if a block of this view has selected one. A later selection replaces an
+    /// earlier one.
     pub announced: Option<Announced>,
-    /// The freeze block that is waiting for its draw, if any.
+    /// The block that froze the membership list, while the next committee has not yet been drawn
+    /// from that list.
     pub frozen: Option<Link>,
 }
 
@@ -122,7 +127,7 @@ impl Views {
         }
     }
 
-    /// Returns the control body that is due at `height`.
+    /// Returns the step of a view change that the block at `height` should take, if any.
     ///
     /// A sampled committee is drawn with a random beacon, because the leader could manipulate a
     /// seed that came from the chain alone. If the committee has no threshold key, or the beacon
@@ -160,9 +165,9 @@ impl Views {
         }
     }
 
-    /// Verifies the beacon `signature` for the freeze block, and draws the committee from it.
-    /// Returns `None` if the signature is invalid. This is expensive, because it computes a
-    /// pairing.
+    /// Verifies the beacon `signature` over the block that froze the membership list, and draws the
+    /// committee from it. Returns `None` if the signature is invalid. This is expensive, because it
+    /// computes a pairing.
     fn drawn(&self, signature: &Bytes, register: &Register) -> Option<Assemble> {
         let (freeze, key) = (self.frozen?, register.threshold()?);
         let statement = Beacon::statement(register.chain(), self.present, &freeze);
@@ -176,8 +181,8 @@ impl Views {
         Some(self.assemble(Some(beacon), seed, committee))
     }
 
-    /// Returns the seed that orders the seats when there is no draw. It may be predictable, because
-    /// it does not decide who gets a seat.
+    /// Returns the seed that determines the order of the committee members when there is no random
+    /// draw. The seed may be predictable, because it does not decide who is on the committee.
     fn seed(&self) -> Digest {
         let before = self.announced.as_ref().map(|announced| announced.at.digest);
         let mut hasher = Hasher::new(Domain::Ring);
@@ -187,8 +192,9 @@ impl Views {
         hasher.finish()
     }
 
-    /// Builds the reconfiguration for the latest assemble block from `seats` and the frozen
-    /// membership list. Includes the threshold key `made` if enough of the seats hold shares of it.
+    /// Builds the reconfiguration that installs the selected committee, from `seats` and the frozen
+    /// membership list. Includes the threshold key `made` if enough of the new committee members
+    /// hold shares of it.
     fn reconfiguration(
         &self,
         seats: Vec<NextSeat>,
@@ -242,18 +248,20 @@ impl Views {
 }
 
 impl Ledger {
-    /// Returns the freeze or assemble body that is due in the next block.
+    /// Returns the step of a view change that the next block should take, if any: freezing the
+    /// membership list or selecting the next committee.
     pub fn due(&self) -> Option<&Due> {
         self.due.as_ref()
     }
 
-    /// Returns the assemble body that results from the beacon `signature`, or `None` if the
-    /// signature is invalid.
+    /// Draws the next committee from the beacon `signature`, and returns the block body that
+    /// announces it. Returns `None` if the signature is invalid.
     pub fn drawn(&self, signature: &Bytes) -> Option<Assemble> {
         self.parts.views.drawn(signature, &self.register)
     }
 
-    /// Returns `body`, or an empty body if it is a control body that cannot take effect.
+    /// Returns `body`, or an empty body if it belongs to a control block, such as a
+    /// reconfiguration, that cannot take effect.
     ///
     /// Such a body was voted on without the ledger's state, and could name any committee. If the
     /// header committed to it, its certificate would look like proof that the view had ended.
@@ -277,7 +285,8 @@ impl Ledger {
         }
     }
 
-    /// Recomputes what is due in the next block, after the state has changed.
+    /// Recomputes which step of a view change the next block should take, after the state has
+    /// changed.
     pub(super) fn look_ahead(&mut self) {
         let next = self.height().next();
         self.due = self.parts.views.due(next, &self.register);
@@ -291,14 +300,15 @@ impl Ledger {
     }
 
     /// Returns whether the next block may end the view. That requires an announced committee, no
-    /// later freeze, and no threshold key generation in progress.
+    /// newer freeze of the membership list, and no threshold key generation in progress.
     pub fn may_reconfigure(&self) -> bool {
         let views = &self.parts.views;
         let is_open = views.announced.is_some() && views.frozen.is_none();
         is_open && !self.register.is_generating(self.height().next())
     }
 
-    /// Returns the reconfiguration that ends the view with these seats, if the view may end now.
+    /// Returns the reconfiguration that ends the view and installs the committee `seats`, if the
+    /// view may end now.
     pub fn reconfiguration(&self, seats: Vec<NextSeat>) -> Option<Reconfiguration> {
         let (views, made) = (&self.parts.views, self.made.as_deref());
         if !self.may_reconfigure() || !views.is_named(&seats) {
@@ -307,8 +317,8 @@ impl Ledger {
         views.reconfiguration(seats, &self.register, made)
     }
 
-    /// Returns whether `body` ends the view, because it matches the latest assemble block with its
-    /// membership list and committee.
+    /// Returns whether `body` ends the view. It does if it refers to the latest block that selected
+    /// a committee, and has the same committee and membership list.
     fn ends_view(&self, body: &Reconfiguration) -> bool {
         let Some(mut answer) = self.reconfiguration(body.seats.clone()) else {
             return false;

@@ -1,5 +1,5 @@
-//! Connects the replica to the pool: admits clients' groups, accepts other members' batches and
-//! sends our own.
+//! Connects the replica to the pool: admits clients' groups of transactions, accepts other members'
+//! batches and sends our own.
 //!
 //! A group whose result the ledger already knows is not ordered again. The pool itself enforces the
 //! limits and fairness, and `dissemination` handles retransmission.
@@ -34,8 +34,8 @@ impl Consortium {
         )
     }
 
-    /// Handles a submission like `Command::Submit`, for a group that is expected to read
-    /// `read_bytes` of stored values. They count towards its client's share of the pool.
+    /// Handles a submission like `Command::Submit`, for transactions that are expected to read
+    /// `read_bytes` of stored values. Those bytes count towards the client's share of the pool.
     pub(crate) fn submit_reading(
         &mut self,
         now: Time,
@@ -74,8 +74,8 @@ impl Consortium {
             let state = self.ordering.state();
             return Err(Denied::NotReady { state });
         }
-        // Reject a group that would wait longer than this, because the progress timer would blame
-        // the leader for the delay.
+        // Reject transactions that would wait longer than this, because the progress timer would
+        // blame the leader for the delay.
         let patience = Span(self.ordering.timeout().0 / 2);
         let ledger = &self.chain.ledger;
         if let Some(adopted) = self
@@ -93,8 +93,8 @@ impl Consortium {
         Ok(())
     }
 
-    /// Takes responsibility for an adopted batch: saves it if necessary, and retransmits it until
-    /// it is committed.
+    /// Takes responsibility for another member's batch that contains transactions that were also
+    /// submitted to us: saves it if necessary, and retransmits it until it is committed.
     fn see_to(&mut self, now: Time, adopted: Adopted, out: &mut Out) {
         let digest = adopted.digest;
         let Some(bytes) = self.pool.get(&digest).map(|batch| batch.bytes.clone()) else {
@@ -108,8 +108,9 @@ impl Consortium {
         self.arm_spread(out);
     }
 
-    /// Builds batches from the queued groups, and saves and sends them. A member that lags waits
-    /// instead, because the groups may have executed in blocks that it has not applied yet.
+    /// Builds batches from the queued transactions, and saves and sends them. A member that lags
+    /// waits instead, because the transactions may have executed in blocks that it has not applied
+    /// yet.
     pub(crate) fn flush(&mut self, now: Time, out: &mut Out) {
         if self.is_lagging() {
             return;
@@ -131,7 +132,8 @@ impl Consortium {
         self.arm_spread(out);
     }
 
-    /// Flushes queued groups after a block was applied, because flow control may have room again.
+    /// Builds batches from the queued transactions after a block was applied, because flow control
+    /// may have room again.
     pub(crate) fn flush_more(&mut self, now: Time, out: &mut Out) {
         let is_due = !self.is_flush_armed || !self.pool.has_own();
         if is_due && self.pool.has_unsent() {
@@ -162,17 +164,17 @@ impl Consortium {
                 self.note_held(digest, out);
                 self.on_arrived(now, &digest, out);
             }
-            // The origin is retransmitting because nothing commits the batch, so the leader may be
-            // down. All members must learn that a quorum holds the batch. Otherwise only the origin
-            // would ask for a new leader.
+            // The batch's sender is retransmitting because nothing commits the batch, so the leader
+            // may be down. All members must learn that a quorum holds the batch. Otherwise only the
+            // sender would ask for a new leader.
             pool::Taken::Known => self.note_held(digest, out),
             pool::Taken::Late | pool::Taken::OverQuota => {}
         }
     }
 
     /// Records a member's acknowledgement of `digests`. If we lead, or there is no leader, also
-    /// fetches batches that we dropped as superfluous but that others still wait for (see
-    /// `duplicates`).
+    /// fetches batches that we dropped as redundant but that other members still expect to be
+    /// ordered (see `duplicates`).
     pub(crate) fn on_held(&mut self, now: Time, from: MemberId, digests: &[Digest], out: &mut Out) {
         let Some(seat) = self.view.seat_of(&from) else {
             return;
@@ -194,8 +196,8 @@ impl Consortium {
         }
     }
 
-    /// Registers a proposal's inline batches with the pool, so that their groups are recognised as
-    /// already in progress.
+    /// Registers a proposal's inline batches with the pool, so that their transactions are
+    /// recognised as already in progress.
     pub(crate) fn note_riders(&mut self, body: &Body) {
         let bounds = self.options.genesis.parameters.bounds();
         for batch in body.batches() {

@@ -1,5 +1,5 @@
 //! Stores the pool's batches, indexed by digest, arrival order and expiry, and tracks how much each
-//! origin has stored.
+//! origin (the member that sent a batch) has stored.
 //!
 //! Invariants:
 //! - All indexes contain the same batches.
@@ -17,11 +17,12 @@ use crate::machine::Time;
 /// Whether this member is responsible for getting a batch committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Care {
-    /// Only its origin is responsible.
+    /// Only the member that created the batch is responsible for it.
     Others,
     /// We created the batch, or restored it from our log.
     Made,
-    /// Another member created the batch, but it contains a group that was also submitted to us.
+    /// Another member created the batch, but it contains a transaction group that was also
+    /// submitted to us.
     Adopted,
 }
 
@@ -35,7 +36,7 @@ pub(super) struct Entry {
     pub(super) arrival: u64,
     /// When the batch entered the pool.
     pub(super) since: Time,
-    /// The seats of the current view that have acknowledged the batch.
+    /// The committee members of the current view that have acknowledged the batch.
     pub(super) holders: SeatSet,
     pub(super) care: Care,
     /// The last height at which any of its transactions can execute.
@@ -94,7 +95,8 @@ impl BatchStore {
         self.ours > 0
     }
 
-    /// Returns the total weight of the adopted batches.
+    /// Returns the total weight of the adopted batches, which are other members' batches that we
+    /// have taken responsibility for.
     pub(super) fn adopted(&self) -> Weight {
         self.adopted
     }
@@ -104,13 +106,14 @@ impl BatchStore {
         self.used.get(origin).copied().unwrap_or_default()
     }
 
-    /// Returns the number of origins that have batches here.
+    /// Returns the number of members whose quotas have batches counted against them.
     pub(super) fn origins(&self) -> usize {
         self.used.len()
     }
 
-    /// Estimates the cost of other origins' batches that are ordered before our backlog, which
-    /// costs `own`, is done. A fair leader takes no more from any other origin than from `me`.
+    /// Estimates how much of other members' work is ordered before our own backlog is done. `own`
+    /// is the cost of our backlog. A fair leader takes no more from any other member than from `me`
+    /// in that time.
     pub(super) fn before(&self, me: &MemberId, own: u64) -> u64 {
         let others = self.used.iter().filter(|(origin, _)| *origin != me);
         others.map(|(_, used)| cost(*used).min(own)).sum()
@@ -150,7 +153,8 @@ impl BatchStore {
         assert!(before.is_none(), "a batch is stored only once");
     }
 
-    /// Marks another member's batch as adopted. It still counts against its origin's quota.
+    /// Takes responsibility for getting another member's batch committed. The batch still counts
+    /// against its sender's quota.
     pub(super) fn adopt(&mut self, digest: &Digest) {
         let entry = self.entries.get_mut(digest);
         if let Some(entry) = entry.filter(|entry| !entry.is_ours()) {

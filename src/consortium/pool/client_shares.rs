@@ -30,7 +30,8 @@ pub(super) fn expiry(group: &Group) -> Height {
     expiries.max().unwrap_or_default()
 }
 
-/// Identifies a group. It includes the client, because two clients can sign the same bytes.
+/// Identifies a signed group of transactions. The identifier includes the client, because two
+/// clients can sign the same bytes.
 pub(super) type GroupName = (PublicKey, Digest);
 
 /// Returns the identifier of `group`.
@@ -38,14 +39,15 @@ pub(super) fn name(group: &Group) -> GroupName {
     (group.client, group.digest)
 }
 
-/// The admitted weight of one class, per client and in total.
+/// The load that we have admitted from one class of clients (known or new), per client and in
+/// total.
 #[derive(Clone, Debug, Default)]
 struct Tally {
     clients: BTreeMap<PublicKey, Weight>,
     total: Weight,
 }
 
-/// The accounting entry for an admitted group.
+/// The accounting entry for an admitted group of transactions.
 #[derive(Clone, Copy, Debug)]
 struct Held {
     class: Class,
@@ -54,8 +56,9 @@ struct Held {
     waits: bool,
 }
 
-/// The groups that we have admitted and not yet seen committed. Queued groups are stored here. For
-/// groups that are already in a batch, only the weight is kept.
+/// The transaction groups that we have admitted and not yet seen committed. Queued groups are
+/// stored here. For groups that are already in a batch, only their size and transaction count are
+/// kept.
 #[derive(Clone, Debug)]
 pub(super) struct Admitted {
     bound: Weight,
@@ -100,7 +103,7 @@ impl Admitted {
         self.queue.weight()
     }
 
-    /// Returns the cost of the queued groups.
+    /// Returns the estimated work of ordering and executing the queued transactions.
     pub(super) fn waiting(&self) -> u64 {
         cost(self.unsent())
     }
@@ -156,7 +159,8 @@ impl Admitted {
         if with.fits(&self.bound.share(1, FAIR_SHARE * clients)) {
             return total.fits(&self.bound);
         }
-        // A client's first group is exempt from the per-client limit, however large it is.
+        // Exempt a client's first transaction group from the per-client limit, however large the
+        // group is.
         let is_little = used.is_none() || with.fits(&self.bound.share(1, CLIENT_SHARE));
         let has_class_room = class == Class::Known
             || tally.total == Weight::default()
@@ -178,11 +182,11 @@ impl Admitted {
         let (signed, group) = checked.into_inner();
         let queued = Queued { signed, group };
         let (class, mut weight) = (self.class(&queued.group.client), queued.weight());
-        // The charge is capped, so that any group fits into an empty pool.
+        // Cap the charge for expected reads, so that any transaction group fits into an empty pool.
         let charge_max = self.bound.share(1, NEW_SHARE).bytes;
         weight.read_bytes = read_bytes.min(charge_max.saturating_sub(weight.bytes));
-        // A group that was committed through another member stays in the queue until its turn, so
-        // the queue needs its own check.
+        // Check the queue's size separately. A group that was committed through another member no
+        // longer counts as admitted, but stays in the queue until it reaches the front.
         let has_place = self.unsent().plus(weight).fits(&self.bound);
         if !has_place || !self.has_room(class, &queued.group.client, weight) {
             return Err(Denied::Busy {
@@ -230,8 +234,8 @@ impl Admitted {
         }
     }
 
-    /// Releases groups that were committed, whichever member admitted them, and marks their clients
-    /// as known.
+    /// Releases groups that were committed, whichever member admitted them, and records that their
+    /// clients have had a transaction executed.
     pub(super) fn committed(&mut self, groups: &[Group]) {
         let mut last = None;
         for client in groups.iter().map(|group| group.client) {

@@ -56,7 +56,8 @@ impl Consortium {
             .for_each(|digest| self.spread_lone(now, digest, out));
     }
 
-    /// Sends an adopted batch to the committee if too few members hold it.
+    /// Sends an adopted batch to the committee if too few members hold it. We adopt another
+    /// member's batch when it contains transactions that a client also submitted to us.
     ///
     /// Clients often submit to several members at once, so most adopted batches are already on
     /// their way to everyone. A batch that arrived recently is therefore checked again later, when
@@ -127,9 +128,9 @@ impl Consortium {
         }
     }
 
-    /// Sends our batches to a seat that has reconnected and may be needed for their quorum, or to
-    /// the whole committee after a leader change. Sends at most [`FETCH_BYTES`], and leaves the
-    /// rest to retransmission.
+    /// Sends our batches to a committee member that has reconnected and may be needed for their
+    /// quorum, or to the whole committee after a leader change. Sends at most [`FETCH_BYTES`], and
+    /// leaves the rest to retransmission.
     pub(crate) fn give_batches(&self, to: To<MemberId>, out: &mut Out) {
         let mut bytes = 0;
         for batch in self.to_spread() {

@@ -1,4 +1,5 @@
-//! Avoids ordering the same group twice when a client submits it to several members.
+//! Avoids ordering the same group of transactions twice when a client submits it to several
+//! members.
 //!
 //! The ledger executes a transaction at most once in any case, so duplicates only waste bandwidth
 //! and block space. The pool deals with a duplicate at whichever of these stages it first notices
@@ -6,7 +7,7 @@
 //!
 //! 1. **Adoption.** If a submitted group is already in another member's batch, we do not put it in
 //!    a batch of our own. We *adopt* that batch, which means that we retransmit it and expect it to
-//!    commit as if we had created it. A faulty origin therefore cannot suppress the group by
+//!    commit as if we had created it. A faulty sender therefore cannot suppress the group by
 //!    withholding its batch. This also works for a *rider*, a batch that we have only seen inline
 //!    in a proposal.
 //! 2. **Skipping.** If two members batched the group at the same moment, the leader does not
@@ -30,16 +31,18 @@ use crate::crypto::{Digest, Verified};
 use crate::machine::{Span, Time};
 use crate::mutants::{self, Mutant};
 
-/// How long after a batch was dropped its copies and acknowledgements are treated as merely late.
-/// After that, they show that the sender still waits for the batch. This is shorter than the delay
-/// before holders acknowledge a batch to the whole committee, so that those acknowledgements count.
+/// How long after we drop a redundant batch its copies and acknowledgements are ignored as late
+/// arrivals. After this time, they show that the sender is still waiting for the batch to be
+/// ordered. It is shorter than the delay before members acknowledge a batch to the whole committee,
+/// so that those acknowledgements are not ignored.
 const ECHO_ENDS: Span = Span::from_ms(100);
 
 /// How long after a batch's arrival we expect to have all its holders' acknowledgements. This is
-/// twice the delay after which they broadcast them.
+/// twice the time for which a holder waits before it broadcasts its acknowledgement.
 const ECHOED: Span = Span::from_ms(300);
 
-/// Another member's batch that this member has just adopted, and must now get committed.
+/// Another member's batch that contains transactions that were also submitted to us. We have
+/// adopted it, which means that we must now get it committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Adopted {
     /// The digest of the batch.
@@ -49,7 +52,8 @@ pub struct Adopted {
     pub is_saved: bool,
 }
 
-/// When a batch was dropped as superfluous, and which seats have acknowledged it since.
+/// When a batch was dropped because ordering it would have no effect, and which committee members
+/// have acknowledged it since.
 #[derive(Clone, Debug)]
 pub(super) struct Dropped {
     since: Time,
@@ -66,7 +70,8 @@ impl Dropped {
 }
 
 impl Pool {
-    /// Records a batch that arrived inline in an open proposal. Call [`Pool::mark_proposed`] first.
+    /// Records a batch that arrived inline in a proposal that is not applied yet. Call
+    /// [`Pool::mark_proposed`] first.
     pub fn ride(&mut self, batch: Verified<CheckedBatch>) {
         let digest = batch.digest;
         if self.open_proposals.contains(&digest) && self.batch_store.get(&digest).is_none() {
@@ -80,15 +85,16 @@ impl Pool {
         self.riders.get(digest)
     }
 
-    /// Forgets a rider, because its proposal is no longer open or the batch has entered the store.
+    /// Forgets a batch that was known only from being inline in a proposal. Called when that
+    /// proposal is closed or the batch enters the store.
     pub(super) fn dismount(&mut self, digest: &Digest) {
         if let Some(batch) = self.riders.remove(digest) {
             self.group_index.remove(&batch.groups, digest);
         }
     }
 
-    /// Finds a batch that contains `group` and that we can adopt. Prefers one that is already
-    /// proposed, and otherwise takes the earliest.
+    /// Finds an existing batch that already contains `group` and that we can take responsibility
+    /// for. Prefers a batch that is already proposed, and otherwise takes the earliest.
     pub(super) fn elsewhere(&self, group: &Group) -> Option<Digest> {
         let places = self.group_index.of(group).iter();
         // A batch that was already committed is only here because a proposal names it again, and
@@ -111,7 +117,8 @@ impl Pool {
         })
     }
 
-    /// Adopts a batch. Returns `None` if it is unknown or already ours.
+    /// Takes responsibility for getting another member's batch committed. Returns `None` if it is
+    /// unknown or already ours.
     pub(super) fn adopt(&mut self, digest: &Digest, now: Time) -> Option<Adopted> {
         let rider = self.riders.get(digest).cloned();
         let is_saved = rider.is_none();
@@ -145,9 +152,9 @@ impl Pool {
         (now - entry.since >= ECHOED).then_some(true)
     }
 
-    /// Moves a batch to the queue of `by`, which also has an interest in it, if that queue is
-    /// shorter. This prevents an origin from delaying a group by placing it behind a flood of its
-    /// own batches.
+    /// Moves a batch from its sender's queue to the queue of `by`, another member that wants it
+    /// ordered, if that queue is shorter. Otherwise a faulty sender could delay a client's
+    /// transactions by placing them behind a flood of its own batches.
     pub(super) fn shorten(&mut self, digest: &Digest, by: MemberId) {
         let Some(entry) = self.batch_store.get(digest) else {
             return;
@@ -178,7 +185,8 @@ impl Pool {
         while let Some(queued) = self.own.next(&open, most) {
             let found = self.elsewhere(&queued.group);
             if found.is_some() || ledger.has_ended(&queued.group) {
-                // Adopt at once, so that the next group sees the updated adoption quota.
+                // Adopt the batch now, so that it counts against the limit on adopted batches when
+                // the next group is checked.
                 adopted.extend(found.and_then(|digest| self.adopt(&digest, now)));
                 self.own.release(std::slice::from_ref(&queued.group));
             } else {
@@ -198,7 +206,8 @@ impl Pool {
         }
     }
 
-    /// Returns whether every group of a batch is already in some other batch of an open proposal.
+    /// Returns whether every transaction group in this batch is also in another batch that is
+    /// already proposed.
     pub(super) fn is_spoken_for(&self, digest: &Digest) -> bool {
         let Some(entry) = self.batch_store.get(digest) else {
             return false;
@@ -213,8 +222,9 @@ impl Pool {
         }) && !mutants::is(Mutant::TakenAgain)
     }
 
-    /// Releases the groups of a committed batch, and marks other batches that share a group with it
-    /// as possibly superfluous.
+    /// Releases the pool capacity that a committed batch's transactions used. Other batches that
+    /// contain some of the same transactions are marked for a later check, because they may now be
+    /// redundant.
     pub(super) fn note_executed(&mut self, digest: &Digest) {
         let entry = self.batch_store.get(digest).map(|entry| &entry.batch);
         let Some(batch) = entry.or(self.riders.get(digest)) else {
@@ -228,7 +238,8 @@ impl Pool {
         self.own.committed(&batch.groups);
     }
 
-    /// Drops the batches that have become superfluous. Call this after each applied block.
+    /// Drops the batches that have become superfluous, meaning that ordering them would have no
+    /// effect. Call this after each applied block.
     ///
     /// It checks the batches that shared a group with a committed batch, unless an open proposal
     /// needs them. A batch can also become superfluous in other ways, for example through a
@@ -249,8 +260,9 @@ impl Pool {
         }
     }
 
-    /// Drops a batch if it is superfluous, and returns whether it did. A batch that was dropped
-    /// before and then accepted again is kept, because another member waits for it to be ordered.
+    /// Drops a batch if ordering it would have no effect, and returns whether it did. A batch that
+    /// was dropped before and then accepted again is kept, because another member waits for it to
+    /// be ordered.
     fn drop_superfluous(&mut self, digest: &Digest, ledger: &Ledger, now: Time) -> bool {
         let entry = self.batch_store.get(digest);
         let is_over = entry.is_some_and(|entry| ledger.has_settled(&entry.batch));
@@ -283,9 +295,9 @@ impl Pool {
         is_wanted
     }
 
-    /// Returns whether to accept a batch that is settled or committed. We do if an open proposal
-    /// names it, or if it still arrives [`ECHO_ENDS`] after it was dropped. Otherwise it is
-    /// recorded as dropped.
+    /// Returns whether to accept a batch that is already committed, or whose transactions can have
+    /// no further effect. We accept it if a pending proposal refers to it, or if it is still
+    /// arriving [`ECHO_ENDS`] after we dropped it. Otherwise it is recorded as dropped.
     pub(super) fn insists(&mut self, digest: &Digest, now: Time) -> bool {
         let dropped = self.superfluous.get_mut(digest);
         let is_late = dropped.is_some_and(|dropped| now - dropped.since >= ECHO_ENDS);
@@ -298,8 +310,8 @@ impl Pool {
     }
 
     /// Records that `by` has acknowledged a batch that we dropped a while ago. Returns how many
-    /// seats have done so, and therefore still wait for the batch to be ordered. Returns 0 for any
-    /// other batch, and for a repeated acknowledgement.
+    /// committee members have done so, and therefore still wait for the batch to be ordered.
+    /// Returns 0 for any other batch, and for a repeated acknowledgement.
     pub fn miss(&mut self, digest: &Digest, by: Seat, now: Time) -> usize {
         let is_known = self.batch_store.get(digest).is_some() || self.committed.contains(digest);
         let dropped = self.superfluous.get_mut(digest).filter(|_| !is_known);

@@ -1,11 +1,12 @@
-//! Predicts how long a new group would wait, so that overload is rejected at admission instead of
-//! causing leader changes.
+//! Predicts how long a new transaction would wait, so that overload is rejected at admission
+//! instead of causing leader changes.
 //!
 //! The prediction is `backlog / rate + base`.
 //!
-//! The *rate* is the cost that the ledger applies per second. Without a backlog, a measurement
-//! shows the demand and not the capacity, so it may raise the estimate but never lowers it. A
-//! ledger that was slow can thus show that it is fast again, even though little is being admitted.
+//! The *rate* is the work that the ledger applies per second, measured as *cost*: bytes, plus a
+//! fixed amount per transaction. Without a backlog, a measurement shows the demand and not the
+//! capacity, so it may raise the estimate but never lowers it. A ledger that was slow can thus show
+//! that it is fast again, even though little is being admitted.
 //!
 //! The *base* covers the batch delay, round trips and disk syncs. It is measured as the part of our
 //! own batches' latency that the work applied in the meantime does not explain.
@@ -15,8 +16,8 @@
 use crate::crypto::Digest;
 use crate::machine::{Span, Time};
 
-/// The initial rate, in cost per second. It can be optimistic, because measurements under load
-/// correct it on a slower machine.
+/// The initial estimate of the ledger's throughput, in bytes of work per second. It can be
+/// optimistic, because measurements under load correct it on a slower machine.
 const RATE_FIRST: u64 = 4 << 20;
 /// The minimum length of a measurement interval. Shorter ones are too noisy, because blocks come in
 /// bursts.
@@ -27,7 +28,7 @@ const WAIT_MAX: Span = Span::from_ms(60_000);
 #[derive(Clone, Copy, Debug)]
 struct Stretch {
     since: Time,
-    /// The cost of the blocks applied in the interval.
+    /// The estimated work, in bytes, of the blocks applied in the interval.
     cost: u64,
     /// Whether there was a backlog throughout: after each block, at least as much work remained as
     /// the block contained.
@@ -46,11 +47,11 @@ struct Probe {
 /// The estimator's state.
 #[derive(Clone, Debug)]
 pub(super) struct ExpectedWait {
-    /// The estimated capacity, in cost per second.
+    /// The ledger's estimated throughput, in bytes of work per second.
     rate: u64,
     /// The estimated latency of a transaction when there is no backlog.
     base: Span,
-    /// The total cost of all applied blocks.
+    /// The total estimated work, in bytes, of all applied blocks.
     done: u64,
     stretch: Option<Stretch>,
     probe: Option<Probe>,
@@ -88,8 +89,9 @@ impl ExpectedWait {
         }
     }
 
-    /// Updates the rate. A higher sample replaces it. A lower one counts only under load, and
-    /// closes a quarter of the gap, so that one slow interval has little effect.
+    /// Updates the throughput estimate. A higher sample replaces the estimate. A lower sample
+    /// counts only under load, and moves the estimate a quarter of the way, so that one slow
+    /// interval has little effect.
     fn measured(&mut self, sample: u64, is_loaded: bool) {
         if sample >= self.rate {
             self.rate = sample;

@@ -1,4 +1,4 @@
-//! A fair queue of the groups that wait to be put into a batch.
+//! A fair queue of the transaction groups that wait to be put into a batch.
 //!
 //! Clients are served by start-time fair queueing (Goyal, Vin and Cheng, 1996), weighted by cost.
 //! While two clients both have groups queued, the service they receive differs by about one group
@@ -24,7 +24,7 @@ pub(super) enum Class {
     New,
 }
 
-/// A queued group, in its signed and its decoded form.
+/// A queued group of transactions, in its signed and its decoded form.
 #[derive(Clone, Debug)]
 pub(super) struct Queued {
     pub(super) signed: SignedGroup,
@@ -37,11 +37,11 @@ impl Queued {
     }
 }
 
-/// How many idle clients are remembered, in addition to one per queued group. Beyond that, all idle
-/// clients are forgotten.
+/// How many idle clients keep their position in the fair queue, beyond one for each queued
+/// transaction group. If there are more, all idle clients are forgotten.
 const RESTING_MAX: usize = 1_024;
 
-/// One client's queued groups within a class.
+/// The totals for one client's queued transaction groups.
 #[derive(Clone, Copy, Debug, Default)]
 struct Turn {
     groups: usize,
@@ -50,7 +50,7 @@ struct Turn {
     end: u64,
 }
 
-/// The queue of one class.
+/// The queue for one class of clients, either known or new.
 #[derive(Clone, Debug, Default)]
 struct Flow {
     /// The groups, ordered by virtual start time and then by arrival.
@@ -62,7 +62,8 @@ struct Flow {
     busy: usize,
     /// The virtual time, which is the start time of the group that was served last.
     now: u64,
-    /// The cost served so far. The class with the lower value is served next.
+    /// The total work that has been dequeued for this class of clients. The class with the lower
+    /// total is served next.
     served: u64,
     cost: u64,
 }
@@ -100,8 +101,9 @@ impl Flow {
         Some(queued)
     }
 
-    /// Estimates the cost served until a new group of `client` with this `cost` is done. Each other
-    /// active client is served at most as much as this one.
+    /// Estimates how much work is dequeued until a new transaction group of `client` is done,
+    /// including the group's own `cost`. In that time, each other active client is served at most
+    /// as much as `client`.
     fn before(&self, client: &PublicKey, cost: u64) -> u64 {
         let own = self.clients.get(client).filter(|turn| turn.groups > 0);
         let others = self.busy - usize::from(own.is_some());
@@ -111,7 +113,7 @@ impl Flow {
     }
 }
 
-/// The queues of both classes.
+/// The queues for both classes of clients, known and new.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Queue {
     known: Flow,
@@ -135,7 +137,7 @@ impl Queue {
             Class::New => (&mut self.new, &self.known),
         };
         if flow.waiting.is_empty() {
-            // A class earns no credit for the time in which it was empty.
+            // A class of clients earns no credit for the time in which its queue was empty.
             flow.served = flow.served.max(other.served);
         }
         self.weight.add(queued.weight());
@@ -167,8 +169,8 @@ impl Queue {
         Some(queued)
     }
 
-    /// Estimates the cost served in both classes until a new group of `client` with this `cost` is
-    /// done.
+    /// Estimates how much work is dequeued, for known and new clients together, until a new
+    /// transaction group of `client` is done. `cost` is the work of that group.
     pub(super) fn before(&self, class: Class, client: &PublicKey, cost: u64) -> u64 {
         let (flow, other) = self.flows(class);
         let own = flow.before(client, cost);

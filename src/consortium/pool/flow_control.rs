@@ -1,10 +1,11 @@
-//! Limits the cost of this member's batches that are in flight, meaning sent but not yet applied.
+//! Limits the *cost* (the estimated work, in bytes) of this member's batches that are in flight,
+//! meaning sent but not yet applied.
 //!
-//! Groups above the limit stay in the fair queue, where a new client can still overtake a busy one.
-//! As in TCP Vegas (Brakmo and Peterson, 1995), the limit is steered by delay. We time one batch at
-//! a time. If it takes longer than a target, the limit shrinks by a quarter. Otherwise the limit
-//! grows, provided that groups are waiting. Any bottleneck, whether in the network, ordering or
-//! execution, shows up in that time, so no rate has to be estimated.
+//! Transactions above the limit stay in the fair queue, where a new client can still overtake a
+//! busy one. As in TCP Vegas (Brakmo and Peterson, 1995), the limit is steered by delay. We time
+//! one batch at a time. If it takes longer than a target, the limit shrinks by a quarter. Otherwise
+//! the limit grows, provided that groups are waiting. Any bottleneck, whether in the network,
+//! ordering or execution, shows up in that time, so no rate has to be estimated.
 //!
 //! The target is derived from the latency of a *lone* batch, one that did not queue behind our own
 //! batches. At the minimum limit, essentially one batch is in flight at a time, which measures that
@@ -17,16 +18,18 @@ use crate::machine::{Span, Time};
 /// The lowest target latency. It is long enough for blocks to be large, and short enough that the
 /// next client in the queue waits for little more than two blocks.
 const TARGET: Span = Span::from_ms(60);
-/// The target latency as a multiple of the lone latency, if that exceeds [`TARGET`].
+/// The target latency, as a multiple of the latency of a batch that did not queue behind our other
+/// batches. It applies only if the result exceeds [`TARGET`].
 const LONES: u64 = 2;
-/// The cap on that multiple. A lone batch that is this slow may be queued behind other members'
-/// batches, and if all members doubled its latency, they would lengthen the queue in turns.
+/// The cap on the target that results from [`LONES`]. A batch that is this slow without any queue
+/// of our own may be waiting behind other members' batches. If every member then aimed for twice
+/// that latency, they would keep lengthening the shared queue.
 const DOUBLED_MAX: Span = Span::from_ms(1_000);
 /// The highest target latency.
 const TARGET_MAX: Span = Span::from_ms(5_000);
-/// Limits, in units of cost. `FIRST` is the initial limit, `LEAST` the minimum and `MOST` the
-/// maximum. Near the target latency the limit grows by `STEP`, and far below it by half. At the
-/// minimum limit, less than `LITTLE` in flight counts as nothing.
+/// Bounds on the work in flight, in bytes. `FIRST` is the initial limit, `LEAST` the minimum and
+/// `MOST` the maximum. Near the target latency the limit grows by `STEP`, and far below it by half.
+/// At the minimum limit, less than `LITTLE` in flight counts as nothing.
 const FIRST: u64 = 128 << 10;
 const LEAST: u64 = 32 << 10;
 const LITTLE: u64 = LEAST / 8;
@@ -38,7 +41,7 @@ const STEP: u64 = 32 << 10;
 struct Probe {
     batch: Digest,
     since: Time,
-    /// Whether the batch was sent without a queue of our own making, so that it measures the lone
+    /// Whether the batch did not queue behind our other batches, so that it measures the baseline
     /// latency.
     is_lone: bool,
 }
@@ -47,7 +50,8 @@ struct Probe {
 #[derive(Clone, Debug)]
 pub(super) struct FlowControl {
     limit: u64,
-    /// The latency of a lone batch, or zero before the first measurement.
+    /// The baseline latency, measured on a batch that did not queue behind our other batches. It is
+    /// zero before the first measurement.
     lone: Span,
     laps: LapTimes,
     probe: Option<Probe>,
@@ -69,13 +73,13 @@ impl FlowControl {
         self.laps.queued()
     }
 
-    /// Returns the cost that may be in flight.
+    /// Returns how much work, in bytes, may be in flight.
     pub(super) fn limit(&self) -> u64 {
         self.limit
     }
 
-    /// Returns whether another batch may be sent while the cost `sent` is in flight. Even at the
-    /// minimum limit, a small batch that is stuck does not block the next one.
+    /// Returns whether another batch may be sent while `sent` bytes of work are in flight. Even at
+    /// the minimum limit, a small batch that is stuck does not block the next one.
     pub(super) fn has_room(&self, sent: u64) -> bool {
         let most = if self.limit == LEAST {
             LITTLE
@@ -126,7 +130,7 @@ impl FlowControl {
     }
 
     /// Returns the target latency in microseconds. Below [`TARGET_MAX`], it is at least a quarter
-    /// above the lone latency.
+    /// above the baseline latency of a batch that did not queue.
     fn target(&self) -> u64 {
         let doubled = self.doubled(DOUBLED_MAX);
         doubled.max(self.lone.0 / 4 * 5).min(TARGET_MAX.0)
@@ -142,8 +146,8 @@ impl FlowControl {
         self.probe.take_if(|probe| probe.batch == *batch);
     }
 
-    /// Discards the running measurement and the lap times, for example because they include a
-    /// leader change.
+    /// Discards the running measurement and the recorded latencies, for example because they
+    /// include a leader change.
     pub(super) fn interrupt(&mut self) {
         self.probe = None;
         self.laps = LapTimes::default();

@@ -1,4 +1,5 @@
-//! An index from each group to the batches that contain it, which `duplicates` uses.
+//! An index from each transaction group to the batches that contain it. The `duplicates` module
+//! uses it.
 //!
 //! A batch is listed once per group, even if it repeats the group. Only the first [`PLACES_MAX`]
 //! batches of a group are listed.
@@ -8,11 +9,11 @@ use crate::blocks::Group;
 use crate::consortium::Lookup;
 use crate::crypto::Digest;
 
-/// The maximum number of batches listed for one group. A faulty member could put the same group
-/// into any number of batches.
+/// The maximum number of batches listed for one transaction group. A faulty member could put the
+/// same group into any number of batches.
 const PLACES_MAX: usize = 8;
 
-/// The digests of each group's batches, in arrival order.
+/// For each transaction group, the digests of the batches that contain it, in arrival order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct GroupIndex(Lookup<GroupName, Vec<Digest>>);
 

@@ -84,23 +84,26 @@ use crate::crypto::{Digest, Verified};
 use crate::machine::{Span, Time};
 use crate::mutants::{self, Mutant};
 
-/// The maximum size of the groups that this member has admitted and not yet seen committed.
+/// The maximum size of the transactions that this member has admitted and not yet seen committed.
 pub const POOL_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of transactions that this member has admitted and not yet seen committed.
 pub const POOL_TRANSACTIONS_MAX: usize = 50_000;
-/// One client may use at most 1/`CLIENT_SHARE` of the admission capacity. Its first group is
-/// exempt.
+/// One client may use at most 1/`CLIENT_SHARE` of the admission capacity. The first group of
+/// transactions that it submits is exempt.
 pub const CLIENT_SHARE: usize = 16;
 /// A client's fair share is 1/`FAIR_SHARE` of the admission capacity, divided by the number of
-/// active clients in its class. Within that share, it is never rejected because of other clients.
+/// active clients in its class (known or new). Within that share, a client is never rejected
+/// because of other clients.
 pub const FAIR_SHARE: usize = 64;
-/// New clients can exceed their fair shares only while they together use at most 1/`NEW_SHARE` of
-/// the admission capacity.
+/// New clients, meaning those without a recently executed transaction, can exceed their fair shares
+/// only while they together use at most 1/`NEW_SHARE` of the admission capacity.
 pub const NEW_SHARE: usize = 4;
 /// The fraction of the admission capacity, as numerator and denominator, above which only clients
 /// within their fair share are admitted.
 pub const CROWDED: (usize, usize) = (5, 8);
-/// Adopted batches may weigh at most 1/`ADOPTED_SHARE` of the admission capacity.
+/// We take responsibility for (adopt) other members' batches that contain transactions that were
+/// also submitted to us. Such batches may total at most 1/`ADOPTED_SHARE` of the admission
+/// capacity.
 pub const ADOPTED_SHARE: usize = 8;
 /// The maximum number of clients that are remembered as having had a transaction executed recently.
 pub const KNOWN_CLIENTS_MAX: usize = 1 << 16;
@@ -111,13 +114,14 @@ pub const ORIGINS_BYTES_MAX: usize = 1 << 30;
 pub const ORIGINS_TRANSACTIONS_MAX: usize = 800_000;
 /// The size at which this member closes a batch.
 pub const BATCH_BYTES_TARGET: usize = 256 << 10;
-/// The batch delay: how long groups are collected while one of our earlier batches is in flight.
+/// The batch delay: how long transactions are collected while one of our earlier batches is in
+/// flight.
 pub const GATHER: Span = Span::from_ms(4);
 /// The longest batch delay, which applies when our batches spend time in queues.
 const GATHER_MAX: Span = Span::from_ms(20);
 /// How many digests of committed batches are remembered, so that late copies can be ignored.
 pub const COMMITTED_MAX: usize = 1 << 16;
-/// How many acknowledgements are kept per seat for batches that have not arrived yet.
+/// How many acknowledgements are kept per committee member for batches that have not arrived yet.
 pub const EARLY_MAX: usize = 4096;
 /// The longest retry delay that is suggested to a client, in milliseconds.
 pub const RETRY_AFTER_MS_MAX: u64 = 5_000;
@@ -144,8 +148,8 @@ pub enum Taken {
     Known,
     /// The batch is already committed, so this copy was dropped.
     Late,
-    /// The batch was dropped because its origin is over its quota. It must be fetched if a proposal
-    /// names it.
+    /// The batch was dropped because its sender is over its quota. The batch must be fetched if a
+    /// proposal names it.
     OverQuota,
 }
 
@@ -153,7 +157,7 @@ pub enum Taken {
 #[derive(Clone, Debug)]
 struct Holding {
     quorum: usize,
-    /// This member's seat, if it has one.
+    /// This member's index in the committee, if it is on the committee.
     seat: Option<Seat>,
     /// Acknowledgements that arrived before their batch.
     early: BTreeMap<Seat, RecentDigests>,
@@ -167,26 +171,29 @@ pub struct Pool {
     own: Admitted,
     batch_store: BatchStore,
     ready_batches: ReadyBatches,
-    /// The batches that we expect the leader to order, by arrival: our own, and those that are
-    /// ready.
+    /// The batches that we expect the leader to order, in arrival order: our own, and those that a
+    /// quorum has acknowledged.
     work: BTreeMap<u64, Time>,
     /// The subset of `work` that is not in any open proposal.
     left_out: BTreeMap<u64, Time>,
-    /// The batches that are not in `work`.
+    /// Other members' batches that no quorum has acknowledged, and that are therefore not in
+    /// `work`.
     unheld: Unheld,
     open_proposals: OpenProposals,
-    /// Batches that are known only because they are inline in an open proposal.
+    /// Batches that are known only because they are inline in a proposal that is not applied yet.
     riders: BTreeMap<Digest, Verified<CheckedBatch>>,
     group_index: GroupIndex,
     committed: RecentDigests,
     /// Batches that were dropped or not accepted because ordering them would have no effect.
     superfluous: RecentDigests<Dropped>,
-    /// Batches that may be superfluous, because one of their groups was committed in another batch.
+    /// Batches that may be redundant, because some of their transactions were committed in another
+    /// batch.
     doubtful: BTreeSet<Digest>,
     overtaken: OvertakenBatches,
     expected_wait: ExpectedWait,
     flow_control: FlowControl,
-    /// Whether our last batch had several groups, which suggests that several clients are active.
+    /// Whether our last batch had several transaction groups, which suggests that several clients
+    /// are active.
     has_company: bool,
     /// The last applied height.
     applied: Height,
@@ -235,8 +242,8 @@ impl Pool {
         };
         self.overtaken = OvertakenBatches::default();
         if self.holding.seat.is_none() {
-            // Without a seat we only see fetched blocks, which yield no measurements, so the old
-            // limit would never change.
+            // Reset flow control, because outside the committee we only see fetched blocks. Those
+            // yield no latency measurements, so the old limit would never change.
             self.flow_control = FlowControl::new();
         }
         let own: SeatSet = self.holding.seat.into_iter().collect();
@@ -269,7 +276,7 @@ impl Pool {
     }
 
     /// Like [`Pool::admit`], for a group that is expected to read `read_bytes` of stored values.
-    /// They take up room in the pool like the group's own bytes.
+    /// Those bytes take up room in the pool like the group's own bytes.
     pub(crate) fn admit_reading(
         &mut self,
         group: Verified<(SignedGroup, Group)>,
@@ -288,8 +295,8 @@ impl Pool {
         let own = self.own.before(&group.0, &group.1);
         let others = self.batch_store.before(&self.options.me, own);
         let wait = self.expected_wait.wait(own + others);
-        // Always allow twice the flow control limit. The limit only grows while groups are queued,
-        // so without a queue we would never find out that the ledger can do more.
+        // Always admit up to twice the flow control limit. That limit only grows while transactions
+        // are queued, so without a queue we would never find out that the ledger can handle more.
         let is_idle = self.own.total() == Weight::default() || own <= 2 * self.flow_control.limit();
         if wait > patience && !is_idle {
             let late = Span(wait.0 - patience.0).as_ms();
@@ -301,11 +308,11 @@ impl Pool {
         Ok(None)
     }
 
-    /// Returns how long to collect groups before building a batch.
+    /// Returns how long to collect transactions before building a batch.
     ///
-    /// If none of our batches is in flight, a group normally goes at once. Otherwise the delay
-    /// grows with the time that our batches spend in queues. Under such load, a member with several
-    /// clients also waits briefly for the clients that its last batch has just served.
+    /// If none of our batches is in flight, a transaction is normally sent at once. Otherwise the
+    /// delay grows with the time that our batches spend in queues. Under such load, a member with
+    /// several clients also waits briefly for the clients that its last batch has just served.
     pub fn gathers_for(&self) -> Span {
         let queued = self.flow_control.queued();
         match self.has_own() {
@@ -326,9 +333,9 @@ impl Pool {
         self.own.is_full(self.flow_control.batch_cost_max()) && self.may_send()
     }
 
-    /// Builds batches from the queued groups, as far as flow control allows. Returns the new
-    /// batches, which the caller must save and send, and the batches that were [`Adopted`] because
-    /// they already contain some of the groups.
+    /// Builds batches from the queued transaction groups, as far as flow control allows. Returns
+    /// the new batches, which the caller must save and send, and the batches that were [`Adopted`]
+    /// because they already contain some of the groups.
     ///
     /// If a new batch would be identical to a committed one and is too large to be padded, its
     /// groups are dropped, and their clients must sign them again.
@@ -365,7 +372,8 @@ impl Pool {
     fn take_own(&mut self, batch: Verified<CheckedBatch>, since: Time) {
         let digest = batch.digest;
         if self.batch_store.get(&digest).is_some() {
-            // Another member built an identical batch, so adopt that one.
+            // Another member built an identical batch, so take responsibility for that batch
+            // instead of storing a copy.
             self.batch_store.adopt(&digest);
             self.place(&digest);
         } else {
@@ -412,7 +420,7 @@ impl Pool {
         self.place(&digest);
     }
 
-    /// Records that the seat `by` of the current view has acknowledged a batch.
+    /// Records that the committee member with the index `by` has acknowledged a batch.
     pub fn hold(&mut self, digest: &Digest, by: Seat) {
         let quorum = self.holding.quorum;
         if let Some(entry) = self.batch_store.get_mut(digest) {
@@ -466,12 +474,13 @@ impl Pool {
         }
     }
 
-    /// Selects the batches for the leader's next proposal, fairly between origins and oldest first.
-    /// Selects up to `bytes_target` bytes, but at least one batch if any is available.
+    /// Selects the batches for the leader's next proposal, fairly between the members that sent
+    /// them and oldest first. Selects up to `bytes_target` bytes, but at least one batch if any is
+    /// available.
     ///
-    /// Ready batches are referred to by digest. Small batches that are not ready yet are included
-    /// inline, up to [`INLINE_BYTES_MAX`] in total. A batch is skipped if it, or each of its
-    /// groups, is already in an open proposal (see [`Pool::mark_proposed`]).
+    /// Batches that a quorum holds are referred to by digest. Small batches that no quorum holds
+    /// yet are included inline, up to [`INLINE_BYTES_MAX`] in total. A batch is skipped if it, or
+    /// each of its groups, is already in an open proposal (see [`Pool::mark_proposed`]).
     pub fn pick(&self, bytes_target: usize, count_max: usize) -> Vec<BatchRef> {
         let count_max = count_max.min(BLOCK_BATCHES_MAX);
         let picked = self
@@ -528,8 +537,8 @@ impl Pool {
     }
 
     /// Updates the rate estimates and the censorship check for a block that this member saw being
-    /// decided. Call it after [`Pool::commit`]. `patience` is how long a reminder may take to reach
-    /// the leader.
+    /// decided. Call it after [`Pool::commit`]. `patience` is how long a retransmitted batch may
+    /// take to reach the leader.
     pub fn measure(&mut self, now: Time, patience: Span, block: &Committed<'_>) -> Overtaken {
         let weight = Weight {
             bytes: block.bytes,

@@ -13,7 +13,7 @@ use crate::crypto::{Digest, Domain, Verified};
 /// The size of the group count at the start of an encoded batch.
 const EXTRA_BYTES: usize = 8;
 
-/// The groups collected for the next batch.
+/// The transaction groups collected for the next batch.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OpenBatch {
     signed: Vec<SignedGroup>,

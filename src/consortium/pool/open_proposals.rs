@@ -1,4 +1,5 @@
-//! Tracks which batches are in open proposals.
+//! Tracks which batches are in *open* proposals, which are those that have been neither applied nor
+//! discarded.
 //!
 //! Each height has at most one open proposal. Several proposals can contain the same batch, so
 //! batches are reference-counted.

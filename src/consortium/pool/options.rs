@@ -9,10 +9,11 @@ use crate::committee::MemberId;
 
 /// The total size of batches at which a leader closes a block.
 pub const BLOCK_BYTES_TARGET: usize = 2 << 20;
-/// A lower bound on the average size of full blocks. It is half the target, because a full block
-/// and the batch that did not fit together exceed the target.
+/// A lower bound on the average size of full blocks. It is half the target, because the size of a
+/// full block plus the size of the batch that did not fit into it exceeds the target.
 const FULL_BLOCK_BYTES: u64 = BLOCK_BYTES_TARGET as u64 / 2;
-/// How many blocks may always overtake a ready batch, in addition to two windows.
+/// How many blocks may omit a batch that a quorum holds before we suspect censorship. Twice the
+/// consensus window, and an allowance for the sender's backlog, are added to this.
 pub const TURN_BLOCKS_LEAST: u64 = 8;
 /// The parameters of a [`Pool`](super::Pool).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,11 +29,11 @@ pub struct Options {
 }
 
 impl Options {
-    /// Returns the quota of one origin. It has room for several batches, however many members there
-    /// are.
+    /// Returns how much of the pool one member's batches may use. The quota has room for several
+    /// batches, however many members there are.
     ///
-    /// The quota is at least twice what a member admits, because an origin that is ahead of us
-    /// sends new batches before we have seen its old ones commit.
+    /// The quota is at least twice what a member admits, because a sender that is ahead of us sends
+    /// new batches before we have seen its old ones commit.
     pub(super) fn share(&self) -> Weight {
         let members = self.members_count.max(1);
         let bytes = (2 * POOL_BYTES_MAX).min(ORIGINS_BYTES_MAX / members);
@@ -44,13 +45,14 @@ impl Options {
         }
     }
 
-    /// Returns how many blocks may overtake a ready batch before the leader is suspected. `queue`
-    /// is the backlog of the batch's origin, and `origins` is the number of origins with a backlog.
+    /// Returns how many blocks may omit a batch that a quorum holds before the leader is suspected
+    /// of censorship. `queue` is the backlog of the member that sent the batch (its origin), and
+    /// `origins` is the number of members with a backlog.
     ///
-    /// Two windows and a margin are always allowed, because those blocks may have been proposed
-    /// before the acknowledgements reached the leader. We add the blocks that a fair leader needs
-    /// for `queue`. The leader may have a longer queue for this origin than we do, up to the
-    /// origin's quota, but that excuses only full blocks.
+    /// Two consensus windows and a margin are always allowed, because those blocks may have been
+    /// proposed before the acknowledgements reached the leader. We add the blocks that a fair
+    /// leader needs for `queue`. The leader may have a longer queue for this origin than we do, up
+    /// to the origin's quota, but that can only explain blocks that were full.
     pub(super) fn allowance(&self, queue: Weight, origins: usize) -> Allowance {
         let origins = origins.max(self.members_count) as u64;
         let drain = |queue: Weight| {
@@ -73,7 +75,8 @@ impl Options {
         bytes + self.batch_bytes_max > BLOCK_BYTES_TARGET || batches >= BLOCK_BATCHES_MAX
     }
 
-    /// Returns this member's admission capacity.
+    /// Returns how many bytes and transactions this member may accept from its own clients before
+    /// any of them commit.
     pub(super) fn own(&self) -> Weight {
         let share = self.share();
         Weight {

@@ -1,17 +1,18 @@
-//! Detects censorship: a leader that keeps ordering blocks but leaves out a ready batch.
+//! Detects censorship: a leader that keeps ordering blocks but leaves out a *ready* batch, one that
+//! a quorum has acknowledged.
 //!
 //! Each ready batch gets an *allowance*, the number of blocks that may overtake it. When that is
 //! used up, we *remind* the committee twice by sending the batch and our acknowledgement again, in
 //! case the leader lacked either. If blocks still overtake the batch, we complain about the leader.
 //!
 //! A correct leader closes a block only when it is full or no ready batch is left. Full blocks get
-//! a separate, larger allowance, because a faulty origin may have sent the leader a long queue of
+//! a separate, larger allowance, because a faulty member may have sent the leader a long queue of
 //! other batches that we have never seen.
 //!
 //! Invariants:
 //! - Only blocks count against a leader, never time alone.
-//! - Blocks from an earlier regency, blocks proposed before the batch was ready, and fetched blocks
-//!   do not count.
+//! - Blocks from an earlier leader term, blocks proposed before the batch was ready, and fetched
+//!   blocks do not count.
 //! - A complaint comes at least one progress timeout after the first reminder, because many small
 //!   blocks can be decided while a large batch is in transit.
 
@@ -21,9 +22,10 @@ use crate::committee::Height;
 use crate::crypto::Digest;
 use crate::machine::{Span, Time};
 
-/// The maximum number of reminders after one block. Further batches wait for the next block.
+/// The maximum number of overdue batches that we retransmit after one block, as a reminder to the
+/// leader. Further batches wait for the next block.
 pub(super) const REMIND_MAX: usize = 8;
-/// The number of reminders before a complaint.
+/// How often we retransmit an overdue batch before we complain that the leader is censoring it.
 const REMINDERS: u32 = 2;
 
 /// The actions that the censorship check requires after a block.
@@ -35,44 +37,46 @@ pub struct Overtaken {
     pub is_complaint: bool,
 }
 
-/// How many blocks may overtake a batch.
+/// How many blocks may be ordered without a batch before we suspect the leader of censoring it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Allowance {
-    /// The number of blocks until the first reminder, and also the number of non-full blocks from
-    /// then until the complaint.
+    /// The number of blocks until we first retransmit the batch as a reminder. After that reminder,
+    /// the same number of non-full blocks leads to a complaint about the leader.
     pub(super) blocks: u64,
-    /// The number of full blocks from the first reminder until the complaint.
+    /// The number of full blocks that may follow the first reminder before we complain about the
+    /// leader.
     pub(super) full: u64,
 }
 
-/// An applied block, which overtakes every batch that is still watched.
+/// An applied block. It counts against the leader for every tracked batch that it left out.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Passing {
     pub(super) height: Height,
     /// Whether the block may have had no room for another batch.
     pub(super) is_full: bool,
     pub(super) now: Time,
-    /// How long a reminder may take to reach the leader.
+    /// How long a retransmitted batch may take to reach the leader.
     pub(super) patience: Span,
 }
 
-/// The state of the check for one ready batch.
+/// The state of the censorship check for one batch that a quorum holds.
 #[derive(Clone, Copy, Debug)]
 struct Watch {
     /// Only blocks above this height count.
     since: Height,
     allowance: Allowance,
     reminders: u32,
-    /// The count of full blocks, the time and the height at the first reminder.
+    /// The state when we first retransmitted the batch: the number of full blocks so far, the time
+    /// and the height.
     reminded: (u64, Time, Height),
     /// The batch is checked again when a block above this height is applied.
     due: Height,
 }
 
-/// The watched batches, indexed by the height of their next check.
+/// The batches that are tracked for censorship, indexed by the height of their next check.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OvertakenBatches {
-    /// Blocks up to this height do not count.
+    /// Blocks up to this height do not count against the current leader.
     excused: Height,
     /// The number of full blocks applied so far.
     full: u64,
@@ -87,8 +91,8 @@ impl Watch {
         self.due = since.plus(self.allowance.blocks);
     }
 
-    /// Returns how many more blocks must overtake the batch before we complain. `full` is the
-    /// current count of full blocks.
+    /// Returns how many more blocks must leave out the batch before we complain about the leader.
+    /// `full` is the current count of full blocks.
     fn wants(&self, full: u64, block: &Passing) -> u64 {
         let (before, since, from) = self.reminded;
         let full = full - before;
@@ -109,7 +113,8 @@ impl OvertakenBatches {
         self.excused = self.excused.max(height);
     }
 
-    /// Starts to watch a ready batch, counting the blocks above the height `known`.
+    /// Starts to track a batch that a quorum holds. Only blocks above the height `known` count as
+    /// having left it out.
     pub(super) fn watch(&mut self, batch: Digest, known: Height, allowance: Allowance) {
         if self.watches.contains_key(&batch) {
             return;
@@ -126,7 +131,7 @@ impl OvertakenBatches {
         self.watches.insert(batch, watch);
     }
 
-    /// Stops watching a batch that has left the pool.
+    /// Stops tracking a batch that has left the pool.
     pub(super) fn forget(&mut self, batch: &Digest) {
         if let Some(watch) = self.watches.remove(batch) {
             self.due.remove(&(watch.due, *batch));

@@ -30,8 +30,8 @@ impl Pool {
         self.batch_store.in_order()
     }
 
-    /// Returns the digests and sizes of up to `count` batches, taking the oldest from each origin
-    /// in round-robin order.
+    /// Returns the digests and sizes of up to `count` batches, taking the oldest from each sending
+    /// member in round-robin order.
     pub(crate) fn in_turn(&self, count: usize) -> Vec<(Digest, u64)> {
         let mut turns = BTreeMap::new();
         let entries = self.held().filter_map(|one| self.batch_store.get(&one));
@@ -63,14 +63,14 @@ impl Pool {
         self.batch_store.has_ours()
     }
 
-    /// Returns whether any group is queued for a batch.
+    /// Returns whether any transactions are waiting to be put into a batch.
     pub fn has_unsent(&self) -> bool {
         self.own.waits()
     }
 
-    /// Returns whether we expect the leader to order something: a group that we admitted, or a
-    /// ready batch. Other batches do not count, because a faulty origin could then cause a leader
-    /// change by sending a batch to only a few members.
+    /// Returns whether we expect the leader to order something: transactions that we admitted, or a
+    /// batch that a quorum has acknowledged. Other batches do not count, because a faulty member
+    /// could then cause a leader change by sending a batch to only a few members.
     pub fn has_work(&self) -> bool {
         !self.work.is_empty() || self.own.waits()
     }
@@ -94,7 +94,8 @@ impl Pool {
     }
 
     /// Returns the age of the oldest batch that we expect to be ordered and that is not proposed
-    /// yet. Queued groups do not count, because the leader has not seen them.
+    /// yet. Transactions that are not in a batch yet do not count, because the leader has not seen
+    /// them.
     pub fn oldest_wait(&self, now: Time) -> Option<Span> {
         let first = self.left_out.values().next();
         first.map(|since| now - *since)
@@ -105,7 +106,7 @@ impl Pool {
         self.batch_store.len()
     }
 
-    /// Returns whether there are no batches and no queued groups.
+    /// Returns whether there are no batches and no queued transactions.
     pub fn is_empty(&self) -> bool {
         self.batch_store.len() == 0 && !self.own.waits()
     }
@@ -130,7 +131,7 @@ impl Pool {
         self.own.total().transactions
     }
 
-    /// Returns how many batches have been dropped because their origin was over its quota.
+    /// Returns how many batches have been dropped because their sender was over its quota.
     pub fn refused(&self) -> u64 {
         self.refused
     }

@@ -1,4 +1,5 @@
-//! The batches that a leader can propose, in one queue per origin.
+//! The batches that a leader can propose, in one queue per *origin*, the member that sent the
+//! batch.
 //!
 //! Each origin's batches are proposed oldest first. The next batch comes from the origin that has
 //! the fewest bytes in the proposal so far, and ties go to the oldest batch.
@@ -20,14 +21,15 @@ pub(super) struct Waiting {
     pub(super) is_inline: bool,
 }
 
-/// One origin's batches by arrival. `ready` ones go by digest, and `small` ones inline.
+/// One sender's batches, in arrival order. Those in `ready` are held by a quorum and are proposed
+/// by digest. Those in `small` are not, and can only be included inline.
 #[derive(Clone, Debug, Default)]
 struct Line {
     ready: BTreeMap<u64, Waiting>,
     small: BTreeMap<u64, Waiting>,
 }
 
-/// The queues of all origins that have something to propose.
+/// The queues of all members that have sent batches that can be proposed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ReadyBatches {
     lines: BTreeMap<MemberId, Line>,
@@ -35,7 +37,8 @@ pub(super) struct ReadyBatches {
     bytes: usize,
 }
 
-/// The position in one origin's queue during a selection, and the bytes taken from it so far.
+/// The position in one sender's queue while batches are selected for a proposal, and the bytes
+/// taken from it so far.
 struct Cursor<'a> {
     ready: Peekable<Iter<'a, u64, Waiting>>,
     small: Peekable<Iter<'a, u64, Waiting>>,
@@ -71,7 +74,7 @@ impl Line {
 }
 
 impl ReadyBatches {
-    /// Removes a batch from its origin's queue, if it is there.
+    /// Removes a batch from its sender's queue, if it is there.
     pub(super) fn remove(&mut self, origin: &MemberId, arrival: u64) {
         let Some(line) = self.lines.get_mut(origin) else {
             return;
@@ -84,7 +87,7 @@ impl ReadyBatches {
         }
     }
 
-    /// Inserts a batch into its origin's queue, in arrival order.
+    /// Inserts a batch into its sender's queue, in arrival order.
     pub(super) fn insert(&mut self, origin: MemberId, arrival: u64, waiting: Waiting) {
         let line = self.lines.entry(origin).or_default();
         let before = if waiting.is_inline {

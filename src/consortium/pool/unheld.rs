@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use crate::machine::{Span, Time};
 
-/// The age at which such a batch becomes stale. By then, its origin has probably sent it to only a
-/// few members.
+/// The age at which a batch that no quorum has acknowledged counts as stale. By then, it is likely
+/// that its creator sent it to only a few members.
 const STALE_AFTER: Span = Span::from_ms(1_000);
 
-/// The cost of each such batch, by arrival.
+/// The batches that no quorum has acknowledged, in arrival order, each with its estimated work.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Unheld {
     /// The batches that are not stale yet, with their arrival times.
@@ -27,7 +27,8 @@ impl Unheld {
         }
     }
 
-    /// Forgets a batch that has left the pool, become ready or been adopted.
+    /// Forgets a batch because it has left the pool, a quorum has acknowledged it, or we have taken
+    /// responsibility for it.
     pub(super) fn remove(&mut self, arrival: u64) {
         self.fresh.remove(&arrival);
         self.stale_cost -= self.stale.remove(&arrival).unwrap_or_default();

@@ -3,7 +3,8 @@
 
 use crate::blocks::{CheckedBatch, Group, SignedGroup};
 
-/// The encoding overhead of a group in a batch: the client key, the length and the signature.
+/// The encoding overhead of a signed transaction group in a batch: the client key, the length and
+/// the signature.
 pub(super) const GROUP_EXTRA_BYTES: usize = 32 + 8 + 64;
 
 /// The fixed cost of a transaction, in bytes. It accounts for the signature check, the receipt and
@@ -15,8 +16,9 @@ const TRANSACTION_COST: u64 = 256;
 pub(super) struct Weight {
     pub(super) bytes: usize,
     pub(super) transactions: usize,
-    /// The stored values that the transactions are expected to read. They count against bounds
-    /// but not towards [`cost`], because only the member that admits a group estimates them.
+    /// The size of the stored values that the transactions are expected to read. It counts against
+    /// the pool's limits but not towards [`cost`], because only the member that admits the
+    /// transactions has this estimate.
     pub(super) read_bytes: usize,
 }
 

@@ -1,13 +1,15 @@
 //! Produces the random beacon from which the next committee is drawn.
 //!
-//! The beacon is the current committee's threshold signature over the freeze block, so no member
-//! can know it before the membership list is fixed. Seats exchange signature shares until they can
-//! combine them. `ledger::views` defines the fallback if that takes too long.
+//! The beacon is the current committee's threshold signature over the *freeze block*, which fixes
+//! the membership list for the draw, so no member can know the beacon before the list is fixed.
+//! Committee members exchange signature shares until they can combine them. `ledger::views` defines
+//! the fallback if that takes too long.
 //!
 //! Invariants:
 //! - We send our share only after the freeze block's certificate is saved, so a beacon can only
 //!   exist for a list that is final.
-//! - We keep at most one share per seat, and ignore a seat after it has sent an invalid one.
+//! - We keep at most one share per committee member, and ignore a member after it has sent an
+//!   invalid one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,18 +24,19 @@ use crate::consortium::replica::{Consortium, Out};
 use crate::crypto::{Digest, threshold};
 use crate::machine::To;
 
-/// The state of the draw for one freeze block.
+/// The state of one random draw of the next committee. `freeze` is the block that fixed the
+/// membership list for it.
 #[derive(Debug)]
 pub(crate) struct Draw {
     freeze: Link,
-    /// The signature shares by seat, including our own.
+    /// The signature shares, including our own, by the signer's index in the committee.
     shares: BTreeMap<u16, Bytes>,
     own: Option<Bytes>,
     /// Whether we have already tried to create our share.
     was_sought: bool,
-    /// The seats that sent an invalid share or signature.
+    /// The committee indexes of the members that sent an invalid share or signature.
     liars: BTreeSet<u16>,
-    /// The resulting assemble body, once the beacon is complete.
+    /// The block body that announces the drawn committee, once the beacon is complete.
     drawn: Option<Assemble>,
 }
 
@@ -51,7 +54,8 @@ impl Draw {
 }
 
 impl Consortium {
-    /// Starts to collect shares, if the ledger is waiting for a draw.
+    /// Starts to collect signature shares for the random beacon, if the ledger is waiting for the
+    /// next committee to be drawn.
     pub(crate) fn begin_draw(&mut self, out: &mut Out) {
         let Some(Due::Draw(freeze)) = self.chain.ledger.due() else {
             return;
@@ -61,13 +65,15 @@ impl Consortium {
         self.arm_keys(out);
     }
 
-    /// Returns the assemble body for `freeze`, if its beacon is complete.
+    /// Returns the block body that announces the drawn committee, if the beacon is complete.
+    /// `freeze` is the block that fixed the membership list for the draw.
     pub(crate) fn drawn(&self, freeze: &Link) -> Option<&Assemble> {
         let draw = self.draw.as_ref().filter(|draw| draw.freeze == *freeze)?;
         draw.drawn.as_ref()
     }
 
-    /// Creates and sends our share, once the freeze block is certified.
+    /// Creates and sends our share of the beacon signature, once the block that froze the
+    /// membership list is certified.
     pub(crate) fn give_share(&mut self, out: &mut Out) {
         let (certified, view) = (self.certified(), self.view.id());
         let Some(draw) = self.draw.as_mut().filter(|draw| !draw.was_sought) else {
@@ -83,7 +89,7 @@ impl Consortium {
         draw.was_sought = true;
         let statement = Beacon::statement(register.chain(), view, &draw.freeze);
         let Some(signed) = key.share(voter, &statement) else {
-            return; // Our seat has no share of the threshold key.
+            return; // We hold no share of the threshold key.
         };
         draw.own = Some(signed.clone());
         draw.shares.insert(voter.seat().0, signed);
@@ -92,7 +98,7 @@ impl Consortium {
     }
 
     /// Sends our share, or the combined signature if we have it. Others may be unable to combine it
-    /// themselves, because messages can be lost and a faulty seat may have sent its share only to
+    /// themselves, because messages can be lost and a faulty member may have sent its share only to
     /// us.
     pub(crate) fn share_again(&self, out: &mut Out) {
         let Some(draw) = &self.draw else { return };
@@ -105,7 +111,8 @@ impl Consortium {
         out.send(To::Committee, Message::Beacon(draw.freeze.digest, part));
     }
 
-    /// Handles a seat's share or combined signature. Only a seat's first share counts.
+    /// Handles a committee member's share of the beacon signature, or the combined signature. Only
+    /// the first share from each member counts.
     pub(crate) fn on_beacon(&mut self, from: &MemberId, freeze: &Digest, part: BeaconPart) {
         let Some(seat) = self.view.seat_of(from) else {
             return;
@@ -122,7 +129,9 @@ impl Consortium {
             BeaconPart::Whole(signature) => {
                 draw.drawn = self.chain.ledger.drawn(&signature);
                 if draw.drawn.is_none() {
-                    draw.liars.insert(seat.0); // A seat can waste our pairings only once.
+                    // Ignore this member from now on, so that it cannot make us repeat the
+                    // expensive signature check.
+                    draw.liars.insert(seat.0);
                 }
             }
         }

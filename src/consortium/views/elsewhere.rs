@@ -14,8 +14,8 @@ use crate::consortium::message::Message;
 use crate::consortium::replica::{Consortium, Out};
 use crate::machine::{Span, Time, To};
 
-/// The initial pause between responses to one member, which typically sends many messages in a
-/// short time.
+/// The initial pause between responses to a member that is in another view. Such a member typically
+/// sends many messages in a short time, and one response is enough.
 const PAUSE_LEAST: Span = Span::from_ms(250);
 /// The pause doubles up to this limit.
 const PAUSE_MOST: Span = Span::from_ms(8_000);
@@ -73,8 +73,8 @@ impl Elsewhere {
 }
 
 impl Consortium {
-    /// Handles a message from a member in another view. If we have halted, a member that is ahead
-    /// is told so instead of being asked for blocks.
+    /// Handles a message from a member in another view. If we have halted, we do not ask a member
+    /// that is ahead for blocks, but tell it that we will not vote.
     pub(crate) fn on_elsewhere(&mut self, now: Time, from: MemberId, view: ViewId, out: &mut Out) {
         let is_ahead = view > self.view.id();
         if is_ahead {
@@ -88,7 +88,7 @@ impl Consortium {
             }
         } else if self.chain.has_halted {
             if elsewhere.answers(now, from, view) {
-                // If we have a seat in that view, we will never vote with it.
+                // If we are on that view's committee, we will never vote in it.
                 out.send(To::One(from), Message::Vacant(view));
             }
         } else if is_ahead && elsewhere.asks(now, from, view) {

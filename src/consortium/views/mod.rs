@@ -1,9 +1,10 @@
-//! The replica's part of a view change: ordering the control bodies, exchanging keys and entering
+//! The replica's part of a view change: ordering its control blocks, exchanging keys and entering
 //! the next view.
 //!
-//! The ledger determines which control body is due, and `fsm::view` collects the keys. Deadlines
-//! are counted in blocks, so an idle leader proposes empty blocks while one is running. Members
-//! complain about a leader that keeps omitting a due control body.
+//! *Control blocks* freeze the membership list, select the next committee and install it. The
+//! ledger determines which one is needed next, and `fsm::view` collects the keys. Deadlines are
+//! counted in blocks, so an idle leader proposes empty blocks while a deadline is running. Members
+//! complain about a leader that keeps omitting a required control block.
 //!
 //! Invariants:
 //! - We do not vote in a view before the certificate that opened it is durable.
@@ -31,22 +32,27 @@ use crate::fsm::{self, Assembly, Ordering, Resumed};
 use crate::machine::{Span, Time, To};
 use crate::mutants::{self, Mutant};
 
-/// The tick of a view change. It is the shortest interval between retransmissions of our key, and
-/// the pace of empty blocks while keys are awaited.
+/// The timer interval during a view change. It is the shortest time between retransmissions of our
+/// key for the next view, and the time between the empty blocks that an idle leader proposes while
+/// keys are awaited.
 const KEYS_EVERY: Span = Span::from_ms(250);
 
-/// How many ticks may pass without a block before the leader is considered to owe one.
+/// How many [`KEYS_EVERY`] ticks may pass without a block during a view change before we expect the
+/// leader to propose one, even if it is empty.
 const WAITS_MAX: u32 = 8;
-/// How many blocks may omit a due control body, beyond the first window, before we complain.
+/// How many blocks a leader may order instead of a required control block, such as a
+/// reconfiguration, before we complain. The first consensus window of blocks is not counted.
 const OWED_MAX: u64 = 8;
 
-/// Counts the blocks in which the current leader has omitted a due control body.
+/// Counts the blocks that the current leader has ordered although a control block, such as a
+/// reconfiguration, was required.
 #[derive(Debug, Default)]
 struct Passed {
-    /// The number of consecutive blocks during which one has been due.
+    /// The number of consecutive blocks during which a control block has been required.
     run: u64,
-    /// The total number of such blocks in this regency. The first window of each run is excluded,
-    /// because it may have been proposed before the body was due.
+    /// The total number of blocks in this leader's term that took the place of a required control
+    /// block. The first consensus window of each run is excluded, because those blocks may have
+    /// been proposed before the control block was required.
     owed: u64,
     since: Option<Time>,
 }
@@ -54,15 +60,16 @@ struct Passed {
 /// The state of the change to the next view.
 #[derive(Debug, Default)]
 pub(crate) struct Handover {
-    /// Our key for the announced view.
+    /// Our consensus key for the next view, once we have been selected for its committee.
     own: Option<NextKey>,
-    /// The height of a control body that we proposed and that is not applied yet, and whether it
-    /// ends the view.
+    /// The height of a control block that we have proposed and that is not applied yet. The flag
+    /// says whether it is the reconfiguration that ends the view.
     proposed: Option<(Height, bool)>,
     passed: Passed,
     /// The number of [`KEYS_EVERY`] ticks since the last block.
     waits: u32,
-    /// Whether the leader may propose an empty block to advance a deadline.
+    /// Whether the leader may propose an empty block to advance a view change deadline, which is
+    /// counted in blocks.
     lets_pass: bool,
     is_armed: bool,
     /// The view's reconfiguration block, once it is applied.
@@ -112,8 +119,9 @@ impl Handover {
 }
 
 impl Consortium {
-    /// Returns the control body to propose next. A freeze or assemble body comes first, then a
-    /// checkpoint, and then the reconfiguration if its keys have arrived.
+    /// Returns the body of the control block to propose next, if any. Freezing the membership list
+    /// or selecting the next committee has priority. A checkpoint comes next, and then the
+    /// reconfiguration if the next committee's keys have arrived.
     pub(crate) fn control_due(&self) -> Option<Body> {
         let is_busy = self.handover.last.is_some() || self.handover.proposed.is_some();
         if is_busy || !self.options.makes_keys {
@@ -131,8 +139,8 @@ impl Consortium {
         })
     }
 
-    /// Returns whether the leader owes a control body, or an empty block for a deadline. If so, the
-    /// progress timer must run.
+    /// Returns whether we expect the leader to propose a control block such as a reconfiguration,
+    /// or an empty block that advances a deadline. If so, the progress timer must run.
     pub(crate) fn is_control_due(&self) -> bool {
         self.handover.proposed.is_some() || self.is_control_owed() || self.is_stalled()
     }
@@ -153,16 +161,17 @@ impl Consortium {
         }
     }
 
-    /// Returns whether `control` must wait until all blocks below `height` are applied. A freeze or
-    /// assemble body depends on the membership list, and would have no effect if one of those
-    /// blocks changed the list.
+    /// Returns whether `control` must wait until all blocks below `height` are applied. A block
+    /// that freezes the membership list or selects the next committee depends on that list, and
+    /// would have no effect if an earlier block changed the list.
     pub(crate) fn is_early(&self, control: Option<&Body>, height: Height) -> bool {
         let is_of_list = matches!(control, Some(Body::Freeze(_) | Body::Assemble(_)));
         is_of_list && height != self.chain.ledger.height().next()
     }
 
-    /// Returns whether a deadline is running but no blocks are advancing it. On an idle ledger,
-    /// nothing else would reveal that the leader has failed.
+    /// Returns whether a view change is waiting for a deadline that is counted in blocks, but no
+    /// blocks are being ordered. On an idle ledger, nothing else would reveal that the leader has
+    /// failed.
     fn is_stalled(&self) -> bool {
         let (ledger, assembly) = (&self.chain.ledger, self.ordering.assembly());
         let height = ledger.height();
@@ -187,7 +196,8 @@ impl Consortium {
         }
     }
 
-    /// Returns whether the leader may propose an empty block to advance a deadline.
+    /// Returns whether the leader may propose an empty block to advance a view change deadline,
+    /// which is counted in blocks.
     pub(crate) fn may_pass(&self) -> bool {
         self.handover.lets_pass && !self.handover.is_ending()
     }
@@ -200,15 +210,16 @@ impl Consortium {
         }
     }
 
-    /// Resets the state for a new leader. A control body that we proposed may never be decided, so
-    /// it is due again.
+    /// Resets the state for a new leader. A control block that we proposed may never be decided, so
+    /// the new leader must propose it again.
     pub(crate) fn unpropose_control(&mut self) {
         self.handover.passed = Passed::default();
         self.handover.proposed = None;
     }
 
     /// Counts a decided block, and returns whether to complain that the leader keeps omitting a
-    /// control body. A leader might do that to postpone its own removal.
+    /// required control block, such as a reconfiguration. A leader might do that to postpone its
+    /// own removal.
     ///
     /// A reconfiguration counts only after its deadline, because until then the leader may be
     /// waiting for a key that we already have.
@@ -217,10 +228,11 @@ impl Consortium {
         let assembly = self.ordering.assembly();
         let is_over = assembly.is_none_or(|assembly| height >= assembly.patience);
         let is_due = self.is_control_owed() && (self.chain.ledger.due().is_some() || is_over);
-        // The leader may receive what it needs one retransmission later than we did.
+        // Allow for one retransmission, because the keys or votes that the leader needs may reach
+        // it later than they reached us.
         let patience = self.ordering.timeout().max(KEYS_EVERY);
-        // The count accumulates over the regency, to catch a leader that announces one committee
-        // after another and never lets any of them start.
+        // The count accumulates over the leader's whole term, to catch a leader that announces one
+        // committee after another and never lets any of them start.
         let passed = &mut self.handover.passed;
         passed.run = if is_due { passed.run + 1 } else { 0 };
         if passed.run <= u64::from(self.options.genesis.parameters.window) {
@@ -266,7 +278,7 @@ impl Consortium {
     }
 
     /// Starts to collect keys for the announced committee, if there is one. If we are on it, asks
-    /// the driver to create ours.
+    /// the driver to create our own key.
     pub(crate) fn call(&mut self, now: Time, out: &mut Out) {
         let ledger = &self.chain.ledger;
         let next = ledger.views().present.next();
@@ -320,8 +332,8 @@ impl Consortium {
         self.tell(now, fsm::Command::Key(*key), out);
     }
 
-    /// Handles a tick of the view change: retransmits our key and beacon share, and allows an empty
-    /// block.
+    /// Handles the periodic timer of a view change: retransmits our new key and our share of the
+    /// random beacon, and allows the leader to propose an empty block.
     pub(crate) fn keys_again(&mut self, out: &mut Out) {
         self.handover.is_armed = false;
         let is_awaited = self.ordering.assembly().is_some() || self.draw.is_some();
@@ -374,7 +386,7 @@ impl Consortium {
         let (regency, _) = self.ordering.regency();
         out.cancel(Timer::Order(fsm::Timer::Progress(regency)));
         out.cancel(Timer::Order(fsm::Timer::Resend));
-        // A halted member does not use its key, and declares its seat vacant.
+        // A halted member does not use its key, and tells the others that it cannot vote.
         let secret = secret.filter(|_| !self.chain.has_halted);
         let resumed = Resumed {
             voter: secret.and_then(|secret| Voter::new(&view, *secret)),

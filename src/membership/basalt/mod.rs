@@ -77,8 +77,9 @@ impl Slot {
         }
     }
 
-    /// Ranks an id for this slot by mixing its secret `hash` with the SplitMix64 finalizer.
-    /// Attackers do not know the input, so one cryptographic hash is enough for all slots.
+    /// Ranks an id for this slot by mixing its secret `hash` with the SplitMix64 finalizer. The
+    /// mixing need not be cryptographic, because attackers do not know `hash`. Each id therefore
+    /// needs only one cryptographic hash for all slots.
     fn rank(&self, hash: u64) -> u64 {
         let mixed = hash ^ self.seed;
         let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -90,12 +91,14 @@ impl Slot {
 /// The BASALT state of one member.
 #[derive(Debug)]
 struct Basalt {
-    /// This and the next field hold [`VIEW`] and [`LIFE`].
+    /// The number of slots, from the parameter [`VIEW`]. The next field holds the parameter
+    /// [`LIFE`].
     size: usize,
     life: usize,
     ranker: Ranker,
     slots: Vec<Slot>,
-    /// The next slot to reset, and the credit that rounds have accumulated towards resetting it.
+    /// The index of the next slot to reset, and a counter that paces the resets. Each round adds
+    /// the number of slots to the counter, and each reset subtracts the slot lifetime.
     turn: (usize, usize),
     /// The peer that has not responded to our pull.
     asked: Option<MemberId>,
@@ -118,7 +121,7 @@ impl Basalt {
         }
     }
 
-    /// Resets the slots that are due, in round-robin order.
+    /// Resets the slots that have reached the end of their lifetime, in round-robin order.
     fn reset(&mut self, post: &mut Post) {
         self.turn.1 += self.size;
         while self.turn.1 >= self.life {
@@ -128,8 +131,9 @@ impl Basalt {
         }
     }
 
-    /// Offers the slots a view's worth of random peers from the certified list, which faulty
-    /// members cannot bias. If any slot is empty, also offers the `known` peers.
+    /// Draws as many random peers as there are slots, and offers them to every slot. They come from
+    /// the certified membership list, which faulty members cannot bias. If any slot is empty, also
+    /// offers the `known` peers.
     fn fill(&mut self, mut known: Vec<MemberId>, probes: &Probes, post: &mut Post) {
         if self.slots.iter().all(|slot| slot.peer.is_some()) {
             known.clear();
@@ -138,7 +142,7 @@ impl Basalt {
         known.into_iter().for_each(|id| self.offer(id, |_| true));
     }
 
-    /// Selects the reachable peer with the fewest hits.
+    /// Selects the reachable peer that has been advertised or contacted least often.
     fn select(&mut self, post: &Post) -> Option<MemberId> {
         let is_reached = |slot: &&mut Slot| slot.peer.is_some_and(|id| post.is_reached(&id));
         let reached = self.slots.iter_mut().filter(is_reached);

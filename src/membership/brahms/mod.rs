@@ -80,8 +80,8 @@ pub(crate) fn make(setup: &OverlaySetup) -> Plumtree {
     })
 }
 
-/// Returns the size of the view and sample for a group of `members`: twice the cube root, rounded
-/// to an even number.
+/// Returns the size of the view and sample for a membership of size `members`: twice the cube root,
+/// rounded to an even number.
 pub(crate) fn size_for(members: f64) -> usize {
     let is_enough = |half: &usize| (*half as f64 + 0.5).powi(3) > members;
     let half = (VIEW_LEAST / 2..SKETCH_MAX / 2).find(is_enough);
@@ -108,7 +108,8 @@ struct Brahms {
     /// May contain a peer more than once.
     view: Vec<MemberId>,
     sketch: Sketch,
-    /// All pushes of recent rounds, to detect duplicates, and those not yet used for a view.
+    /// Two collections of pushes. The set has all pushes of recent rounds, to detect duplicates.
+    /// The vector has the pushes that have not been used to build a view yet.
     pushes: (BTreeSet<Push>, Vec<Push>),
     /// The peers that have not responded to our pulls.
     asked: Vec<MemberId>,
@@ -138,7 +139,8 @@ impl Brahms {
         }
     }
 
-    /// Returns the view size for a group that consists of all listed members.
+    /// Returns the view size that follows from the length of the certified membership list, unless
+    /// a fixed size is configured.
     fn listed_size(&self, post: &Post) -> usize {
         match self.fixed_size {
             0 => size_for(post.members().len() as f64),
@@ -146,7 +148,8 @@ impl Brahms {
         }
     }
 
-    /// Adjusts the view size once the size derived from the estimate differs from it by a quarter.
+    /// Adjusts the view size to the estimated number of members. Changes of less than a quarter are
+    /// ignored.
     fn resize(&mut self, post: &Post) {
         let wanted = size_for(self.sketch.estimate());
         if self.fixed_size > 0 || self.rounds < SETTLED_AFTER {
@@ -156,8 +159,8 @@ impl Brahms {
         }
     }
 
-    /// Returns the number of pushes per member and round. With tickets it depends on the certified
-    /// list, so that all members agree.
+    /// Returns the number of pushes per member and round. If pushes are limited by tickets, this
+    /// number is derived from the certified membership list, so that all members agree on it.
     fn pushes_due(&self, post: &Post) -> usize {
         let size = match self.work_bits {
             0 => self.listed_size(post),
@@ -177,7 +180,8 @@ impl Brahms {
             self.floods += 1;
             return;
         }
-        // Tickets never point to an observer, so it must not wait for pushes.
+        // Tickets only allow pushes to listed members, so an observer never receives any and must
+        // not wait for them.
         let has_pushes = !pushed.is_empty() || !post.is_listed(&post.me);
         if usize::from(has_pushes) + usize::from(!pulled.is_empty()) < self.refresh {
             return;

@@ -1,5 +1,5 @@
-//! The `full-gossip` overlay: the origin sends to every member directly, and receivers repair
-//! losses.
+//! The `full-gossip` overlay: a broadcast's author (its *origin*) sends it to every member
+//! directly, and receivers repair losses.
 //!
 //! Relaying every message to every member would waste (n - 1)(n - 2) copies when all links are up,
 //! but a member cannot know which links between other members are down. This overlay therefore
@@ -49,8 +49,8 @@ pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
     make: |setup| Box::new(FullGossip::new(&setup)),
 };
 
-/// The maximum number of names in an offer or request. It equals the number of outstanding requests
-/// that one member can cause.
+/// The maximum number of broadcast ids in an offer or request. It equals the number of outstanding
+/// requests that one member's offers can cause.
 const NAMES_MAX: usize = wants::WANTS_MAX;
 
 /// The only timer. It triggers a round of offers and overdue requests.
@@ -65,7 +65,8 @@ const OWN_SHARE: Share = Share {
     messages: 256,
     bytes: 4 << 20,
 };
-/// The rate limit per origin, regardless of who relays. Excess broadcasts are dropped permanently.
+/// The rate limit for each author's broadcasts, regardless of who relays them. Excess broadcasts
+/// are dropped permanently.
 const ORIGIN_SHARE: Share = Share {
     messages: 512,
     bytes: 8 << 20,
@@ -87,9 +88,10 @@ struct Peer {
     identity: PublicKey,
     is_up: bool,
     is_suspected: bool,
-    /// The peer has been offered all stored messages before this position.
+    /// The peer has been offered all stored messages before this position in the store.
     told: u64,
-    /// The peer may have missed our own broadcasts before this position, so we offer those too.
+    /// The peer may have missed our own broadcasts before this position in the store, because its
+    /// link was down. We offer it those too, although we normally only send them directly.
     own_until: u64,
     seen: Seen,
     of_link: Budget,
@@ -231,8 +233,8 @@ impl FullGossip {
             self.stats.refused += 1; // not a fault: the sender may have a newer list
             return;
         };
-        // Check the store as well, because a member that left the list and rejoined has an empty
-        // window while its earlier broadcasts may still be stored.
+        // Check the store as well, because a member that left the list and rejoined starts with an
+        // empty duplicate detection window, while its earlier broadcasts may still be stored.
         let name = (origin, envelope.counter);
         let is_known = !maker.seen.is_fresh(envelope.counter) || self.store.get(&name).is_some();
         if is_payload && is_known {
@@ -256,7 +258,7 @@ impl FullGossip {
         }
     }
 
-    /// Delivers and stores a new, verified broadcast from a listed origin.
+    /// Delivers and stores a new, verified broadcast whose author is a listed member.
     fn payload(
         &mut self,
         now: Time,
@@ -272,7 +274,8 @@ impl FullGossip {
         let fits = maker.of_origin.take(now, bytes.len(), ORIGIN_SHARE);
         self.wants.settle(&name);
         if !fits {
-            // The counter stays marked as seen, or we would request it on every offer.
+            // The counter stays marked as seen, because we would otherwise request the dropped
+            // broadcast again on every offer.
             self.stats.dropped += 1;
             return self.fault(now, origin, OverlayFaultKind::Flood, out);
         }
@@ -353,7 +356,7 @@ impl FullGossip {
         self.arm(out);
     }
 
-    /// Returns the next names to offer to `to`, and records them as offered.
+    /// Returns the ids of the next broadcasts to offer to `to`, and records them as offered.
     fn untold(&mut self, to: MemberId) -> Vec<Name> {
         let peer = self
             .peers
@@ -383,8 +386,8 @@ impl FullGossip {
     }
 
     fn close(&mut self, kind: Kind, content: Bytes) -> Envelope {
-        // Only broadcasts consume a counter, because offers and requests are never looked up by
-        // one.
+        // Only broadcasts increment the counter, because offers and requests are never identified
+        // by their counter.
         if kind == Kind::Payload {
             self.counter = self.counter.saturating_add(1);
         }

@@ -1,4 +1,4 @@
-//! Detects duplicate broadcasts from one origin in constant memory.
+//! Detects duplicate broadcasts from one author in constant memory.
 //!
 //! This is the sliding anti-replay window of IPsec (RFC 4303, section 3.4.3). Each counter is fresh
 //! at most once. Mark a counter only after verifying its signature, because marking moves the
@@ -9,7 +9,7 @@ pub(super) const SEEN_COUNTERS_MAX: u64 = 1024;
 
 const WORDS: usize = (SEEN_COUNTERS_MAX / 64) as usize;
 
-/// The anti-replay window for one origin.
+/// The anti-replay window for one member's broadcasts.
 #[derive(Clone, Debug, Default)]
 pub(in crate::membership) struct Seen {
     highest: u64,

@@ -18,7 +18,7 @@ pub(super) const STORE_BYTES_MAX: usize = 16 << 20;
 /// A stored broadcast.
 #[derive(Clone, Debug)]
 pub(in crate::membership) struct Kept {
-    /// The broadcast's origin and counter.
+    /// The broadcast's id: its author and that author's counter.
     pub(in crate::membership) name: Name,
     /// The peer that sent it to us, or this member for our own broadcasts.
     pub(in crate::membership) from: MemberId,

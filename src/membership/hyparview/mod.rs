@@ -46,13 +46,14 @@ const PASSIVE: OverlayParameter = OverlayParameter {
 const NEIGHBOURS_MAX: usize = 128;
 /// The length of a random walk (the paper's ARWL).
 const WALK: u8 = 6;
-/// A newcomer enters a passive view when its walk has this many steps left (the paper's PRWL).
+/// A joining member is added to the passive view of the peer that its random walk reaches with this
+/// many steps left (the paper's PRWL).
 const RESERVE_AT: u8 = 3;
 /// The numbers of active and passive peers in a shuffle (the paper's ka and kp).
 const SHUFFLED: (usize, usize) = (3, 4);
 /// The size of the largest message, which is a shuffle.
 const MESSAGE_BYTES_MAX: usize = 13 + 32 * (1 + SHUFFLED.0 + SHUFFLED.1);
-/// How many neighbour requests we make after a loss before waiting for the next round.
+/// How many neighbour requests we make after losing a neighbour before waiting for the next round.
 const TRIES_MAX: usize = 32;
 /// The timeout for a neighbour request.
 const PATIENCE: Span = Span::from_ms(2_000);
@@ -74,7 +75,7 @@ pub(crate) fn make(setup: &OverlaySetup) -> Plumtree {
 enum Message {
     /// Asks to become a neighbour and to be announced on random walks.
     Join,
-    /// Announces a newcomer, with the number of steps left in the walk.
+    /// Announces a joining member along a random walk, with the number of steps left in the walk.
     ForwardJoin(MemberId, u8),
     /// Asks to become a neighbour. An urgent request is accepted even if the view is full.
     Ask { is_urgent: bool },
@@ -84,12 +85,14 @@ enum Message {
     Refuse,
     /// The sender has removed the receiver as a neighbour.
     Disconnect { is_leaving: bool },
-    /// The steps left in a walk, and peers for the passive view of the member at its end. The first
-    /// peer started the walk.
+    /// A shuffle that travels along a random walk. It contains the number of steps left, and peers
+    /// for the passive view of the member where the walk ends. The first of those peers started the
+    /// walk.
     Shuffle(u8, Vec<MemberId>),
     /// The peers returned in exchange for a shuffle.
     Shuffled(Vec<MemberId>),
-    /// A heartbeat with the sender's round and the last round that it has read from the receiver.
+    /// A heartbeat. `round` is the sender's current round, and `read` acknowledges the last
+    /// heartbeat round that the sender has received from the receiver.
     Beat { round: u64, read: u64 },
 }
 
@@ -113,9 +116,9 @@ const CAUSES: [&str; 4] = [
 #[derive(Debug)]
 struct Neighbour {
     is_urgent: bool,
-    /// The neighbour's latest round that we have read.
+    /// The round number of the latest heartbeat that we have received from this neighbour.
     read: u64,
-    /// Our latest round that the neighbour has acknowledged.
+    /// The round number of our latest heartbeat that the neighbour has acknowledged.
     answered: u64,
 }
 
@@ -274,8 +277,8 @@ impl HyParView {
         }
         match self.onwards(left, [from, newcomer], post) {
             Some(next) => post.send(next, Part::Mesh, &Message::ForwardJoin(newcomer, left - 1)),
-            // A walk that is stuck early is still near the newcomer, so an edge would only form a
-            // triangle.
+            // A walk that reaches a dead end early is still close to the joining member. An edge
+            // from here would only form a triangle, so do not add one.
             None if left > 0 => {}
             None if post.is_reached(&newcomer) && !self.active.contains_key(&newcomer) => {
                 self.accept(newcomer, false, post);
@@ -307,7 +310,8 @@ impl HyParView {
         }
     }
 
-    /// Drops neighbours that have stopped reading, and sends heartbeats to the rest.
+    /// Drops neighbours that no longer acknowledge our heartbeats, and sends heartbeats to the
+    /// rest.
     fn beat(&mut self, post: &mut Post) {
         let lag_max = LAG_MAX.0.max(LAG_MAX.1.0 / post.period.0);
         let (round, active) = (self.round, self.active.iter());
@@ -383,8 +387,8 @@ impl Mesh for HyParView {
         }
         self.beat(post);
         self.shuffle(post);
-        // If all other views are full, one place may stay empty forever, so try only once per round
-        // for it.
+        // If all other members' active views are full, the last place in ours may stay empty
+        // forever, so try to fill that place only once per round.
         let is_short = self.active.len() + 1 < self.sizes.0 || self.active.is_empty();
         self.tries = if is_short { self.sizes.0 } else { 1 };
         self.fill(post);
@@ -409,7 +413,8 @@ impl Mesh for HyParView {
             self.passive.retain(|other| *other != id);
             self.remove(id, Cause::Failed, post);
         } else if self.active.contains_key(&id) {
-            // The peer may have lost grafts or restarted, so reset the edge at both ends.
+            // The peer may have missed our requests to join its broadcast trees or restarted, so
+            // reset the edge at both ends.
             self.part(id, Cause::Failed, post);
         }
         self.tries = TRIES_MAX.min(self.tries + 1);

@@ -3,13 +3,13 @@
 //! The paper builds one shared tree by flooding a payload and pruning duplicates. Here each sender
 //! instead floods a *scout* of about 100 bytes, and every member adopts as its parent the neighbour
 //! whose copy arrived first. The payload follows one round trip later along the fastest paths from
-//! that sender. Members offer the names of their broadcasts over all other edges. A member that is
+//! that sender. Members offer the ids of their broadcasts over all other edges. A member that is
 //! still missing an offered broadcast after a delay pulls it, and the holder becomes its parent.
 //!
 //! Invariants:
 //! - A member has one parent per tree and prunes it before grafting to another. A payload therefore
 //!   arrives twice only if a parent does not confirm the prune in time.
-//! - At most two trees are stored per origin.
+//! - At most two trees are stored per sender.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,9 +27,10 @@ use crate::membership::full_gossip::seen::Seen;
 use crate::membership::full_gossip::store::{Kept, Store};
 use crate::membership::{OverlayFaultKind, OverlayOutput, OverlayReport};
 
-/// The maximum number of broadcast names in one message.
+/// The maximum number of broadcast ids in one message.
 pub(super) const NAMES_MAX: usize = WANTS_OF_ONE_MAX;
-/// The maximum number of names offered to, or accepted from, a peer that is not a neighbour.
+/// The maximum number of broadcast ids offered to, or accepted from, a peer that is not a
+/// neighbour.
 const RECALLED_MAX: usize = 8;
 /// The average number of rounds between offers to a random non-neighbour.
 const RECALL_EVERY: usize = 4;
@@ -37,9 +38,11 @@ const RECALL_EVERY: usize = 4;
 /// The age at which a sender's next broadcast rebuilds its tree, because repairs make a tree
 /// deeper.
 const TREE_LIFE: Span = Span::from_ms(30_000);
-/// How long the end of an edge with the lower id batches its offers.
+/// How long a member collects offers for a neighbour before sending them, if the member has the
+/// lower id of the two.
 const OFFER_AFTER: Span = Span::from_ms(150);
-/// How long the other end batches its offers. By then it usually knows that none are needed.
+/// How long a member collects offers for a neighbour if it has the higher id of the two. By then,
+/// the neighbour's own offers have usually shown that ours are not needed.
 const ANSWER_AFTER: Span = Span::from_ms(500);
 /// How long we wait for our parent to deliver a broadcast that another neighbour has offered.
 const PULL_AFTER: Span = Span::from_ms(250);
@@ -52,7 +55,8 @@ const OWN_SHARE: Share = Share {
     messages: 256,
     bytes: 4 << 20,
 };
-/// The rate limit per origin, regardless of who relays. Excess broadcasts are dropped permanently.
+/// The rate limit for each author's broadcasts, regardless of who relays them. Excess broadcasts
+/// are dropped permanently.
 const ORIGIN_SHARE: Share = Share {
     messages: 512,
     bytes: 8 << 20,
@@ -61,14 +65,16 @@ const ORIGIN_SHARE: Share = Share {
 /// limit.
 const SERVED_SHARE: Share = ORIGIN_SHARE;
 
-/// A control message between two peers. It identifies a tree by the name of any broadcast in it.
+/// A control message between two peers. It identifies a tree by the id of any broadcast in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Message {
     /// The sender has these broadcasts.
     Offer(Vec<Name>),
-    /// Requests each named broadcast, and all future ones in its tree above the paired counter.
+    /// Requests each listed broadcast. It also subscribes to the future broadcasts of the same tree
+    /// whose counters are above the number that accompanies the id.
     Graft(Vec<(Name, u64)>),
-    /// The reply to a scout. Requests all broadcasts of this tree from its start.
+    /// The reply to a scout, the small message that announces a new tree. It makes the receiver our
+    /// parent, and requests all broadcasts of the tree from its start.
     Adopt(Name),
     /// Asks the receiver to stop sending this tree's broadcasts.
     Prune(Name),
@@ -76,8 +82,8 @@ pub(super) enum Message {
     Pruned(Name),
 }
 
-/// Our edges in one tree, which carries an origin's broadcasts from counter `first` until its next
-/// tree starts.
+/// Our parent and children in one broadcast tree. The tree carries one sender's broadcasts, from
+/// counter `first` until that sender builds its next tree.
 #[derive(Debug, Default)]
 struct Tree {
     first: u64,
@@ -99,7 +105,8 @@ struct Origin {
     highest: u64,
     budget: Budget,
     newer: Tree,
-    /// The previous tree, for broadcasts that are still in flight when a new scout arrives.
+    /// The previous tree, for broadcasts that are still in flight when the sender announces a new
+    /// tree.
     older: Tree,
 }
 
@@ -124,8 +131,8 @@ impl Origin {
 
 #[derive(Debug, Default)]
 struct Neighbour {
-    /// The broadcasts that the neighbour may be missing. They are offered early if there are
-    /// [`NAMES_MAX`].
+    /// The broadcasts that the neighbour may be missing. They are offered before the deadline once
+    /// [`NAMES_MAX`] have accumulated.
     untold: Vec<Name>,
     /// When to send the next offer.
     due: Time,
@@ -144,7 +151,8 @@ pub(super) struct Forest {
     wants: Wants,
     /// The earliest time at which an offer or pull is due.
     due: Option<Time>,
-    /// The store's end position one round ago.
+    /// The end position of the store one round ago. Every member should have the broadcasts before
+    /// it by now.
     settled: u64,
     /// The rate limiter for each neighbour's pulls. It outlives the edge, so that reconnecting does
     /// not reset it.
@@ -171,8 +179,8 @@ impl Forest {
         self.due
     }
 
-    /// Returns and clears the flag that the last payload was pulled from a non-neighbour, which
-    /// suggests that the mesh is partitioned.
+    /// Returns whether the last payload had to be pulled from a peer that is not a neighbour, and
+    /// clears that flag. Such a pull suggests that the overlay is partitioned.
     pub(super) fn take_proof_of_split(&mut self) -> bool {
         std::mem::take(&mut self.has_proof_of_split)
     }
@@ -193,7 +201,7 @@ impl Forest {
         self.served.retain(|id, _| post.is_known(id));
     }
 
-    /// Applies the mesh's changes to the set of neighbours.
+    /// Applies the additions and removals of neighbours that the membership protocol has requested.
     pub(super) fn follow(&mut self, post: &mut Post) {
         for (id, has_come) in std::mem::take(&mut post.changes) {
             if !has_come {
@@ -232,7 +240,8 @@ impl Forest {
         self.pass_on((me, counter), me, frame, post);
     }
 
-    /// Handles a scout. Returns false if it is malformed.
+    /// Handles a scout, the small flooded message with which a sender announces a new tree. Returns
+    /// false if it is malformed.
     pub(super) fn scouted(
         &mut self,
         from: MemberId,
@@ -246,8 +255,8 @@ impl Forest {
         };
         let name = (scout.origin, scout.counter);
         let known = self.origins.get(&name.0);
-        // Limit how often an origin can scout, because each scout costs every member a signature
-        // check.
+        // Limit how often a sender can announce a new tree, because each announcement costs every
+        // member a signature check.
         let is_next = |tree: &Tree| name.1 > tree.first && tree.adopting <= post.now;
         let is_new = known.is_none_or(|origin| is_next(&origin.newer));
         let is_asked = (self.wants.get_mut(&name)).is_some_and(|want| want.asked.is_some());
@@ -288,7 +297,8 @@ impl Forest {
         if !post.holds(from, &envelope) {
             return true;
         }
-        // Mark it even if the rate limit drops it, or we would pull it again on every offer.
+        // Mark the broadcast as seen even if the rate limit drops it, or we would pull it again on
+        // every offer.
         let origin = self.origin(name.0);
         origin.seen.mark(name.1);
         origin.highest = origin.highest.max(name.1);
@@ -365,7 +375,7 @@ impl Forest {
     }
 
     /// Occasionally offers a random non-neighbour some broadcasts that everyone should have by now.
-    /// If it pulls one, the mesh was partitioned.
+    /// If that peer requests one of them, the overlay was partitioned.
     pub(super) fn recall(&mut self, post: &mut Post) {
         let end = std::mem::replace(&mut self.settled, self.store.end());
         let kept = self.store.since(end.saturating_sub(RECALLED_MAX as u64));
@@ -419,7 +429,8 @@ impl Forest {
                 neighbour.untold.retain(|name| !names.contains(name));
                 NAMES_MAX
             }
-            // Reserve most of the table for neighbours, because there are many other peers.
+            // Reserve most of the table of missing broadcasts for offers from neighbours, because
+            // the many other peers could otherwise fill it.
             None if self.wants.len() < WANTS_MAX / 4 => RECALLED_MAX,
             None => 0,
         };
@@ -440,8 +451,9 @@ impl Forest {
         }
     }
 
-    /// Returns the holder to ask for `name` now, if any. `moved` lists the origins that got a new
-    /// parent in this tick, which must not be pruned before the graft has been sent.
+    /// Returns the peer to ask for the broadcast `name` now, if any. `moved` lists the senders in
+    /// whose trees we have chosen a new parent during this tick. Such a parent must not be pruned
+    /// yet, because our graft has not been sent to it.
     fn pull(
         &mut self,
         name: Name,
@@ -545,13 +557,13 @@ impl Forest {
     fn lacks(&self, name: &Name, post: &Post) -> bool {
         let origin = self.origins.get(&name.0);
         let is_fresh = origin.map_or(name.1 > 0, |origin| origin.seen.is_fresh(name.1));
-        // Check the store as well, because a member that left the list and rejoined has an empty
-        // window while its earlier broadcasts may still be stored.
+        // Check the store as well, because a member that left the list and rejoined starts with an
+        // empty duplicate detection window, while its earlier broadcasts may still be stored.
         is_fresh && name.0 != post.me && self.store.get(name).is_none()
     }
 
-    /// Charges `bytes` to an origin whose signature has been verified. Returns false if it is over
-    /// its limit.
+    /// Charges `bytes` to the rate limit of a broadcast's author, whose signature must have been
+    /// verified. Returns false if the author is over its limit.
     fn charge(
         &mut self,
         (origin, from): (MemberId, MemberId),
@@ -561,15 +573,15 @@ impl Forest {
         let budget = &mut self.origin(origin).budget;
         let fits = budget.take(post.now, bytes, ORIGIN_SHARE);
         post.stats.dropped += u64::from(!fits);
-        // Blame the origin only for a direct send. A relay could have saved up its messages to
-        // release them at once.
+        // Blame the author only if it sent the message to us directly. A relay could have saved up
+        // the author's messages to release them all at once.
         if !fits && from == origin {
             post.fault(origin, OverlayFaultKind::Flood);
         }
         fits
     }
 
-    /// Returns the state for a listed origin, creating it if necessary.
+    /// Returns the state for the broadcasts of a listed member, creating it if necessary.
     fn origin(&mut self, id: MemberId) -> &mut Origin {
         self.origins.entry(id).or_default()
     }

@@ -26,12 +26,12 @@ use super::{
 use crate::committee::MemberId;
 use crate::machine::{Span, Time};
 
-/// The timer for the mesh's rounds.
+/// The timer for the periodic rounds of the protocol that chooses neighbours.
 const ROUND: u64 = 0;
 /// The timer for offers and pulls.
 const TICK: u64 = 1;
 
-/// The interval between rounds, a parameter of every mesh.
+/// The interval between rounds, a parameter of every overlay that is built on Plumtree.
 const PERIOD: OverlayParameter = OverlayParameter {
     name: "period_ms",
     about: "interval between maintenance rounds",
@@ -79,7 +79,8 @@ pub(crate) trait Mesh: Send {
     fn restore(&mut self, _kept: &[u8]) {}
 }
 
-/// The overlay: a mesh, and the broadcast trees built over it.
+/// The overlay: a protocol that chooses neighbours (the mesh), and the broadcast trees built over
+/// those neighbours.
 pub(crate) struct Plumtree {
     post: Post,
     mesh: Box<dyn Mesh>,
@@ -107,8 +108,9 @@ impl Plumtree {
         }
     }
 
-    /// Installs a shared list for a host that creates links on demand. Every member is assumed to
-    /// be reachable until the host reports otherwise.
+    /// Installs a membership list that is shared with other instances instead of copied. This is
+    /// for callers that create links on demand, so every member is assumed to be reachable until
+    /// the caller reports otherwise.
     pub(crate) fn share(&mut self, now: Time, list: Arc<Directory>, out: &mut Vec<OverlayOutput>) {
         self.step(now, out, |this| {
             this.post.presume_links();

@@ -1,8 +1,9 @@
-//! The transport shared by the trees and the meshes: known peers, link state, framing and signing.
+//! The transport shared by the broadcast trees and the protocols that choose neighbours (the
+//! meshes): known peers, link state, framing and signing.
 //!
 //! A frame consists of the first three letters of the overlay's name, a [`Part`] byte and a body. A
 //! one-hop frame ends with its sender's signature over all of that. The body of a relayed frame is
-//! an envelope signed by its origin.
+//! an envelope signed by its author.
 //!
 //! Invariants:
 //! - Frames are exchanged only with listed members and configured observers.
@@ -46,8 +47,8 @@ const ERRAND_SHARE: Share = Share {
     messages: 512,
     bytes: LINK_SHARE.bytes,
 };
-/// How often the per-link limiters are discarded. This frees the state of idle peers, and at most
-/// doubles an allowance.
+/// How often the per-link limiters are discarded. This frees the state of idle peers. A reset also
+/// forgets recent usage, which lets a peer send at most twice its limit.
 const LINKS_KEPT: Span = Span::from_ms(4_000);
 
 /// The number of random attempts that [`Post::draw`] makes before giving up.
@@ -56,15 +57,17 @@ const DRAWS_MAX: usize = 16;
 /// The kind of a frame, which determines its handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// A broadcast, signed by its origin.
+    /// A broadcast, signed by its author.
     Payload,
-    /// The announcement of a new tree, signed by its origin.
+    /// The announcement of a new broadcast tree, signed by the member at its root.
     Scout,
     /// An offer, graft or prune.
     Tree,
-    /// A mesh message that stays in order with all of the above.
+    /// A message of the protocol that chooses neighbours. It is sent over the link, so it stays in
+    /// order with broadcasts and tree messages.
     Mesh,
-    /// A mesh message that may be lost or reordered.
+    /// A message of the protocol that chooses neighbours. It may be sent as a datagram, and so may
+    /// be lost or reordered.
     Datagram,
 }
 
@@ -83,13 +86,14 @@ impl Part {
     }
 }
 
-/// The context through which the trees and the mesh look up peers and send messages.
+/// The context through which the broadcast trees and the protocol that chooses neighbours look up
+/// peers and send messages.
 pub(crate) struct Post {
     /// The id of this member or observer.
     pub(crate) me: MemberId,
     /// The chain id.
     pub(crate) chain: Digest,
-    /// The time of the current step.
+    /// The time of the input that is being handled.
     pub(crate) now: Time,
     /// The interval between rounds.
     pub(crate) period: Span,
@@ -98,9 +102,9 @@ pub(crate) struct Post {
     /// The overlay's counters.
     pub(crate) stats: OverlayStats,
     pub(super) name: &'static str,
-    /// The host's output buffer, borrowed for the duration of a step.
+    /// The caller's output buffer, borrowed while one input is handled.
     pub(super) out: Vec<OverlayOutput>,
-    /// The neighbours added (`true`) or removed in the current step.
+    /// The neighbours added (`true`) or removed while handling the current input.
     pub(super) changes: Vec<(MemberId, bool)>,
     seal: Seal,
     members: Arc<Directory>,
@@ -109,8 +113,8 @@ pub(crate) struct Post {
     /// reachable.
     up: Option<BTreeSet<MemberId>>,
     down: BTreeSet<MemberId>,
-    /// When the limiters were last discarded, and a limiter for each peer index and class (relayed
-    /// or one-hop).
+    /// When the rate limiters were last discarded, and the limiters themselves. Each peer,
+    /// identified by its index, has one for relayed frames (`true`) and one for one-hop frames.
     budgets: (Time, BTreeMap<(Place, bool), Budget>),
     errands: Budget,
     faulted: BTreeMap<MemberId, Time>,
@@ -190,7 +194,8 @@ impl Post {
         ids.partial_shuffle(&mut self.rng, count).0.to_vec()
     }
 
-    /// Adds `id` as a neighbour. The mesh must already have sent the message that tells it so.
+    /// Adds `id` as a neighbour. The caller must already have sent `id` the message that announces
+    /// this.
     pub(crate) fn attach(&mut self, id: MemberId) {
         self.changes.push((id, true));
     }
@@ -200,8 +205,8 @@ impl Post {
         self.changes.push((id, false));
     }
 
-    /// Charges for a message that makes us send to a third peer. Returns false, and counts a drop,
-    /// if the limit is reached.
+    /// Applies the rate limit for requests that make us send a message to a third peer, such as a
+    /// forwarded probe. Returns false, and counts a drop, if the limit is reached.
     pub(crate) fn may_run_errand(&mut self) -> bool {
         let may = self.errands.take(self.now, 0, ERRAND_SHARE);
         self.stats.dropped += u64::from(!may);
@@ -229,7 +234,7 @@ impl Post {
         }
     }
 
-    /// Returns a frame with an envelope that we sign as its origin, for others to relay.
+    /// Returns a frame with an envelope that we sign as its author, for others to relay.
     pub(super) fn close(&self, part: Part, kind: Kind, counter: u64, content: Bytes) -> Bytes {
         let envelope = self.seal.close(kind, counter, content);
         Bytes::from(self.frame(part, &envelope.to_bytes()))

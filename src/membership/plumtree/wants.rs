@@ -1,7 +1,7 @@
 //! Tracks the broadcasts that peers have offered and this member is missing.
 //!
-//! The table holds at most [`WANTS_MAX`] names, of which one peer can cause [`WANTS_OF_ONE_MAX`].
-//! Further offers are dropped. `forest` decides whom to ask and when.
+//! The table holds at most [`WANTS_MAX`] broadcast ids, of which one peer's offers can add
+//! [`WANTS_OF_ONE_MAX`]. Further offers are dropped. `forest` decides whom to ask and when.
 
 use std::collections::BTreeMap;
 
@@ -81,7 +81,8 @@ impl Wants {
         self.wants.get_mut(name)
     }
 
-    /// Returns the names that are due at `now`, and the earliest deadline among the rest.
+    /// Returns the broadcasts that should be requested at `now`, and the earliest time at which one
+    /// of the others should be.
     pub(super) fn due(&self, now: Time) -> (Vec<Name>, Option<Time>) {
         let due = self.wants.iter().filter(|(_, want)| want.due <= now);
         let later = self.wants.values().map(|want| want.due);

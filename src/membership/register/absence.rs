@@ -1,8 +1,8 @@
 //! Evidence that a member is unresponsive: signed accusations from several other members.
 //!
 //! The accusations come from the overlays. The evidence only opens or approves a ballot to exclude
-//! the member. It never excludes by itself, because silence cannot be proved and an accusation
-//! carries no date. The encoding is in `docs/reference/formats.md`.
+//! the member. It never excludes the member without a vote, because silence cannot be proved and an
+//! accusation carries no date. The encoding is in `docs/reference/formats.md`.
 
 use std::collections::BTreeMap;
 
@@ -93,7 +93,8 @@ impl Absence {
 }
 
 impl Register {
-    /// Verifies the evidence and proposes to exclude the member. Every accuser must have a vote.
+    /// Verifies the evidence and proposes to exclude the member. Every accuser must be a voting
+    /// member.
     pub(super) fn move_absence(
         &mut self,
         place: &Place<'_>,

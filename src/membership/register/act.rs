@@ -2,8 +2,8 @@
 //! codes.
 //!
 //! An encoded [`Act`] starts with 0, like an [`Operation`](super::Operation), but its second byte
-//! is not used by any of those. A version 1 ledger therefore rejects it as malformed. Decoding
-//! enforces all size limits. The encoding is specified in `docs/reference/formats.md`.
+//! has a value that no `Operation` uses. A version 1 ledger therefore rejects it as malformed.
+//! Decoding enforces all size limits. The encoding is specified in `docs/reference/formats.md`.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

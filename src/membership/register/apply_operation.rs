@@ -1,4 +1,5 @@
-//! Applies ledger operations to the register, as specified in `docs/reference/formats.md`.
+//! Applies ledger operations to the membership register, as specified in
+//! `docs/reference/formats.md`.
 //!
 //! A member can change only its own entry directly. Any other change needs a vote (see `vote`) or
 //! evidence of a fault. Each operation runs all of its checks before it changes anything.
@@ -58,8 +59,8 @@ impl Register {
         member.expect("the caller has already looked this member up")
     }
 
-    /// Fails if removing the member with this admission number would leave no candidate for a
-    /// committee.
+    /// Fails if removing a member would leave no candidate for a committee. `number` is the
+    /// member's admission number, which identifies it across changes of its identity key.
     pub(super) fn check_rest(&self, number: u32) -> Result<(), Refusal> {
         let stays = |member: &&Member| member.number != number && member.is_drawable();
         let goes = |member: &&Member| member.number == number && member.is_drawable();
@@ -79,8 +80,8 @@ impl Register {
         fits.then_some(()).ok_or(Refusal::Full)
     }
 
-    /// Handles a request to join. An invited newcomer joins immediately, and any other request
-    /// opens a ballot.
+    /// Handles a request to join. An applicant that is already invited joins immediately, and any
+    /// other request opens a ballot.
     fn ask(
         &mut self,
         place: &Place<'_>,
@@ -157,7 +158,8 @@ impl Register {
         oldest.map(|(id, _)| Some(*id)).ok_or(Refusal::Full)
     }
 
-    /// Removes a request, and also its ballot unless a member opened that.
+    /// Removes a request to join. Also removes the ballot on it, unless a member opened that
+    /// ballot.
     pub(super) fn drop_request(&mut self, id: &MemberId) {
         if let Some(asked) = self.requests.remove(id) {
             let ballot = Motion::Invite(asked.identity).ballot();
@@ -198,7 +200,8 @@ impl Register {
         holds.then_some(()).ok_or(Refusal::BadProof)
     }
 
-    /// Returns whether `key` is a consensus key of a member, a seat or a pending request.
+    /// Returns whether `key` is a consensus key of a member, of the current committee or of a
+    /// pending request to join.
     pub(super) fn is_consensus(&self, key: &PublicKey) -> bool {
         self.members.values().any(|m| m.consensus() == Some(*key))
             || self
@@ -235,8 +238,8 @@ impl Register {
         }
     }
 
-    /// Returns whether the member is seated, or is a candidate of the current view or of the one
-    /// being assembled.
+    /// Returns whether a view still depends on the member. That is the case if it is on the current
+    /// committee, or was a candidate for that committee or for the next one.
     fn is_counted_on(&self, id: &MemberId) -> bool {
         let is_seated = self.members.get(id).is_some_and(|member| member.is_seated);
         let has = |footing: &super::Footing| footing.members.contains_key(id);
@@ -314,7 +317,7 @@ impl Register {
     }
 
     /// Changes the signer's identity key. A new entry takes over the admission number and the
-    /// eligibility for committees, and the old entry leaves.
+    /// eligibility for committees, and the old entry is treated as a member that leaves.
     fn rename(
         &mut self,
         place: &Place<'_>,
@@ -422,8 +425,9 @@ impl Register {
         Ok(Done::Effective)
     }
 
-    /// Handles a seated member's request for a new consensus key. The request names no key, because
-    /// each member generates one for the next view. That way no key is certified without a holder.
+    /// Handles a committee member's request for a new consensus key. The request does not contain
+    /// the key, because each committee member generates one during the view change that follows.
+    /// The chain therefore never certifies a key whose secret nobody holds.
     fn renew(&mut self, place: &Place<'_>, signer: &PublicKey) -> Result<Done, Refusal> {
         let id = self.voter(signer)?;
         let member = &self.members[&id];

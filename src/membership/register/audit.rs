@@ -51,7 +51,7 @@ impl Say {
 pub enum Deed {
     /// The ballot with this id was opened, voted on or closed.
     Ballot(Digest, Say),
-    /// A newcomer asked to join.
+    /// A prospective member asked to join.
     Requested,
     /// The member's status changed to this one.
     Status(Status),
@@ -103,7 +103,8 @@ impl fmt::Display for Deed {
 pub struct Entry {
     /// The height of the block that made the change.
     pub height: Height,
-    /// The member that signed the transaction, or `None` if a control block made the change.
+    /// The member that signed the transaction, or `None` if a block without transactions, such as a
+    /// reconfiguration, made the change.
     pub by: Option<MemberId>,
     /// The member affected, if any.
     pub member: Option<MemberId>,

@@ -53,7 +53,7 @@ pub struct Ballot {
     pub motion: Motion,
     /// The height at which the ballot was opened.
     pub opened: Height,
-    /// The admission number of the proposer, or `None` if a newcomer's request opened the ballot.
+    /// The admission number of the proposer, or `None` if a request to join opened the ballot.
     pub by: Option<u32>,
     /// The admission numbers of the members that voted in favour.
     pub approvals: BTreeSet<u32>,

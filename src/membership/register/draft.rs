@@ -1,4 +1,5 @@
-//! The register's pass over a block before the application executes it.
+//! A first pass over a block's transactions, which the membership register makes before the
+//! application executes them.
 //!
 //! The application must know who signed each operation, and a vote can release an operation for it
 //! to execute. A [`Draft`] therefore walks through the block's transactions first, resolves signers
@@ -32,13 +33,14 @@ use crate::crypto::{Digest, PublicKey, Verifier};
 pub(crate) enum Course {
     /// The application executes this operation for this signer and determines the outcome.
     Application(Bytes, Signer),
-    /// The draft has already executed the transaction, with this outcome.
+    /// The transaction was already executed in the pass before the application, with this outcome.
     Settled(Outcome),
-    /// The register executes the transaction after the application has run.
+    /// The membership register executes the transaction after the application has run.
     Register,
 }
 
-/// The pending changes to names and application ballots while a block is processed.
+/// The pending changes to member and client names, and to ballots on application operations, while
+/// a block is processed.
 pub(crate) struct Draft<'a> {
     register: &'a Register,
     verifier: &'a Verifier,

@@ -1,8 +1,8 @@
 //! The header digests of recent blocks.
 //!
-//! A newcomer becomes eligible for committees only after it shows that it has caught up, which it
-//! does by naming the height and digest of a recent block. Every 8th block is recorded as a *mark*
-//! and the latest 64 marks are retained, so a mark stays valid for about 512 blocks.
+//! A joining member becomes eligible for committees only after it shows that it has caught up,
+//! which it does by naming the height and digest of a recent block. Every 8th block is recorded as
+//! a *mark* and the latest 64 marks are retained, so a mark stays valid for about 512 blocks.
 
 use std::collections::VecDeque;
 
@@ -12,25 +12,27 @@ use crate::blocks::Link;
 use crate::committee::Height;
 use crate::crypto::Digest;
 
-/// The interval between marked blocks.
+/// The interval, in blocks, at which a header digest is recorded for joining members to cite as
+/// proof that they have caught up.
 pub const MARK_EVERY: u64 = 8;
-/// The number of marks that are retained.
+/// The number of recorded header digests that are retained.
 pub const MARKS_MAX: usize = 64;
 
-/// The heights and digests of the latest marked blocks, oldest first.
+/// The heights and digests of recent blocks at every [`MARK_EVERY`]-th height, oldest first. A
+/// joining member cites one to show that it has caught up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Marks(VecDeque<Link>);
 
 impl Marks {
-    /// Creates the marks for a chain that starts with `genesis`.
+    /// Creates the list for a chain that starts with `genesis`.
     pub fn new(genesis: Link) -> Self {
         let mut marks = Self::default();
         marks.push(genesis);
         marks
     }
 
-    /// Returns the greatest marked height at or below `height`.
+    /// Returns the greatest multiple of [`MARK_EVERY`] at or below `height`.
     pub fn height_below(height: Height) -> Height {
         Height(height.0 - height.0 % MARK_EVERY)
     }
@@ -51,17 +53,17 @@ impl Marks {
         }
     }
 
-    /// Returns the latest mark.
+    /// Returns the latest recorded block.
     pub fn last(&self) -> Option<&Link> {
         self.0.back()
     }
 
-    /// Iterates over the marks, oldest first.
+    /// Iterates over the recorded blocks, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = &Link> {
         self.0.iter()
     }
 
-    /// Returns whether a retained mark has this height and digest.
+    /// Returns whether one of the recorded blocks has this height and digest.
     pub fn has(&self, height: Height, digest: &Digest) -> bool {
         let is_named = |mark: &&Link| mark.height == height;
         self.0

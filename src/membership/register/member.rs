@@ -14,17 +14,18 @@ use crate::crypto::{Digest, PublicKey};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Status {
-    /// The members have approved it, but it has not asked to join. It is not listed yet.
+    /// The members have approved its admission, but it has not asked to join yet, so it is not on
+    /// the membership list.
     Invited,
-    /// It is listed, but has not yet shown that it has caught up.
+    /// The member is on the membership list, but has not yet shown that it has caught up.
     Joining,
-    /// It has caught up and is eligible for committees, but has no seat.
+    /// The member has caught up and is eligible for committees, but is not on the current one.
     CaughtUp,
-    /// It has a seat on the current committee.
+    /// The member is on the current committee.
     Seated,
-    /// It has asked to leave. It has no vote, and the next view is formed without it.
+    /// The member has asked to leave. It has no vote, and the next view is formed without it.
     Leaving,
-    /// It was excluded. It has no vote, and the next view is formed without it.
+    /// The member was excluded. It has no vote, and the next view is formed without it.
     Excluded,
 }
 
@@ -57,9 +58,10 @@ impl Status {
 pub struct Certified {
     /// The key and its proofs.
     pub proof: KeyProof,
-    /// The view that the proofs name. It is 0 for a key given at admission.
+    /// The view for which the key's proofs were signed. It is 0 for a key given at admission.
     pub view: ViewId,
-    /// The assemble block that the proofs name. It is zero for a key given at admission.
+    /// The digest of the block that selected the key's committee, which the proofs also cover. It
+    /// is zero for a key given at admission.
     pub assemble: Digest,
 }
 
@@ -79,7 +81,8 @@ impl Certified {
 pub struct Member {
     /// The member's identity key. Its digest is the member's id.
     pub identity: PublicKey,
-    /// The admission number. It survives a change of identity key, so votes are recorded under it.
+    /// A serial number that is assigned when the member is admitted. It survives a change of
+    /// identity key, so votes are recorded under it.
     pub number: u32,
     /// The name that the member chose. Empty while it is only invited.
     pub name: String,
@@ -87,7 +90,8 @@ pub struct Member {
     pub address: String,
     /// The member's on-chain tags, sorted.
     pub tags: Vec<String>,
-    /// The member's weight when a committee is drawn: its number of positions on each ring.
+    /// The member's weight when a committee is drawn. A higher weight makes the member more likely
+    /// to be selected.
     pub weight: u32,
     /// The member's certified consensus key, if it has one.
     pub key: Option<Certified>,
@@ -95,9 +99,9 @@ pub struct Member {
     pub admitted: Height,
     /// The member's current status.
     pub status: Status,
-    /// Whether the member has a seat in the current view, even if it is leaving or excluded.
+    /// Whether the member is on the current committee, even if it is leaving or excluded.
     pub is_seated: bool,
-    /// The member that leaves once this one has caught up.
+    /// The existing member that this one replaces. That member leaves once this one has caught up.
     pub replaces: Option<crate::committee::MemberId>,
 }
 

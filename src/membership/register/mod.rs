@@ -69,8 +69,8 @@ use crate::committee::{Height, KeyProof, MemberId, SeatKey, ViewId};
 use crate::crypto::{Digest, PublicKey, Verifier};
 
 /// The maximum size of the member list in a reconfiguration block, counting tags too. The list must
-/// fit in a proposal together with 256 seats and a certificate. An operation that would exceed it
-/// is rejected.
+/// fit in a proposal together with a committee of 256 members and a certificate. An operation that
+/// would exceed it is rejected.
 pub const LIST_BYTES_MAX: usize = 768 << 10;
 
 /// The context in which an operation executes.
@@ -78,7 +78,8 @@ pub const LIST_BYTES_MAX: usize = 768 << 10;
 pub struct Place<'a> {
     /// The height of the operation's block.
     pub height: Height,
-    /// The marks of recent earlier blocks.
+    /// The digests of recent blocks, one of which a joining member must cite to show that it has
+    /// caught up.
     pub marks: &'a Marks,
     /// The size limits of proposals, needed to check evidence.
     pub bounds: &'a Bounds,
@@ -147,7 +148,7 @@ impl Done {
     }
 }
 
-/// A newcomer's request to join that is waiting for approval.
+/// A prospective member's request to join that is waiting for approval.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) struct Asked {
     identity: PublicKey,
@@ -163,7 +164,7 @@ pub struct Register {
     view: ViewId,
     seats: Vec<SeatKey>,
     members: BTreeMap<MemberId, Member>,
-    /// The next admission number.
+    /// The serial number for the next member that is admitted.
     number: u32,
     requests: BTreeMap<MemberId, Asked>,
     ballots: BTreeMap<Digest, Ballot>,
@@ -179,16 +180,17 @@ pub struct Register {
     generation: Option<Generation>,
     /// The current committee's threshold key.
     threshold: Option<ThresholdKey>,
-    /// The seated members that have requested a new consensus key during the current view.
+    /// The committee members that have requested a new consensus key during the current view.
     renewals: BTreeSet<MemberId>,
     audit: Audit,
-    /// Names and application ballots. `None` on a version 1 ledger.
+    /// The names of members and clients, and the ballots on application operations. `None` on a
+    /// version 1 ledger.
     roster: Option<Arc<Roster>>,
     founders: Founders,
 }
 
 impl Register {
-    /// Returns the register at height 0, in which every founder is seated.
+    /// Returns the register at height 0, in which every founder is on the committee.
     pub fn genesis(genesis: &Genesis) -> Self {
         let founders = (0..).zip(&genesis.founders).map(|(number, founder)| {
             let member = Member {
@@ -254,7 +256,8 @@ impl Register {
                 Ok(_) | Err(_) => Err(Refusal::Malformed),
             },
         };
-        // Every change of membership adds an audit entry, so names need updating only then.
+        // Every change of membership adds an audit entry, so the names of members need updating
+        // only if the audit trail has grown.
         if let Some(roster) = self.roster.as_mut().filter(|_| self.audit.count() > noted) {
             let names = &mut Arc::make_mut(roster).names;
             names.follow(&self.members, place.height.next());
@@ -309,7 +312,7 @@ impl Register {
         self.view
     }
 
-    /// Returns the seats of the current committee.
+    /// Returns the members of the current committee, with their consensus keys.
     pub fn seats(&self) -> &[SeatKey] {
         &self.seats
     }
@@ -324,7 +327,7 @@ impl Register {
         self.members.get(id)
     }
 
-    /// Iterates over the pending requests to join. Each item is the newcomer's id, its identity
+    /// Iterates over the pending requests to join. Each item is the applicant's id, its identity
     /// key, its request and the height of the request.
     pub fn requests(&self) -> impl Iterator<Item = (&MemberId, &PublicKey, &Request, Height)> {
         self.requests
@@ -332,8 +335,8 @@ impl Register {
             .map(|(id, asked)| (id, &asked.identity, &asked.request, asked.height))
     }
 
-    /// Iterates over the ballots and their ids. Expired ballots are included until the next one
-    /// opens.
+    /// Iterates over the ballots and their ids. Expired ballots are included until another ballot
+    /// is opened.
     pub fn ballots(&self) -> impl Iterator<Item = (&Digest, &Ballot)> {
         self.ballots.iter()
     }
@@ -374,7 +377,8 @@ impl Register {
     }
 
     /// Returns whether `key` may submit ledger operations. That is the case if it is the identity
-    /// key of an entry in the register, of a pending request, or of a newcomer on a ballot.
+    /// key of an entry in the register, of a pending request to join, or of an applicant whose
+    /// admission is being voted on.
     pub fn knows(&self, key: &PublicKey) -> bool {
         let id = MemberId::of(key);
         let is_newcomer = |ballot: &Ballot| ballot.motion.newcomer() == Some(key);
@@ -415,8 +419,8 @@ impl Register {
         });
     }
 
-    /// Returns whether `key` is in use as an identity or consensus key by a member, a seat or a
-    /// pending request.
+    /// Returns whether `key` is in use as an identity or consensus key by a member, the current
+    /// committee or a pending request to join.
     pub(crate) fn uses(&self, key: &PublicKey) -> bool {
         let is_members =
             |member: &Member| member.identity == *key || member.consensus() == Some(*key);

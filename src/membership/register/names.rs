@@ -23,10 +23,11 @@ use crate::crypto::PublicKey;
 pub const CLIENTS_PER_MEMBER_MAX: usize = 128;
 /// The maximum number of named clients of all members together.
 pub const NAMED_CLIENTS_MAX: usize = 4096;
-/// The number of former names that are retained. The one that ended first is evicted first.
+/// The number of former names that are retained. The name that went out of use first is evicted
+/// first.
 pub const FORMER_NAMES_MAX: usize = 4096;
-/// The maximum number of chosen member names over a ledger's lifetime. Later members are named by
-/// number.
+/// The maximum number of self-chosen member names over a ledger's lifetime. After that, new members
+/// are named `member#NUMBER`.
 const NAMES_MAX: usize = 8192;
 
 /// Returns whether `text` is valid as the name of a member or client in applications. It must be a
@@ -101,8 +102,8 @@ pub(super) struct Names {
     former: BTreeMap<(PublicKey, Moment), Holder>,
     /// Every member name that was ever assigned, in ASCII lower case.
     taken: BTreeSet<String>,
-    /// For each replacement member's admission number, the name that it inherits once it has caught
-    /// up.
+    /// The names that replacement members will inherit from the members that they replace, once
+    /// they have caught up. The key is the replacement's admission number.
     heirs: BTreeMap<u32, String>,
 }
 
@@ -115,7 +116,7 @@ impl Names {
     }
 
     /// Updates the names so that, from the block at `height`, exactly the voting members and their
-    /// clients have one.
+    /// clients have a name.
     pub(super) fn follow(&mut self, members: &BTreeMap<MemberId, Member>, height: Height) {
         let since = Moment::start(height);
         let voters = members.values().filter(|member| member.status.has_vote());
@@ -132,8 +133,8 @@ impl Names {
         };
         let clients = self.present.iter().filter(|(_, old)| old.client.is_some());
         let clients = clients.map(|(key, old)| (*key, holder(old.number, old.client.clone())));
-        // Identities come last, so a client key that becomes a member's identity stops being a
-        // client.
+        // Process identity keys last, so that a client key that has become a member's identity key
+        // stops being a client.
         let identities = voters
             .values()
             .map(|m| (m.identity, holder(m.number, None)));
@@ -167,8 +168,8 @@ impl Names {
             let give = || give(&mut self.taken, &voter.name, *number);
             called.entry(*number).or_insert_with(give);
         }
-        // Remember an inherited name early, because its holder may leave before the replacement has
-        // caught up.
+        // Record the name that a replacement member will inherit right away, because the current
+        // holder may leave before the replacement has caught up.
         let mut before = std::mem::take(&mut self.heirs);
         let counts =
             |member: &&Member| member.status.has_vote() || member.status == Status::Invited;
@@ -258,7 +259,8 @@ fn numbered(number: u32) -> String {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Founders(Arc<[String]>);
 
-/// Always equal, because the founders follow from the chain id, which registers already compare.
+/// Any two values compare as equal, because the founders follow from the chain id, which registers
+/// already compare.
 impl PartialEq for Founders {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -277,11 +279,12 @@ impl Register {
         self.founders = Founders(names.collect());
     }
 
-    /// Returns who `key` was in the block at `height`. If that changed within the block, returns
-    /// its first name there. Use [`Register::signer_at`] for one particular transaction.
+    /// Returns the member or client that `key` identified in the block at `height`. If the key's
+    /// name changed within the block, returns the first name that it had there. Use
+    /// [`Register::signer_at`] for one particular transaction.
     ///
-    /// Only the last [`FORMER_NAMES_MAX`] former names are retained, and a key with an older one
-    /// resolves to a plain key. A version 1 ledger retains no former names.
+    /// Only the last [`FORMER_NAMES_MAX`] former names are retained, and a key whose name is no
+    /// longer retained is returned without a name. A version 1 ledger retains no former names.
     pub fn signer(&self, key: &PublicKey, height: Height) -> Signer {
         let index = u32::MAX;
         self.signer_between(key, Moment::start(height), Moment { height, index })

@@ -1,9 +1,9 @@
-//! The register's part in a view change.
+//! The membership register's part in a view change.
 //!
 //! The register decides when a new view is due, freezes the list from which the next committee is
 //! drawn, and applies the reconfiguration block. That block lists the members as they were at the
-//! freeze. A member that left before the freeze is removed by it, and one that left afterwards
-//! stays for one more view.
+//! freeze. A member that left before the freeze is removed by that block, and one that left
+//! afterwards stays for one more view.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,8 +32,8 @@ impl Register {
         self.footing().candidates()
     }
 
-    /// Draws a committee from the current candidates with `seed`. In a small group, everyone is
-    /// seated.
+    /// Draws a committee from the current candidates with `seed`. If there are few candidates, all
+    /// of them are selected.
     ///
     /// # Errors
     ///
@@ -57,7 +57,8 @@ impl Register {
         }
     }
 
-    /// Returns the digest of the current list, for a freeze block.
+    /// Returns the digest of the current membership list, for the block that freezes it before a
+    /// committee is drawn.
     pub fn digest(&self) -> Digest {
         self.slate(Height(0)).digest()
     }
@@ -97,9 +98,9 @@ impl Register {
     /// Applies a reconfiguration block: installs the new committee and its keys, and removes the
     /// members that have left.
     ///
-    /// The block must already have been validated. Seats of unknown members are ignored. `made` is
-    /// the result of the threshold key generation, and is used only if the block names a threshold
-    /// key.
+    /// The block must already have been validated. Committee entries for unknown members are
+    /// ignored. `made` is the result of the threshold key generation, and is used only if the block
+    /// names a threshold key.
     pub fn reconfigured(
         &mut self,
         height: Height,
@@ -132,15 +133,15 @@ impl Register {
         self.note(height, None, None, Deed::View(block.next));
     }
 
-    /// Records the new key of each seat as its member's certified consensus key.
+    /// Records each new committee member's fresh key as its certified consensus key.
     fn renew_keys(&mut self, block: &Reconfiguration) {
         for seat in &block.seats {
             let Some(fresh) = seat.fresh else { continue };
             let Some(member) = self.members.get_mut(&seat.member) else {
                 continue;
             };
-            // A member that rejoined after the freeze keeps its newer key, because it does not have
-            // the secret for this one.
+            // A member that rejoined after the membership list was frozen keeps its newer key,
+            // because it does not have the secret for this one.
             let stake = self.base.members.get_mut(&seat.member);
             let before = stake.map(|stake| std::mem::replace(&mut stake.key, fresh.key));
             if before.is_none() || before == member.consensus() {

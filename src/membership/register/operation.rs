@@ -27,17 +27,18 @@ pub fn is_own(operation: &[u8]) -> bool {
     operation.first() == Some(&OWN)
 }
 
-/// The details that a newcomer provides when it asks to join.
+/// The details that a prospective member provides when it asks to join.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Request {
-    /// The newcomer's display name.
+    /// The applicant's display name.
     pub name: String,
     /// The `host:port` at which other members reach it. May be empty.
     pub address: String,
-    /// The newcomer's tags, which must satisfy [`is_tags`].
+    /// The applicant's tags, which must satisfy [`is_tags`].
     pub tags: Vec<String>,
-    /// The newcomer's consensus key, certified by the identity key that signs the transaction. The
-    /// proofs are signed for this chain, view 0 and an all-zero assemble digest.
+    /// The applicant's consensus key, certified by the identity key that signs the transaction. The
+    /// proofs are signed for this chain, view 0 and an all-zero digest in place of the block that
+    /// selects a committee.
     pub key: KeyProof,
 }
 
@@ -48,8 +49,8 @@ pub enum Motion {
     Invite(PublicKey),
     /// Removes a member.
     Exclude(MemberId),
-    /// Admits the holder of the identity key with the given member's weight. That member leaves
-    /// once the newcomer has caught up.
+    /// Replaces the given member with the holder of the given identity key, who gets the same
+    /// weight. The old member leaves once the new one has caught up.
     Replace(MemberId, PublicKey),
     /// Sets a member's weight in committee draws.
     Weight(MemberId, u32),
@@ -84,9 +85,11 @@ pub enum Operation {
     /// Gives the signer, which is already a member, a new consensus key. It must then catch up
     /// again.
     Rejoin(KeyProof),
-    /// Requests a new consensus key for the signer's seat, which triggers a view change.
+    /// Requests a new consensus key for the signer, which must be on the committee. This triggers a
+    /// view change.
     Renew,
-    /// Contributes to the threshold key of the next committee, on which the signer has a seat.
+    /// Contributes to generating the threshold key of the next committee, to which the signer must
+    /// belong.
     Threshold(Call, Step),
     /// Requests a snapshot at the next opportunity.
     Snapshot,
@@ -107,7 +110,7 @@ pub enum Step {
 /// A claim that a dealer sent an invalid share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Complaint {
-    /// The dealer's seat.
+    /// The dealer's index in the committee.
     pub dealer: u16,
     /// The value that lets anyone decrypt the share and check the claim.
     pub opening: Bytes,
@@ -147,7 +150,7 @@ impl Motion {
     }
 
     /// Returns the member that the motion concerns. For an invitation or replacement, this is the
-    /// newcomer.
+    /// member that would be admitted.
     pub fn member(&self) -> Option<MemberId> {
         match self {
             Motion::Invite(identity) | Motion::Replace(_, identity) => Some(MemberId::of(identity)),

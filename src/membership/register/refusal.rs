@@ -60,7 +60,8 @@ refusals! {
     BadWeight = 271, "a weight must be between 0 and 256";
     /// The evidence does not prove a fault in the current view.
     BadEvidence = 272, "the evidence does not prove a fault in the current view";
-    /// No recent marked block has this height and digest.
+    /// The height and digest that a joining member cited to show that it has caught up match no
+    /// recently recorded block.
     BadMark = 273, "no recent block at that height has this digest";
     /// The member has no consensus key.
     NoKey = 274, "the member has no consensus key: it must rejoin with one";
@@ -72,7 +73,7 @@ refusals! {
     UnderBallot = 277, "a ballot to exclude or replace this member is open";
     /// No threshold key generation expects this contribution now, or it was already made.
     NotAsked = 280, "no threshold key generation expects this contribution from this member";
-    /// Only a seated member can request a new consensus key.
+    /// Only a committee member can request a new consensus key.
     NoSeat = 278, "the member has no seat in the current view";
 }
 

@@ -61,14 +61,14 @@ impl ApplicationBallot {
 }
 
 impl Register {
-    /// Returns whether the ledger supports [`Act`](super::Act)s, which requires a version 2 genesis
-    /// document.
+    /// Returns whether the ledger supports the operations in [`Act`](super::Act), such as naming
+    /// clients. That requires a version 2 genesis document.
     pub fn knows_acts(&self) -> bool {
         self.roster.is_some()
     }
 
-    /// Iterates over the application ballots and their ids. Expired ballots are included until the
-    /// next one opens.
+    /// Iterates over the application ballots and their ids. Expired ballots are included until
+    /// another ballot is opened.
     pub fn application_ballots(&self) -> impl Iterator<Item = (&Digest, &ApplicationBallot)> {
         self.roster.iter().flat_map(|roster| &roster.ballots)
     }

@@ -26,9 +26,9 @@ pub const ROW_KEYS: [&[u8]; 5] = [
     b"register-threshold",
 ];
 
-/// The keys under which a version 2 ledger continues the clients row, which can exceed the size
-/// limit of a table value. All of them are always written, so that no stale piece of a larger
-/// register remains.
+/// The keys for the further pieces of the clients row. On a version 2 ledger, that row can exceed
+/// the size limit of a database value, so it is split. All keys are always written, so that no
+/// stale piece of a larger register remains.
 pub(crate) const CONTINUED_KEYS: [&[u8]; 7] = [
     b"register-clients-1",
     b"register-clients-2",
@@ -234,7 +234,8 @@ impl Register {
     }
 }
 
-/// Splits the clients row into the encoded clients and, on version 2, the roster.
+/// Splits the clients row into the encoded clients and, on version 2, the names and application
+/// ballots.
 fn split_roster(row: &[u8]) -> Result<(&[u8], Option<Roster>), DecodeError> {
     let Some(mut rest) = row.strip_prefix(&[WITH_ROSTER]) else {
         return Ok((row, None));

@@ -27,7 +27,7 @@ pub struct Stake {
 /// The candidates and rules for a committee draw. A change to either makes a new view due.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Footing {
-    /// The members that are eligible for a seat.
+    /// The members that are eligible for the committee.
     pub members: BTreeMap<MemberId, Stake>,
     /// The rules that determine the committee's size and rotation.
     pub rules: ViewRules,
@@ -84,7 +84,8 @@ impl Footing {
         risk.seats(candidates, *everyone_below)
     }
 
-    /// Returns whether every candidate gets a seat, in which case no random sample is needed.
+    /// Returns whether every candidate is on the committee, in which case no random sample is
+    /// needed.
     ///
     /// # Errors
     ///
@@ -93,7 +94,8 @@ impl Footing {
         Ok(self.seats()? == self.members.len())
     }
 
-    /// Draws the committee for `seed`, in order of seat. In a small group, everyone is seated.
+    /// Draws the committee for `seed`, in committee order. If there are few candidates, all of them
+    /// are selected.
     ///
     /// # Errors
     ///
@@ -106,8 +108,8 @@ impl Footing {
 }
 
 impl Slate {
-    /// Returns the digest that a freeze block contains. It covers the list, each member's
-    /// eligibility and the rules (see `docs/reference/formats.md`).
+    /// Returns the digest by which a block freezes this list for the next committee draw. It covers
+    /// the list, each member's eligibility and the rules (see `docs/reference/formats.md`).
     pub fn digest(&self) -> Digest {
         let mut hasher = Hasher::new(Domain::List);
         hasher.update(&[LIST_VERSION]);

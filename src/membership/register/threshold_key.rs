@@ -11,8 +11,8 @@
 //! ```
 //!
 //! Invariants:
-//! - A key is used only if n − f members confirm valid shares and take their seats. At least f + 1
-//!   of those are correct, which is enough to sign.
+//! - A key is used only if n − f members confirm valid shares and join the new committee. At least
+//!   f + 1 of those are correct, which is enough to sign.
 //! - Anyone can verify a complaint.
 //! - The key combines f + 1 dealings without a valid complaint, so at least one dealer is correct.
 
@@ -32,9 +32,9 @@ use crate::crypto::{Digest, Domain, Hasher, PublicKey, SecretKey, SignBytes};
 /// The maximum total size of the dealings in one generation. The largest committee needs less.
 pub const DEALINGS_BYTES_MAX: usize = 3 << 20;
 
-/// The factor by which key generation extends a new committee's deadline, because each of its three
-/// stages needs a transaction from every member. If all members respond, it takes only a few
-/// blocks.
+/// The factor by which key generation extends a new committee's deadline to respond, because each
+/// of the three stages of key generation needs a transaction from every member. If all members
+/// respond, it takes only a few blocks.
 pub(super) const STEPS_TIMES: u32 = 16;
 
 /// The current stage of key generation.
@@ -54,21 +54,23 @@ pub enum Stage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Generation {
     call: Call,
-    /// The height of the assemble block. The committee has `wait` blocks from there.
+    /// The height of the block that selected the committee. Key generation must finish within
+    /// `wait` blocks of it.
     from: Height,
     wait: u64,
     committee: Vec<MemberId>,
     context: Digest,
-    /// The encryption keys, by seat.
+    /// The members' encryption keys, by their index in the committee.
     pub(super) keys: BTreeMap<u16, Bytes>,
-    /// The dealings, by the dealer's seat.
+    /// The dealings, by the dealer's index in the committee.
     dealings: BTreeMap<u16, Bytes>,
-    /// The seats that have judged, and whether all their complaints were valid.
+    /// The members that have checked their shares, by committee index. The value says whether all
+    /// of the member's complaints were valid.
     judged: BTreeMap<u16, bool>,
     /// The dealers against which there is a valid complaint.
     guilty: BTreeSet<u16>,
-    /// The seats that sent an invalid key or dealing. They get no second attempt, because every
-    /// check costs each member pairing computations.
+    /// The committee indexes of the members that sent an invalid key or dealing. They get no second
+    /// attempt, because checking an attempt costs every member expensive pairing computations.
     spoilt: BTreeSet<u16>,
 }
 
@@ -78,16 +80,16 @@ pub struct ThresholdKey {
     context: Digest,
     degree: usize,
     receivers: Vec<Receiver>,
-    /// The seats that verified their shares and made no false complaint.
+    /// The committee indexes of the members that verified their shares and made no false complaint.
     pub(super) holders: BTreeSet<u16>,
     public: Bytes,
-    /// The dealings that make up the key, by the dealer's seat.
+    /// The dealings that make up the key, by the dealer's index in the committee.
     pub(super) dealings: Vec<(u16, Bytes)>,
 }
 
 impl Generation {
-    /// Starts key generation for the committee named by the assemble block at `from`, with a
-    /// deadline of `wait` blocks.
+    /// Starts key generation for the committee that was selected by the block at height `from`,
+    /// with a deadline of `wait` blocks.
     pub(super) fn new(
         chain: &Digest,
         call: Call,
@@ -117,7 +119,8 @@ impl Generation {
         Sizes::of(self.committee.len())
     }
 
-    /// Returns n − f, the number of encryption keys and of verdicts that a threshold key needs.
+    /// Returns n − f. That many members must publish an encryption key and later confirm their
+    /// shares for key generation to succeed.
     fn need(&self) -> usize {
         self.sizes().n - self.sizes().f
     }
@@ -127,7 +130,8 @@ impl Generation {
         (2 * self.sizes().f + 1).min(self.keys.len())
     }
 
-    /// Returns the view and assemble block that this key is for.
+    /// Returns the view that this key is for, and the digest of the block that selected its
+    /// committee.
     pub fn call(&self) -> Call {
         self.call
     }
@@ -202,7 +206,8 @@ impl Generation {
         Some(Operation::Threshold(self.call, step))
     }
 
-    /// Returns whether `stage` still expects a contribution from `seat`.
+    /// Returns whether `stage` still expects a contribution from the member with the committee
+    /// index `seat`.
     fn takes(&self, seat: u16, stage: Stage) -> bool {
         let is_in = self.keys.contains_key(&seat) && !self.spoilt.contains(&seat);
         match stage {
@@ -239,8 +244,9 @@ impl Generation {
         }
     }
 
-    /// Processes one receiver's complaints. The first invalid complaint voids the receiver's
-    /// verdict and stops processing, but dealers that it has already exposed remain disqualified.
+    /// Processes one receiver's complaints. Processing stops at the first invalid complaint, and
+    /// the receiver then does not count as a share holder. Dealers that its earlier complaints
+    /// exposed remain disqualified.
     fn judge(&mut self, receivers: &[Receiver], seat: u16, complaints: &[Complaint]) -> Done {
         let place = receivers.iter().position(|receiver| receiver.seat == seat);
         let place = place.expect("a seat that judges has published a key");
@@ -340,7 +346,8 @@ impl ThresholdKey {
         holders.filter(|(_, seat)| seat.fresh.is_some()).count() >= sizes.n - sizes.f
     }
 
-    /// Returns `voter`'s signature share for `statement`, or `None` if its seat holds no share.
+    /// Returns `voter`'s signature share for `statement`, or `None` if that member holds no share
+    /// of the key.
     pub fn share(&self, voter: &Voter, statement: &SignBytes) -> Option<Bytes> {
         let of_seat = |receiver: &Receiver| receiver.seat == voter.seat().0;
         let place = self.receivers.iter().position(of_seat)?;
@@ -414,7 +421,8 @@ impl Register {
         generation.is_some_and(|generation| generation.stage(height) != Stage::Over)
     }
 
-    /// Returns how many blocks the next committee has to respond to its assemble block.
+    /// Returns how many blocks the next committee has to send its new keys, counted from the block
+    /// that selected it.
     pub fn answer_blocks(&self) -> u64 {
         let blocks = u64::from(self.base.rules.assemble_blocks);
         match self.generation {
@@ -428,8 +436,9 @@ impl Register {
         u64::from(self.base.rules.assemble_blocks) * u64::from(STEPS_TIMES)
     }
 
-    /// Records that the assemble block `at` named the next committee. If that committee is a
-    /// sample, starts generating its threshold key, which it needs to draw its own successor.
+    /// Records that the block `at` selected the next committee. If that committee is a random
+    /// sample of the members, starts generating its threshold key. The committee will need that key
+    /// for the random beacon that draws its successor.
     pub fn name(&mut self, at: Link, next: ViewId, committee: &[MemberId]) {
         let frozen = self.frozen.as_ref();
         let is_drawn = frozen.is_some_and(|slate| slate.footing.is_everyone() == Ok(false));

@@ -69,8 +69,8 @@ impl Register {
             true => votes >= majority.needed,
             false => majority.is_blocked_by(votes),
         };
-        // Departures lower the majority, so existing votes can become decisive. A member may then
-        // repeat its vote to close the ballot.
+        // When members leave, fewer votes are needed, so existing votes can become decisive. A
+        // member may then repeat its vote to close the ballot.
         if ballot.has_vote_of(number) && !(is_repeat && is_over) {
             return Err(Refusal::AlreadyVoted);
         }
@@ -228,12 +228,12 @@ impl Register {
         Ok(Done::Effective)
     }
 
-    /// Invites a newcomer. If it has already asked to join, it joins immediately.
+    /// Invites a prospective member. If it has already asked to join, it joins immediately.
     fn admit(&mut self, height: Height, by: MemberId, identity: PublicKey, old: Option<MemberId>) {
         let id = MemberId::of(&identity);
         let weight = old.and_then(|old| self.members.get(&old)).map(|m| m.weight);
         let asked = self.requests.remove(&id);
-        // A separate ballot to invite this newcomer is now redundant.
+        // A separate ballot to invite this member is now redundant.
         self.ballots.remove(&Motion::Invite(identity).ballot());
         if !self.members.contains_key(&id) {
             let number = self.number;
@@ -254,7 +254,8 @@ impl Register {
         }
     }
 
-    /// Handles a failed motion. A rejected newcomer's request is removed.
+    /// Handles a failed motion. If the motion was to admit a member, its request to join is
+    /// removed.
     fn turn_away(&mut self, motion: &Motion) -> Result<Done, Refusal> {
         if let Motion::Invite(identity) = motion {
             self.requests.remove(&MemberId::of(identity));

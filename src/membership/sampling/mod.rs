@@ -1,5 +1,5 @@
-//! The mesh shared by `brahms` and `basalt`: their messages, liveness probes and choice of
-//! neighbours.
+//! The neighbour management (mesh) shared by `brahms` and `basalt`: their messages, liveness probes
+//! and choice of neighbours.
 //!
 //! A member chooses a few neighbours from its [`Sampler`]. Other peers may attach to it as well,
 //! but they never displace the chosen ones, so an attacker cannot eclipse a member by connecting to
@@ -29,8 +29,8 @@ const MESSAGE_BYTES_MAX: usize = 12 + 32 * VIEW_MAX;
 const CHOSEN: usize = 4;
 /// The maximum number of neighbours. Further peers that try to attach are rejected.
 const NEIGHBOURS_MAX: usize = 128;
-/// The interval, in rounds, at which one chosen neighbour that is no longer in the sample is
-/// replaced.
+/// The number of rounds between replacements of a neighbour. Each time, we replace one neighbour
+/// that we chose ourselves and that is no longer in our sample.
 const RENEW_EVERY: u64 = 30;
 
 /// A message of a sampling overlay.
@@ -71,7 +71,8 @@ impl Gossip {
 
     /// Signs the message and sends it to `to`.
     pub(crate) fn send(&self, to: MemberId, post: &mut Post) {
-        // Edge changes use the link, so that they stay in order with the broadcasts on the edge.
+        // Send neighbour changes over the link and not as datagrams, so that they stay in order
+        // with the broadcasts to that neighbour.
         let is_ordered = matches!(self, Self::Attach | Self::Detach);
         let part = if is_ordered {
             Part::Mesh
@@ -175,8 +176,8 @@ impl Sampled {
         chosen.map(|(id, _)| *id).collect()
     }
 
-    /// Chooses neighbours until there are enough, from the sample if possible and otherwise from
-    /// the list.
+    /// Chooses neighbours until we have chosen [`CHOSEN`] of them. They come from the sample if
+    /// possible, and otherwise from the membership list.
     fn choose(&mut self, post: &mut Post) {
         while !self.has_left && self.chosen().len() < CHOSEN {
             let is_free = |id: &_| !self.neighbours.contains_key(id) && !self.probes.shuns(id);
@@ -217,8 +218,9 @@ impl Sampled {
         post.attach(from);
     }
 
-    /// Removes peers whose probes failed, and starts new probes: of the `silent` peers, of the next
-    /// peer in the sample, and alternately of the next neighbour or stored peer.
+    /// Removes the peers whose probes failed, and starts new probes. It probes the `silent` peers
+    /// and the next peer in the sample. It also probes one more peer, alternating between the next
+    /// neighbour and the next peer that the sampler stores.
     fn validate(&mut self, silent: Vec<MemberId>, post: &mut Post) {
         let (sample, held) = (self.sampler.sample(), self.sampler.held());
         for id in self.probes.round(&sample, post) {
@@ -285,7 +287,8 @@ impl Mesh for Sampled {
 
     fn link(&mut self, id: MemberId, is_up: bool, post: &mut Post) {
         if is_up {
-            // The peer may have lost grafts or restarted, so reset the edge at both ends.
+            // The peer may have missed our requests to join its broadcast trees or restarted, so
+            // reset the edge at both ends.
             self.part(id, post);
             self.probes.answered(&id);
         } else {
@@ -302,7 +305,8 @@ impl Mesh for Sampled {
     }
 
     fn merge(&mut self, id: MemberId, post: &mut Post) {
-        // Do not count it as chosen, because it may have withheld the broadcast to gain that place.
+        // Do not count this peer among the neighbours that we chose, because it may have withheld
+        // the broadcast in order to become one.
         Gossip::Attach.send(id, post);
         self.attached(id, post);
     }

@@ -18,7 +18,8 @@ const PROBES_MAX: usize = 16;
 const HELPERS: usize = 3;
 /// The minimum wait for each of a probe's two phases. A phase ends only at the end of a round.
 const PATIENCE: Span = Span::from_ms(500);
-/// The maximum number of shunned peers. Further failed peers are removed without being shunned.
+/// The maximum number of failed peers that are remembered, so that other members' views cannot
+/// reintroduce them. Further failed peers are removed but not remembered.
 const SHUNNED_MAX: usize = 1024;
 /// For how many rounds a failed peer is ignored in other members' views.
 const SHUNNED_ROUNDS: u64 = 120;
@@ -30,11 +31,11 @@ struct Probe {
     helpers: Option<Vec<MemberId>>,
 }
 
-/// The running probes and the shunned peers.
+/// The running probes and the peers that are ignored because a probe of them failed recently.
 #[derive(Debug, Default)]
 pub(crate) struct Probes {
     running: BTreeMap<MemberId, Probe>,
-    /// Each shunned peer, and the round in which it is accepted again.
+    /// Each peer that is ignored after a failed probe, and the round in which it is accepted again.
     shunned: BTreeMap<MemberId, u64>,
     round: u64,
     indirect: u64,
@@ -60,7 +61,8 @@ impl Probes {
         }
     }
 
-    /// Records a sign of life from `id` itself, which ends any probe or shunning.
+    /// Records a message from `id` itself. This ends any probe of the peer, and the peer is no
+    /// longer ignored for an earlier failure.
     pub(super) fn answered(&mut self, id: &MemberId) {
         self.running.remove(id);
         self.shunned.remove(id);

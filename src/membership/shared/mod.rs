@@ -132,7 +132,7 @@ impl SharedList {
         let Some((place, entry)) = Entry::decode(bytes) else {
             return Ok(());
         };
-        // Reply to unlisted senders too, because this is how a newcomer learns that it was added.
+        // Reply to unlisted senders too, because this is how a new member learns that it was added.
         if let (Entry::Open(_), Some(agreed)) = (&entry, self.history.get(&place)) {
             let bytes = Entry::Agreed(agreed.clone()).encode(place);
             out.push(ListOutput::Send { to: from, bytes });
@@ -204,11 +204,12 @@ impl SharedList {
     }
 }
 
-/// The arguments for starting a [`SharedList`]. The group, engine and rule must be the same at
+/// The arguments for starting a [`SharedList`]. The group name, engine and rule must be the same at
 /// every member.
 #[derive(Clone)]
 pub struct SharedListSetup {
-    /// The group's name. It must differ from that of any other group that uses the same keys.
+    /// A name for the set of members that share this list. It must differ from the name of any
+    /// other shared list that uses the same keys.
     pub group: String,
     /// The engine and its parameters, for example `quorum-broadcast` or `snowball:beta=12`.
     pub engine: String,
@@ -222,7 +223,8 @@ pub struct SharedListSetup {
     pub seed: [u8; 32],
 }
 
-/// An action that the program must perform, in order, before it acts on the roster.
+/// An action that the program must perform, in order, before it relies on the updated membership
+/// list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListOutput {
     /// Make this record durable before performing any later action. On restart, supply the records
@@ -258,7 +260,7 @@ pub enum SharedListError {
     /// The configured engine cannot be created.
     #[error(transparent)]
     Engine(#[from] ChoiceError),
-    /// The saved records are corrupt or belong to a different group.
+    /// The saved records are corrupt or belong to a different shared list.
     #[error("the saved records are corrupt or do not belong to this list")]
     Journal,
 }

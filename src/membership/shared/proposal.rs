@@ -1,7 +1,7 @@
 //! Signed proposals to change a shared list, and their validation.
 //!
-//! A proposal is valid for only one list of one group. Validation depends only on that list and the
-//! proposal's bytes, so every member reaches the same verdict.
+//! A proposal is valid for only one version of one shared list. Validation depends only on that
+//! list and the proposal's bytes, so every member reaches the same verdict.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +33,8 @@ pub type EditRule = Arc<dyn Fn(&Listed, &[Edit], &List) -> bool + Send + Sync>;
 /// The current list, against which proposals are created and validated.
 pub(super) struct Basis {
     pub(super) list: List,
-    /// Identifies the group and the list. Every signature about the next list covers it.
+    /// A digest of the group name and the current list. Every signature about the next list covers
+    /// it, so that it cannot be replayed for another list.
     pub(super) digest: Digest,
     rule: EditRule,
 }
@@ -89,7 +90,8 @@ impl Basis {
         )?)
     }
 
-    /// The tag contains a space, so it cannot collide with the name of an engine.
+    /// Returns the bytes that a proposal's author signs. Their domain tag contains a space, so it
+    /// cannot collide with the name of an engine.
     fn statement(&self, edits: &[Edit]) -> SignBytes {
         SignBytes::of_engine("shared list", &self.digest).bytes(&codec::encode(&edits))
     }

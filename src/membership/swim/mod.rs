@@ -56,7 +56,8 @@ pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
 const PERIOD: u64 = 0;
 /// The timer for the timeout of direct probes.
 const ANSWER: u64 = 1;
-/// The timer for the next nack of an indirect probe that we run for another member.
+/// The timer for sending a nack when an indirect probe that we run for another member gets no
+/// response.
 const ERRAND: u64 = 2;
 /// The timer for the earliest suspicion deadline.
 const VERDICT: u64 = 3;
@@ -84,8 +85,8 @@ pub(crate) struct Swim {
     probes: Probes,
     news: News,
     relay: Relay,
-    /// Rate limiter state, created on first use. Plain probes and acks are not charged, so an idle
-    /// group needs no entries.
+    /// Rate limiter state, created on first use. Plain probes and acks are not charged, so the map
+    /// stays empty while the overlay is idle.
     accounts: BTreeMap<MemberId, Account>,
     rng: Xoshiro256PlusPlus,
     stats: OverlayStats,
@@ -98,7 +99,7 @@ struct Group {
     members: Arc<Directory>,
     /// Whether this node is a listed member rather than an observer.
     is_member: bool,
-    /// How many packets carry each update, for the current group size.
+    /// How many packets carry each update, for the current number of members.
     transmissions: u32,
     observers: BTreeSet<MemberId>,
     /// The members and observers whose link is up.
@@ -270,8 +271,8 @@ impl Swim {
         self.offered(from.id, offers, out);
     }
 
-    /// Sends a packet with piggybacked offers and records. Each kind has its own space in the
-    /// packet, so neither can starve the other.
+    /// Sends a packet with piggybacked offers of broadcasts and records about members. Offers and
+    /// records each have their own space in the packet, so neither can starve the other.
     fn post(&mut self, now: Time, letter: Letter, out: &mut Out) {
         let Letter { to, by_link, .. } = letter;
         let offers = self.riding_offers(now, to);

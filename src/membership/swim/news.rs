@@ -34,8 +34,8 @@ use crate::membership::{
 const RIDING_MAX: usize = 8;
 /// The maximum number of records in the response to a pull. Later pulls fetch the rest.
 const PULLED_MAX: usize = 1_024;
-/// The fixed rate limit charge for a pull. It is high because a pull scans the whole table, however
-/// small the response is.
+/// The number of bytes that one pull counts against the requester's rate limit. It is high because
+/// serving a pull scans the whole table, however small the response is.
 const PULL_BYTES: usize = 8 << 20;
 /// The factor by which pulls are less frequent while we have updates queued. Summaries are expected
 /// to differ during that time.
@@ -213,7 +213,7 @@ impl Swim {
     }
 
     /// Stores another member's updated entry, starts or shortens its suspicion timer, and reports
-    /// whether it has gone or come back. Gossips the entry if `is_news`.
+    /// if the member has left, died or come back. Gossips the entry if `is_news`.
     fn enter(&mut self, now: Time, mut entry: Entry, is_news: bool, out: &mut Out) {
         let (id, accusers) = (entry.record.member, entry.record.accusers.len());
         let since = match entry.trial {
@@ -390,7 +390,8 @@ impl Swim {
             write(id);
         }
         for (rank, id) in self.news.queue.first(RIDING_MAX) {
-            // Packets to observers do not count towards a record's transmissions.
+            // A record is gossiped a fixed number of times, and packets to observers do not count
+            // towards that number.
             if !first.contains(&Some(id)) && write(&id) && to.is_member {
                 self.news.queue.sent(rank, self.group.transmissions);
             }

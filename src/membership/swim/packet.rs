@@ -83,7 +83,7 @@ pub(super) struct Record {
     pub(super) accusers: Vec<(MemberId, Signature)>,
 }
 
-/// A set of broadcasts from one origin. Bit `i` represents the counter `newest - i`.
+/// A set of broadcasts from one author. Bit `i` represents the counter `newest - i`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Offer {
     pub(super) origin: MemberId,
@@ -97,7 +97,7 @@ pub(super) struct Head {
     pub(super) by_link: bool,
     /// The sender's incarnation.
     pub(super) incarnation: u64,
-    /// The summary of the sender's table.
+    /// A hash of the sender's membership table, with which the receiver detects missed updates.
     pub(super) summary: u64,
     pub(super) body: Body,
 }

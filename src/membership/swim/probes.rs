@@ -165,12 +165,13 @@ impl Swim {
         self.probes.slowdown = (self.probes.slowdown + by).min(self.settings.slowdown);
     }
 
-    /// Probes the members whose turn it is. At most one dead member is probed in addition, so that
-    /// the sides of a healed partition find each other again.
+    /// Probes the members that are next in the round-robin order. At most one dead member is probed
+    /// in addition, so that the sides of a healed partition find each other again.
     fn probe_in_turn(&mut self, now: Time, out: &mut Out) {
         let size = self.group.members.len();
         let (mut living, mut dead) = (self.settings.probes, 1);
-        // Two passes' worth of turns include every member, wherever they start.
+        // The probe order is reshuffled after each pass, so it takes up to two passes to be sure of
+        // seeing every member.
         for _ in 0..SKIPPED_MAX.min(2 * size) {
             let place = self.probes.turns.next(size, &mut self.rng);
             let id = self.group.members.id(place);
@@ -390,8 +391,8 @@ impl Swim {
         }
     }
 
-    /// Runs an observer's period. It renews its subscription, and pings a random peer whose ack
-    /// offers any broadcasts that it has missed.
+    /// Runs an observer's period. The observer renews its subscription to broadcasts. It also pings
+    /// a random peer, because the ack lists recent broadcasts that the observer may have missed.
     fn observe(&mut self, now: Time, out: &mut Out) {
         self.follow(now, out);
         if let Some(id) = self.draw_linked(|_, _| true) {

@@ -1,10 +1,10 @@
 //! Broadcast for the `swim` overlay, over a tree derived from the membership list.
 //!
 //! Members form a ring in order of id. A member that is responsible for a range of the ring splits
-//! it into [`FAN_OUT`] parts and delegates each part to a live member near its start. The origin is
-//! responsible for the whole ring. A range is identified by the id at which it ends, so members
-//! with different lists still agree on it. See El-Ansary et al., "Efficient Broadcast in Structured
-//! P2P Networks", 2003.
+//! it into [`FAN_OUT`] parts and delegates each part to a live member near its start. The
+//! broadcast's author is responsible for the whole ring. A range is identified by the id at which
+//! it ends, so members with different lists still agree on it. See El-Ansary et al., "Efficient
+//! Broadcast in Structured P2P Networks", 2003.
 //!
 //! To repair losses, probes carry offers of recent broadcasts, and receivers request those that
 //! they are missing. Observers subscribe to one peer, which forwards every broadcast to them.
@@ -29,12 +29,14 @@ use crate::membership::full_gossip::seen::Seen;
 use crate::membership::full_gossip::store::{Kept, Store};
 use crate::membership::{CONTENT_BYTES_MAX, Liveness, OverlayFaultKind, OverlayOutput};
 
-/// The number of parts into which a range is split.
+/// The number of parts into which a member splits its range of recipients when it relays a
+/// broadcast.
 const FAN_OUT: usize = 16;
-/// The maximum number of offers piggybacked on a packet. They do not compete with records.
+/// The maximum number of offers piggybacked on a packet. Offers have their own space, so they do
+/// not displace gossip about members.
 const RIDING_MAX: usize = 4;
-/// The minimum age of an offered broadcast. A younger one is probably still on its way down the
-/// tree.
+/// A broadcast is offered to peers only once it is this old. A younger one is probably still on its
+/// way down the tree.
 const RIPE: Span = Span::from_ms(200);
 /// How many periods an observer's subscription lasts. Periods under a second count as a second.
 const FED_PERIODS: u64 = 4;
@@ -45,7 +47,8 @@ const OWN_SHARE: Share = Share {
     messages: 256,
     bytes: 32 << 20,
 };
-/// The rate limit per origin, regardless of who relays. Excess broadcasts are dropped permanently.
+/// The rate limit for each author's broadcasts, regardless of who relays them. Excess broadcasts
+/// are dropped permanently.
 const ORIGIN_SHARE: Share = Share {
     messages: 512,
     bytes: 64 << 20,
@@ -56,11 +59,11 @@ const ORIGIN_SHARE: Share = Share {
 pub(super) struct Relay {
     /// The counter of our latest broadcast.
     counter: u64,
-    /// State per origin, created when it first broadcasts.
+    /// The state for each member that broadcasts, created at its first broadcast.
     origins: BTreeMap<MemberId, Box<Origin>>,
-    /// Up to [`OFFERS_MAX`] origins that broadcast recently, the most recent first.
+    /// Up to [`OFFERS_MAX`] members that broadcast recently, the most recent first.
     latest: VecDeque<MemberId>,
-    /// The origins whose offers are waiting to be piggybacked.
+    /// The members whose recent broadcasts are waiting to be offered in piggybacked form.
     queue: Queue,
     store: Store,
     /// The subscribed observers, and when each subscription expires.
@@ -72,7 +75,8 @@ struct Origin {
     seen: Seen,
     /// The counters that we have relayed down the tree.
     passed_on: Seen,
-    /// The latest counters and their arrival times, as many as an offer has bits.
+    /// The counters and arrival times of this member's latest broadcasts. At most 64 are kept,
+    /// because an offer has a 64-bit mask.
     recent: VecDeque<(u64, Time)>,
     share: Budget,
 }
@@ -95,8 +99,8 @@ impl Relay {
 
     fn is_fresh(&self, name: &Name) -> bool {
         let origin = self.origins.get(&name.0);
-        // Check the store as well, because a member that left the list and rejoined has an empty
-        // window while its earlier broadcasts may still be stored.
+        // Check the store as well, because a member that left the list and rejoined starts with an
+        // empty duplicate detection window, while its earlier broadcasts may still be stored.
         let is_unseen = origin.map_or(name.1 > 0, |origin| origin.seen.is_fresh(name.1));
         is_unseen && self.store.get(name).is_none()
     }
@@ -170,7 +174,8 @@ impl Swim {
             return self.fault(now, from.id, OverlayFaultKind::BadSignature, out);
         } else {
             let known = self.relay.origin(origin);
-            // Mark it even if it is dropped below, or we would request it again.
+            // Mark the broadcast as seen even if the rate limit drops it below, or we would request
+            // it again.
             known.seen.mark(envelope.counter);
             if !known.share.take(now, bytes.len(), ORIGIN_SHARE) {
                 self.stats.dropped += 1;
@@ -181,7 +186,8 @@ impl Swim {
             let bytes = envelope.content;
             out.push(OverlayOutput::Deliver { origin, bytes });
         }
-        // Relay duplicates too, because a repair may have overtaken the copy from the tree.
+        // Relay duplicates too, because we may have fetched this broadcast from another peer before
+        // it arrived through the tree.
         if let Some(until) = until.filter(|_| from.is_member && self.group.is_member) {
             self.pass_on(name, until, out);
         }
@@ -226,7 +232,8 @@ impl Swim {
             let is_alive = |i: &usize| self.table.liveness(&id(*i)) == Liveness::Alive;
             let alive = (start..end).filter(is_alive).take(FAN_OUT);
             let head = alive.min_by_key(|i| !self.group.linked.contains(&id(*i)));
-            // The members skipped before the delegate may be alive, so send to them directly.
+            // The members that come before the chosen relay in this range may still be alive, so
+            // send to them directly.
             for to in (start..head.unwrap_or(end)).map(id) {
                 if !self.table.is_gone(&to) {
                     self.send(to, bytes.clone(), out);
@@ -251,8 +258,9 @@ impl Swim {
         }
     }
 
-    /// Returns the offers to piggyback on a packet to `to`. An observer is offered the most recent
-    /// origins, and that does not count as a transmission.
+    /// Returns the offers to piggyback on a packet to `to`. An observer is offered the broadcasts
+    /// of the most recent senders. That does not count towards the number of times that an offer is
+    /// gossiped.
     pub(super) fn riding_offers(&mut self, now: Time, to: Sender) -> Vec<Offer> {
         let (relay, before) = (&mut self.relay, Time(now.0.saturating_sub(RIPE.0)));
         if !to.is_member {

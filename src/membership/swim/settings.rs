@@ -1,4 +1,5 @@
-//! The parameters of the `swim` overlay, and the values derived from them and the group size.
+//! The parameters of the `swim` overlay, and the values derived from them and the number of
+//! members.
 //!
 //! The formulas come from section 5 of the SWIM paper and from Lifeguard's "Local Health Aware
 //! Suspicion". They use natural logarithms, because base 10 gives too few transmissions to reach

@@ -18,10 +18,11 @@ use crate::membership::Liveness;
 pub(super) enum Trial {
     /// The member is not accused.
     None,
-    /// Suspected since the first time. At the second time it gets a last ping or is declared dead.
+    /// The member is suspected. The fields are the start of the suspicion, and the time at which
+    /// the member gets a last ping or is declared dead.
     Open(Time, Time),
-    /// Suspected since the first time, and has been sent a last ping. It has until the second time
-    /// to refute.
+    /// The member is suspected and has been sent a last ping. The fields are the start of the
+    /// suspicion, and the deadline for a refutation.
     Called(Time, Time),
     /// The member did not refute the suspicion in time and is considered dead.
     Lost,
@@ -54,8 +55,8 @@ impl Entry {
         }
     }
 
-    /// Returns this entry's contribution to the summary. It need not resist collisions, because a
-    /// collision only delays a pull.
+    /// Returns this entry's contribution to the table's summary hash. It need not resist
+    /// collisions, because a collision only delays a pull.
     fn mark(&self) -> u64 {
         let number = |bytes: &[u8]| bytes.last_chunk().map_or(0, |b| u64::from_le_bytes(*b));
         let word = self.record.word.as_ref();

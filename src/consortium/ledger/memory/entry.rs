@@ -53,7 +53,8 @@ impl Entry {
 }
 
 impl Common {
-    /// Returns the hash index key for a name, or `None` if no entry has that client.
+    /// Returns the hash index key for a client and sequence number, or `None` if no entry has that
+    /// client.
     pub(super) fn key(&self, (client, sequence): &Name) -> Option<(Number, u64)> {
         Some((self.clients.find(client)?, *sequence))
     }
