@@ -102,9 +102,19 @@ impl Hosted {
 
     /// Takes back the engine from a completed job, and returns its outputs.
     pub(crate) fn finish(&mut self, job: Job) -> Vec<EngineOutput> {
-        assert_eq!(job.owner, self.owner, "a job returns to its own host");
-        assert!(job.inputs.is_empty(), "a job returns when it has run");
-        match self.away.take().expect("a job was running") {
+        assert_eq!(
+            job.owner, self.owner,
+            "an engine job must be returned to the component that created it"
+        );
+        assert!(
+            job.inputs.is_empty(),
+            "an engine job must have handled all its inputs before it is returned"
+        );
+        match self
+            .away
+            .take()
+            .expect("only an engine job that was started may be finished")
+        {
             Away::Replaced => Vec::new(),
             Away::Present => {
                 self.engine = Some(job.engine);

@@ -90,7 +90,9 @@ impl<P: Copy + Eq> Finder<P> {
     pub(crate) fn remove<K: Hash>(&mut self, place: P, key: K) {
         let hash = Fixed.hash_one(&key);
         let found = self.0[table(hash)].find_entry(hash, |at| *at == place);
-        let found = found.ok().expect("only what was added is removed");
+        let found = found
+            .ok()
+            .expect("an item must be in the index when it is removed");
         found.remove();
     }
 }

@@ -66,7 +66,10 @@ impl Directory {
 
 /// Returns the range that contains `id` when the id space is split into `parts` equal ranges.
 fn part(id: &MemberId, parts: usize) -> usize {
-    let head = id.0.as_bytes().first_chunk().expect("an id has 32 bytes");
+    let head =
+        id.0.as_bytes()
+            .first_chunk()
+            .expect("a member id must have 32 bytes");
     ((u64::from(u32::from_be_bytes(*head)) * parts as u64) >> 32) as usize
 }
 

@@ -209,7 +209,7 @@ impl Consortium {
             match (here, batch) {
                 (Some(batch), _) => groups.extend(batch.groups.iter().cloned()),
                 (None, BatchRef::Named(_)) => {
-                    unreachable!("all batches of the block are in the pool")
+                    unreachable!("a block's batches must be in the pool before it executes")
                 }
                 (None, BatchRef::Inline(bytes)) => {
                     // This cannot fail, because correct committee members decoded the batch before
@@ -414,7 +414,7 @@ impl Consortium {
             };
             assert!(
                 payload.bytes.len() <= PROPOSAL_BYTES_MAX,
-                "inline batches are bounded"
+                "a proposal with its inline batches must fit the size limit"
             );
             self.tell(now, fsm::Command::Propose(height, payload), out);
             if self

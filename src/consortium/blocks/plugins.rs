@@ -170,9 +170,9 @@ impl Consortium {
         register: &Register,
         out: &mut Out,
     ) {
-        let list = List::of(register, height).expect("ids are digests of distinct keys");
+        let list = List::of(register, height).expect("member ids must be digests of distinct keys");
         let followed = self.roster.replace(list);
-        followed.expect("each block is higher than the one before");
+        followed.expect("the membership list's height must increase with each update");
         self.count_losses();
         self.tell_members(now, out);
     }

@@ -179,7 +179,7 @@ fn stretch(
     let last = certificate.ballot.height;
     assert!(
         last >= next,
-        "the certificate is at or above the requested height"
+        "the certificate must be at or above the requested height"
     );
     if last.0 - from.0 >= EXTENT_BLOCKS_MAX as u64 {
         return None;

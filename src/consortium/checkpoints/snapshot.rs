@@ -136,7 +136,7 @@ fn write_head(parts: &Parts, register: &Register) -> Bytes {
     let rows = register.to_rows();
     let mut bytes = vec![VERSION];
     for part in [codec::encode(parts)].iter().chain(&rows) {
-        let length = u32::try_from(part.len()).expect("encodings are shorter than 4 GiB");
+        let length = u32::try_from(part.len()).expect("an encoding must be shorter than 4 GiB");
         bytes.extend_from_slice(&length.to_le_bytes());
         bytes.extend_from_slice(part);
     }

@@ -284,13 +284,13 @@ impl Consortium {
     fn gate(&self) -> &Gate {
         self.gate
             .as_ref()
-            .expect("only a replica with a gate calls this")
+            .expect("this must only be called on a replica that has a finality gate")
     }
 
     pub(crate) fn gate_mut(&mut self) -> &mut Gate {
         self.gate
             .as_mut()
-            .expect("only a replica with a gate calls this")
+            .expect("this must only be called on a replica that has a finality gate")
     }
 }
 

@@ -233,7 +233,7 @@ impl Consortium {
     pub(crate) fn leaderless(&mut self) -> &mut Leaderless {
         self.leaderless
             .as_mut()
-            .expect("only a committee without a leader has an engine")
+            .expect("this must only be called if the committee is leaderless")
     }
 
     fn is_contribution_due(&mut self) -> bool {
@@ -291,7 +291,7 @@ impl Consortium {
         }
         let all: Result<Vec<(MemberId, Bytes)>, _> =
             codec::decode(&item.payload, ENCODED_BYTES_MAX);
-        let all = all.expect("the contributions of all seats fit");
+        let all = all.expect("the agreed contributions must decode within the size limit");
         let all: Vec<_> = all.iter().map(|(_, one)| Contribution::read(one)).collect();
         // Several members may have contributed different valid control blocks, so rotate by height
         // which member's is tried first.

@@ -84,7 +84,7 @@ impl Ledger {
         let answers = self.answers(&block.judgement, executed);
         assert!(
             self.memory.len() <= self.parameters.remembered_max as usize,
-            "the remembered transactions stay within their limit"
+            "the number of remembered transactions must stay within its limit"
         );
         let (block, effect) = self.extend_chain(block, execution.state);
         Ok(Applied {
@@ -110,7 +110,7 @@ impl Ledger {
         let outcome = |(index, fresh): (usize, &Fresh)| {
             let Some((_, settled)) = own.next_if(|(place, _)| *place == index) else {
                 let outcome = foreign.next();
-                return outcome.expect("as many outcomes as operations were counted");
+                return outcome.expect("each application operation must have an outcome");
             };
             if let Some(outcome) = settled {
                 return outcome.clone();
@@ -189,13 +189,13 @@ impl Ledger {
     fn answers(&self, judgement: &Judgement, executed: Vec<Executed>) -> Vec<Answer> {
         let recall = |(client, sequence): &Name| {
             let before = self.executed(client, *sequence);
-            before.expect("a repeated transaction is remembered")
+            before.expect("a repeated transaction must have a stored result")
         };
         let mut executed = executed.into_iter();
         let verdict = |(name, fate): &(Name, Fate)| match fate {
             Fate::Executes => {
                 let next = executed.next();
-                Verdict::Executed(next.expect("each executed transaction has an outcome"))
+                Verdict::Executed(next.expect("each executed transaction must have an outcome"))
             }
             Fate::Repeats => Verdict::Repeated(recall(name)),
             Fate::Refused(verdict) => verdict.clone(),

@@ -108,7 +108,7 @@ impl Memory {
     pub(super) fn remember(&mut self, name: &Name, executed: &Executed) {
         assert!(
             self.number(name).is_none(),
-            "a remembered transaction never executes again"
+            "a transaction that is still remembered must not execute again"
         );
         self.lent.clear();
         let number = self.entries.put(self.common.entry(name, executed));
@@ -121,7 +121,8 @@ impl Memory {
     /// Raises the expiry of `name`, which must be present. An earlier `expiry` is ignored.
     pub(super) fn extend(&mut self, name: &Name, expiry: Height) {
         let number = self.number(name);
-        let entry = &mut self.entries[number.expect("only a remembered transaction is extended")];
+        let entry = &mut self.entries
+            [number.expect("a transaction must be stored before its expiry is extended")];
         if expiry <= entry.expiry {
             return;
         }
@@ -129,7 +130,7 @@ impl Memory {
         let before = mem::replace(&mut entry.expiry, expiry);
         self.by_expiry.entry(expiry).or_default().count += 1;
         let ending = self.by_expiry.get_mut(&before);
-        let ending = ending.expect("each name counts under its present expiry");
+        let ending = ending.expect("each transaction must be counted under its expiry height");
         ending.count -= 1;
         if ending.count == 0 && ending.first.is_none() {
             self.by_expiry.remove(&before);
@@ -153,14 +154,15 @@ impl Memory {
                     forgotten.push(self.forget(number));
                 } else {
                     let later = self.by_expiry.get_mut(&entry.expiry);
-                    let later = later.expect("each name counts under its present expiry");
+                    let later =
+                        later.expect("each transaction must be counted under its expiry height");
                     entry.next = later.first.replace(number);
                 }
             }
             assert_eq!(
                 forgotten.len() - start,
                 ending.count,
-                "each name counts under its present expiry"
+                "each transaction must be counted under its expiry height"
             );
             forgotten[start..].sort_unstable();
         }

@@ -315,15 +315,18 @@ impl Ledger {
     /// current view.
     pub fn begin(&mut self, decided: Decided) -> Execute {
         let tip = &self.parts.tip;
-        assert!(self.under_way.is_none(), "one block at a time");
+        assert!(
+            self.under_way.is_none(),
+            "the previous block must be finished before the next one begins"
+        );
         assert_eq!(
             decided.height,
             tip.height.next(),
-            "heights are applied in order"
+            "blocks must be applied in height order, without gaps"
         );
         assert_eq!(
             decided.view, self.parts.views.present,
-            "a block belongs to the current view"
+            "a block must belong to the current view"
         );
         let Decided {
             height,
@@ -334,7 +337,7 @@ impl Ledger {
         } = decided;
         assert!(
             groups.is_empty() || !body.is_control(),
-            "a control body has no transactions"
+            "a control block, such as a reconfiguration, must not contain transactions"
         );
         let body = self.effective(body);
         let bytes = groups.iter().map(self::snapshot_schedule::weigh).sum();

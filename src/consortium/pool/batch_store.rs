@@ -150,7 +150,7 @@ impl BatchStore {
             self.adopted.add(weight);
         }
         let before = self.entries.insert(digest, entry);
-        assert!(before.is_none(), "a batch is stored only once");
+        assert!(before.is_none(), "a batch must not be stored twice");
     }
 
     /// Takes responsibility for getting another member's batch committed. The batch still counts
@@ -176,7 +176,7 @@ impl BatchStore {
 
     fn give_back(&mut self, origin: &MemberId, weight: Weight) {
         let used = self.used.get_mut(origin);
-        let used = used.expect("each batch is counted for its origin");
+        let used = used.expect("each stored batch must be counted in its sender's quota");
         used.subtract(weight);
         if *used == Weight::default() {
             self.used.remove(origin);
@@ -195,7 +195,7 @@ impl BatchStore {
         self.give_back(&entry.origin, weight);
         self.by_arrival.remove(&entry.arrival);
         let digests = self.by_expiry.get_mut(&entry.expiry);
-        let digests = digests.expect("each batch is indexed by its expiry");
+        let digests = digests.expect("each stored batch must be in the expiry index");
         digests.remove(digest);
         if digests.is_empty() {
             self.by_expiry.remove(&entry.expiry);

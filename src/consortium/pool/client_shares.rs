@@ -255,7 +255,7 @@ impl Admitted {
             let tally = self.tally_mut(class);
             tally.total.subtract(weight);
             let used = tally.clients.get_mut(&group.client);
-            let used = used.expect("each admitted group is counted for its client");
+            let used = used.expect("admitted transactions must be counted in their client's usage");
             used.subtract(weight);
             if *used == Weight::default() {
                 tally.clients.remove(&group.client);

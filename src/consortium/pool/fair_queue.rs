@@ -91,7 +91,7 @@ impl Flow {
         self.served = self.served.saturating_add(cost);
         self.cost -= cost;
         let turn = self.clients.get_mut(&client);
-        let turn = turn.expect("a client with a queued group has a turn");
+        let turn = turn.expect("a client with queued transactions must have an entry in the queue");
         turn.groups -= 1;
         turn.cost -= cost;
         self.busy -= usize::from(turn.groups == 0);

@@ -489,7 +489,8 @@ impl Pool {
         let by_ref = |waiting: Waiting| {
             if waiting.is_inline {
                 let batch = self.get(&waiting.digest);
-                let batch = batch.expect("a queued batch is in the pool");
+                let batch =
+                    batch.expect("a batch that is queued for a proposal must be in the pool");
                 BatchRef::Inline(batch.bytes.clone())
             } else {
                 BatchRef::Named(waiting.digest)

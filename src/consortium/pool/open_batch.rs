@@ -58,7 +58,7 @@ impl OpenBatch {
             assert_eq!(
                 bytes.len(),
                 self.weight().bytes,
-                "the batch has the predicted size"
+                "the encoded batch must have the predicted size"
             );
             let digest = Digest::of(Domain::Batch, &bytes);
             if !taken(&digest) {

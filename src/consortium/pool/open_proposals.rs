@@ -27,7 +27,10 @@ impl OpenProposals {
             *self.counts.entry(*digest).or_default() += 1;
         }
         let before = self.by_height.insert(height, digests.to_vec());
-        assert!(before.is_none(), "one proposal is open per height");
+        assert!(
+            before.is_none(),
+            "a height must have at most one open proposal"
+        );
     }
 
     /// Closes the proposal at `height` and returns its batches.
@@ -35,7 +38,7 @@ impl OpenProposals {
         let digests = self.by_height.remove(&height).unwrap_or_default();
         for digest in &digests {
             let count = self.counts.get_mut(digest);
-            let count = count.expect("each named batch is counted");
+            let count = count.expect("each batch in an open proposal must have a reference count");
             *count -= 1;
             if *count == 0 {
                 self.counts.remove(digest);

@@ -150,7 +150,7 @@ impl OvertakenBatches {
             }
             self.due.remove(&(due, batch));
             let watch = self.watches.get_mut(&batch);
-            let watch = watch.expect("a due batch is watched");
+            let watch = watch.expect("a batch whose deadline has passed must be tracked");
             if watch.since < self.excused {
                 watch.restart(self.excused);
             } else if watch.reminders < REMINDERS {

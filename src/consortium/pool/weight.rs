@@ -46,10 +46,13 @@ impl Weight {
     }
 
     pub(super) fn subtract(&mut self, other: Self) {
-        assert!(self.bytes >= other.bytes, "a weight never becomes negative");
+        assert!(
+            self.bytes >= other.bytes,
+            "the pool's usage must not become negative"
+        );
         assert!(
             self.transactions >= other.transactions,
-            "a weight never becomes negative"
+            "the pool's usage must not become negative"
         );
         self.bytes -= other.bytes;
         self.transactions -= other.transactions;

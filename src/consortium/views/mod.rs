@@ -363,7 +363,7 @@ impl Consortium {
         }
         let view = body.view(self.view.chain(), *opening);
         // This cannot fail, because the body was validated when it was voted on.
-        let view = Box::new(view.expect("a certified reconfiguration makes a view"));
+        let view = Box::new(view.expect("a certified reconfiguration must define a valid view"));
         if !mutants::is(Mutant::EndIgnored) {
             self.ordering.retire();
         }
@@ -401,7 +401,8 @@ impl Consortium {
             .last
             .as_ref()
             .map(|(_, body)| identities(body));
-        let listed = listed.expect("a view follows a last block");
+        let listed =
+            listed.expect("the old view's last block must be applied before the next view");
         self.view = *view;
         self.ordering = Ordering::new(self.view.clone(), self.options.ordering(), resumed)
             .led(self.leaderless.is_none());

@@ -38,7 +38,7 @@ impl Work {
     /// Finds a valid nonce, which takes `2^bits` hashes on average.
     pub(crate) fn solve(&self, bits: u32) -> u64 {
         let nonce = (0..).find(|nonce| self.holds(*nonce, bits));
-        nonce.expect("some 64-bit nonce yields a hash with enough leading zeros")
+        nonce.expect("some 64-bit nonce should yield a hash with enough leading zeros")
     }
 
     pub(super) fn holds(&self, nonce: u64, bits: u32) -> bool {

@@ -269,7 +269,7 @@ impl FullGossip {
     ) {
         let (origin, name) = (envelope.origin, (envelope.origin, envelope.counter));
         let maker = self.peers.get_mut(&origin);
-        let maker = maker.expect("the origin is listed: its key was just used");
+        let maker = maker.expect("the author of a verified broadcast must be a listed member");
         maker.seen.mark(envelope.counter);
         let fits = maker.of_origin.take(now, bytes.len(), ORIGIN_SHARE);
         self.wants.settle(&name);
@@ -361,7 +361,7 @@ impl FullGossip {
         let peer = self
             .peers
             .get_mut(&to)
-            .expect("only listed members are due");
+            .expect("offers must only be sent to listed members");
         let mut names = Vec::new();
         for (place, kept) in self.store.since(peer.told) {
             peer.told = place + 1;
@@ -397,7 +397,7 @@ impl FullGossip {
     fn send(&mut self, to: MemberId, bytes: Bytes, out: &mut Vec<OverlayOutput>) {
         assert!(
             self.peers.contains_key(&to),
-            "only listed members are sent to"
+            "messages must only be sent to listed members"
         );
         self.stats.sent += 1;
         out.push(OverlayOutput::Send { to, bytes });

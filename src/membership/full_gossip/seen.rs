@@ -29,7 +29,10 @@ impl Seen {
 
     /// Marks a fresh counter as seen, advancing the window if necessary.
     pub(in crate::membership) fn mark(&mut self, counter: u64) {
-        assert!(self.is_fresh(counter), "a counter is marked once");
+        assert!(
+            self.is_fresh(counter),
+            "a counter must not be marked as seen twice"
+        );
         if counter > self.highest {
             // Clear the bits that are reused for counters entering the window.
             let gap = (counter - self.highest).min(SEEN_COUNTERS_MAX);
@@ -39,7 +42,10 @@ impl Seen {
             self.highest = counter;
         }
         self.set(counter, true);
-        assert!(!self.is_fresh(counter), "a marked counter is seen");
+        assert!(
+            !self.is_fresh(counter),
+            "a counter must count as seen once it is marked"
+        );
     }
 
     fn bit(&self, counter: u64) -> bool {
@@ -59,7 +65,7 @@ impl Seen {
     fn place(counter: u64) -> (usize, u64) {
         let bit = counter % SEEN_COUNTERS_MAX;
         (
-            usize::try_from(bit / 64).expect("a word of the window"),
+            usize::try_from(bit / 64).expect("an index into the window's bitmap must fit in usize"),
             1 << (bit % 64),
         )
     }

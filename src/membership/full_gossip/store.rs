@@ -49,7 +49,7 @@ impl Store {
     /// Stores a message, which must not be stored already.
     pub(in crate::membership) fn push(&mut self, kept: Kept) {
         let before = self.places.insert(kept.name, self.end());
-        assert!(before.is_none(), "a message is kept once");
+        assert!(before.is_none(), "a message must not be stored twice");
         self.bytes += kept.bytes.len();
         self.kept.push_back(kept);
         while self.kept.len() > STORE_MESSAGES_MAX || self.bytes > STORE_BYTES_MAX {

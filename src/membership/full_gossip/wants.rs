@@ -120,7 +120,8 @@ impl Wants {
 
     fn uncharge(&mut self, member: MemberId) {
         let charge = self.charges.get_mut(&member);
-        let charge = charge.expect("a want is charged to the member that offered it");
+        let charge =
+            charge.expect("a missing broadcast must be counted for the member that offered it");
         *charge -= 1;
         if *charge == 0 {
             self.charges.remove(&member);

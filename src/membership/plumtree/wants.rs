@@ -69,7 +69,8 @@ impl Wants {
     pub(super) fn settle(&mut self, name: &Name) -> Option<Want> {
         let want = self.wants.remove(name)?;
         let charge = self.charges.get_mut(&want.charged);
-        let charge = charge.expect("a want is charged to the peer that offered it");
+        let charge =
+            charge.expect("a missing broadcast must be counted for the peer that offered it");
         *charge -= 1;
         if *charge == 0 {
             self.charges.remove(&want.charged);

@@ -62,7 +62,8 @@ impl Absence {
     }
 
     pub(super) fn write<'a>(&self, out: &'a mut Writer) -> &'a mut Writer {
-        let count = u8::try_from(self.signatures.len()).expect("accusers are bounded");
+        let count = u8::try_from(self.signatures.len())
+            .expect("the number of accusers must fit in one byte");
         out.digest(&self.member.0);
         out.raw(&self.incarnation.to_le_bytes()).u8(count);
         for (accuser, signature) in &self.signatures {

@@ -56,7 +56,7 @@ impl Register {
 
     pub(super) fn member_mut(&mut self, id: &MemberId) -> &mut Member {
         let member = self.members.get_mut(id);
-        member.expect("the caller has already looked this member up")
+        member.expect("the caller must have checked that this member exists")
     }
 
     /// Fails if removing a member would leave no candidate for a committee. `number` is the
@@ -112,7 +112,10 @@ impl Register {
             self.check_proof(
                 place,
                 signer,
-                &member.key.expect("it joined with a key").proof,
+                &member
+                    .key
+                    .expect("a member that has joined must have a key")
+                    .proof,
             )?;
             self.members.insert(id, member);
             self.note_joined(height, id, id, key);

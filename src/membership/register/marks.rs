@@ -45,7 +45,7 @@ impl Marks {
         let last = self.0.back();
         assert!(
             last.is_none_or(|last| last.height < block.height),
-            "blocks are applied in order"
+            "blocks must be recorded in height order"
         );
         self.0.push_back(block);
         if self.0.len() > MARKS_MAX {

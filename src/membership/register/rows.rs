@@ -113,7 +113,10 @@ impl Register {
                 1..2,
                 keys.map(|key| (key, pieces.next().unwrap_or_default())),
             );
-            assert!(pieces.next().is_none(), "the roster fits the reserved rows");
+            assert!(
+                pieces.next().is_none(),
+                "the clients, names and ballots must fit in the reserved rows"
+            );
         }
         rows
     }
@@ -128,7 +131,7 @@ impl Register {
         let (names, ballots) = (codec::encode(&roster.names), codec::encode(&roster.ballots));
         let mut row = vec![WITH_ROSTER];
         for part in [clients, names, ballots] {
-            let length = u32::try_from(part.len()).expect("encodings are shorter than 4 GiB");
+            let length = u32::try_from(part.len()).expect("an encoding must be shorter than 4 GiB");
             row.extend_from_slice(&length.to_le_bytes());
             row.extend_from_slice(&part);
         }

@@ -249,7 +249,7 @@ impl Generation {
     /// exposed remain disqualified.
     fn judge(&mut self, receivers: &[Receiver], seat: u16, complaints: &[Complaint]) -> Done {
         let place = receivers.iter().position(|receiver| receiver.seat == seat);
-        let place = place.expect("a seat that judges has published a key");
+        let place = place.expect("a member that checks its shares must have published a key");
         let mut all_hold = true;
         for Complaint { dealer, opening } in complaints {
             let terms = self.terms(receivers);

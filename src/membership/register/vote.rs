@@ -78,7 +78,10 @@ impl Register {
         if is_over && is_approval {
             self.check(&motion)?;
         }
-        let ballot = self.ballots.get_mut(id).expect("it was looked up above");
+        let ballot = self
+            .ballots
+            .get_mut(id)
+            .expect("the ballot must still exist, because it was found above");
         let (side, say) = match is_approval {
             true => (&mut ballot.approvals, Say::Approved),
             false => (&mut ballot.rejections, Say::Rejected),

@@ -115,7 +115,7 @@ impl Ranker {
 
 /// Returns the first 64 bits of `digest`.
 pub(crate) fn word(digest: &Digest) -> u64 {
-    u64::from_be_bytes(*digest.0.first_chunk().expect("a digest has 32 bytes"))
+    u64::from_be_bytes(*digest.0.first_chunk().expect("a digest must have 32 bytes"))
 }
 
 /// A peer sampling protocol, which maintains a view and a sample. It must accept only peers that

@@ -90,7 +90,10 @@ impl Round {
 
     /// Saves, announces and submits a proposal that has been validated.
     pub(super) fn submit(&mut self, now: Time, proposal: Bytes, out: &mut Vec<ListOutput>) {
-        assert!(self.proposal.is_none(), "a member submits one proposal");
+        assert!(
+            self.proposal.is_none(),
+            "a member must submit at most one proposal per round"
+        );
         self.proposal = Some(proposal.clone());
         let entry = Entry::Open(self.proposal.clone());
         out.push(entry.save(self.basis.place()));

@@ -311,7 +311,10 @@ impl Swim {
     }
 
     fn send(&mut self, to: MemberId, bytes: Bytes, out: &mut Out) {
-        assert!(to != self.seal.me(), "nothing is sent to oneself");
+        assert!(
+            to != self.seal.me(),
+            "a member must not send a message to itself"
+        );
         self.stats.sent += 1;
         out.push(OverlayOutput::Send { to, bytes });
     }

@@ -149,7 +149,10 @@ impl Head {
         if let Body::Pull(buckets) = &self.body {
             buckets.iter().for_each(|bucket| to.put_u64_le(*bucket));
         }
-        assert!(offers.len() <= OFFERS_MAX, "the offers fit a packet");
+        assert!(
+            offers.len() <= OFFERS_MAX,
+            "the offers must fit in one packet"
+        );
         to.put_u8(offers.len() as u8);
         for offer in offers {
             to.put_slice(offer.origin.0.as_bytes());

@@ -34,7 +34,11 @@ impl Queue {
         if let Some(came) = self.came.insert(id, Reverse(self.serial)) {
             let most = self.order.last_key_value().map_or(0, |(rank, _)| rank.0);
             let before = (0..=most).find_map(|sent| self.order.remove(&(sent, came)));
-            assert_eq!(before, Some(id), "every queued id has a rank");
+            assert_eq!(
+                before,
+                Some(id),
+                "every queued member id must have a priority"
+            );
         }
         self.order.insert((0, Reverse(self.serial)), id);
     }
@@ -48,7 +52,7 @@ impl Queue {
     /// Counts one transmission of an entry, and removes the entry after `limit` transmissions.
     pub(super) fn sent(&mut self, (sent, came): Rank, limit: u32) {
         let id = self.order.remove(&(sent, came));
-        let id = id.expect("the queue has not changed since this rank was read");
+        let id = id.expect("the queue must not change between reading and sending an entry");
         if sent + 1 < limit {
             self.order.insert((sent + 1, came), id);
         } else {

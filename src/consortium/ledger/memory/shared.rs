@@ -46,7 +46,7 @@ impl<T> Shared<T> {
         if let Some(number) = self.find(thing) {
             let count = &mut self.things[number].1;
             let more = count.checked_add(1);
-            *count = more.expect("there are fewer than 2^32 entries");
+            *count = more.expect("a reference count must stay below 2^32");
             return number;
         }
         let number = self.things.put((thing.to_owned(), NonZeroU32::MIN));

@@ -20,7 +20,7 @@ impl Number {
     fn new(page: usize, place: usize) -> Self {
         let number = u32::try_from(page * PAGE + place + 1);
         let number = number.ok().and_then(NonZeroU32::new);
-        Self(number.expect("a slab has fewer than 2^32 places"))
+        Self(number.expect("a slab must have fewer than 2^32 slots"))
     }
 
     /// Returns the page index and the slot within that page.
@@ -109,7 +109,7 @@ impl<T> Slab<T> {
         match page.places.get_mut(number.split().1) {
             Some(place) => {
                 let Place::Free(next) = mem::replace(place, Place::Held(thing)) else {
-                    unreachable!("the free list contains only free slots");
+                    unreachable!("the free list must contain only free slots");
                 };
                 page.free = next;
             }
@@ -137,7 +137,7 @@ impl<T> Slab<T> {
         }
         let free = Place::Free(page.free.replace(number));
         let Place::Held(thing) = mem::replace(&mut page.places[place], free) else {
-            unreachable!("a number refers to an occupied slot");
+            unreachable!("a slab handle must refer to an occupied slot");
         };
         page.held -= 1;
         if page.held == 0 {
@@ -154,7 +154,7 @@ impl<T> Index<Number> for Slab<T> {
         let (at, place) = number.split();
         match &self.pages[at].places[place] {
             Place::Held(thing) => thing,
-            Place::Free(_) => unreachable!("a number refers to an occupied slot"),
+            Place::Free(_) => unreachable!("a slab handle must refer to an occupied slot"),
         }
     }
 }
@@ -164,7 +164,7 @@ impl<T> IndexMut<Number> for Slab<T> {
         let (at, place) = number.split();
         match &mut self.pages[at].places[place] {
             Place::Held(thing) => thing,
-            Place::Free(_) => unreachable!("a number refers to an occupied slot"),
+            Place::Free(_) => unreachable!("a slab handle must refer to an occupied slot"),
         }
     }
 }
