@@ -248,7 +248,7 @@ pub enum HearError {
     #[error("malformed frame: {0}")]
     Decode(#[from] DecodeError),
     /// Only a particular committee member may send this message, and the sender is not that member.
-    #[error("the sender does not hold the seat that this message requires")]
+    #[error("the sender is not a committee member that may send this message")]
     NoSeat,
     /// The message belongs to another view, so either the sender or this member lags.
     #[error("the message belongs to another view ({got})")]
