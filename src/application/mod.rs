@@ -5,9 +5,10 @@
 //! the name in the genesis file.
 //!
 //! The *host*, which is normally a member, drives an application from one thread. It executes each
-//! block, stores the result of [`Application::drain_changes`] at sealed heights, and calls
-//! [`Application::release`] once a later state root is certified. Other threads read through a
-//! [`Reader`], which is a cheap immutable view of the state.
+//! block, stores the result of [`Application::drain_changes`] at *sealed* heights (those whose
+//! header the committee signs), and calls [`Application::release`] once a later state root is
+//! certified. Other threads read through a [`Reader`], which is a cheap immutable view of the
+//! state.
 //!
 //! Every application must follow these rules:
 //! - It is deterministic. The same blocks produce the same outcomes, state roots and snapshot bytes
@@ -60,12 +61,13 @@ pub struct Block<'a> {
 pub struct Executed {
     /// One outcome per operation, in order.
     pub results: Vec<Outcome>,
-    /// The state root after the block, if the block is sealed and the application has an
-    /// authenticated state.
+    /// The state root after the block. It is present only if [`Block::sealed`] is set and the
+    /// application has an authenticated state.
     pub state_root: Option<Digest>,
 }
 
-/// A change for the host to store: a key with its new value, or with `None` if it was deleted.
+/// A change for the member to store on disk: a key with its new value, or with `None` if it was
+/// deleted.
 pub type Change = (Bytes, Option<Bytes>);
 
 /// The state at one height as a stream of chunks, which later execution does not affect.
@@ -92,8 +94,8 @@ pub trait Reader: Send + Sync {
     /// [`QueryError::Malformed`] if the request cannot be decoded.
     fn query(&self, request: &[u8]) -> Result<Vec<u8>, QueryError>;
 
-    /// Returns a proof of the value of `key` under the sealed state root `root`, which
-    /// [`Application::verify`] can check.
+    /// Returns a proof of the value of `key` under `root`, which must be the state root of a block
+    /// that the committee signs. [`Application::verify`] can check the proof.
     ///
     /// # Errors
     ///
@@ -101,9 +103,9 @@ pub trait Reader: Send + Sync {
     /// - [`QueryError::Uncertified`] if the application has no authenticated state.
     fn prove(&self, key: &[u8], root: &Digest) -> Result<Vec<u8>, QueryError>;
 
-    /// Returns a reader of the state with the sealed root `root`, which stays valid for as long as
-    /// it is held. Returns `None` if that root is not retained or the application does not support
-    /// this.
+    /// Returns a reader of the state with the root `root`, which must be the state root of a block
+    /// that the committee signs. The reader stays valid for as long as it is held. Returns `None`
+    /// if that root is not retained or the application does not support this.
     fn sealed(&self, root: &Digest) -> Option<Arc<dyn Reader>> {
         let _ = root;
         None
@@ -111,9 +113,9 @@ pub trait Reader: Send + Sync {
 
     /// Estimates how many bytes of stored values `operation` would read in this state.
     ///
-    /// A member counts them towards the submitting client's share, so that short operations with
-    /// long results cannot overload it. The estimate never affects a result. It is computed for
-    /// every submitted operation, so it should not read the disk.
+    /// A member counts these bytes towards the submitting client's quota, so that short operations
+    /// with long results cannot overload the member. The estimate never affects a result. It is
+    /// computed for every submitted operation, so it should not read the disk.
     fn read_bytes(&self, operation: &[u8]) -> usize {
         let _ = operation;
         0
@@ -126,7 +128,7 @@ pub trait Reader: Send + Sync {
 pub trait Application: Send + Sync {
     /// Checks whether `operation` may enter a block.
     ///
-    /// The result must depend only on the bytes and never on the state, because the host runs
+    /// The result must depend only on the bytes and never on the state, because a member runs
     /// checks on a separate instance, in parallel with execution.
     fn check(&self, operation: &[u8]) -> Result<(), CheckError>;
 
@@ -141,7 +143,7 @@ pub trait Application: Send + Sync {
     /// Executes one block, whose height must be greater than [`Application::height`].
     fn execute(&mut self, block: &Block<'_>) -> Executed;
 
-    /// Like [`Application::execute`], but also receives the signer of each operation. Hosts call
+    /// Like [`Application::execute`], but also receives the signer of each operation. Members call
     /// this method, so override it to implement access control.
     fn execute_signed(&mut self, block: &Block<'_>, signers: &Signers) -> Executed {
         let _ = signers;
@@ -149,7 +151,7 @@ pub trait Application: Send + Sync {
     }
 
     /// Offers disk storage to the application, before anything is executed, restored or loaded.
-    /// Some hosts offer none, so outcomes must not depend on it.
+    /// Some callers, such as the simulator, offer none, so outcomes must not depend on it.
     fn use_store(&mut self, store: Arc<dyn Store>) {
         let _ = store;
     }
@@ -221,11 +223,11 @@ pub trait Application: Send + Sync {
         serde_json::json!({ "code": outcome.code, "bytes": hex::encode(&outcome.bytes) })
     }
 
-    /// Keeps the sealed `root` of `height` available for proofs, and returns whether it is
+    /// Keeps the state with `root` at `height` available for proofs, and returns whether it is
     /// available.
     ///
-    /// Executing a sealed block retains its root automatically. The host calls this for a state
-    /// that was loaded or restored.
+    /// Executing a block with [`Block::sealed`] set retains its root automatically. The member
+    /// calls this method for a state that was loaded or restored.
     fn retain(&mut self, height: u64, root: &Digest) -> bool;
 
     /// Releases the retained roots of all heights below `below`.
@@ -240,18 +242,18 @@ pub trait Application: Send + Sync {
 
     /// Replaces the state with that of a snapshot. After an error, the state is unchanged.
     ///
-    /// After success, [`Application::drain_changes`] has nothing pending. The host clears its
-    /// tables and fills them from [`Application::entries`] instead.
+    /// After success, [`Application::drain_changes`] has nothing pending. The member clears its
+    /// local database and fills it from [`Application::entries`] instead.
     fn restore(&mut self, chunks: Chunks<'_>) -> Result<(), RestoreError>;
 
     /// Returns the changes since the previous call, with one entry per key in key order.
     fn drain_changes(&mut self) -> Vec<Change>;
 
-    /// Returns every entry of the current state, in the form in which the host stores it.
+    /// Returns every entry of the current state, in the form in which a member stores it.
     fn entries(&self) -> Box<dyn Iterator<Item = (Bytes, Bytes)> + Send>;
 
-    /// Replaces the state with the entries that the host stored at `height`, which may come in any
-    /// order. After an error, the state is unchanged.
+    /// Replaces the state with the entries that the member stored at `height`, which may come in
+    /// any order. After an error, the state is unchanged.
     fn load(&mut self, entries: TableEntries<'_>, height: u64) -> Result<(), RestoreError>;
 }
 
@@ -261,8 +263,8 @@ pub type Chunks<'a> = &'a mut dyn Iterator<Item = io::Result<Bytes>>;
 /// The stored entries of a state, as pairs of key and value.
 pub type TableEntries<'a> = &'a mut dyn Iterator<Item = io::Result<(Bytes, Bytes)>>;
 
-/// The reason why an operation may not enter a block. Its client is at fault, as is any member that
-/// admitted it.
+/// The reason why an operation may not enter a block. The client that signed the operation is at
+/// fault, as is any member that admitted it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("operation refused: {reason}")]
 pub struct CheckError {
@@ -279,7 +281,8 @@ pub enum QueryError {
         /// What is wrong with the request.
         reason: String,
     },
-    /// The root was never sealed on this member, or has been released. Ask for a newer one.
+    /// This member never retained the state with that root for proofs, or has released it. Ask for
+    /// a newer root.
     #[error("the state with root {root} is not retained")]
     Root {
         /// The requested root.

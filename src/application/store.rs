@@ -8,7 +8,7 @@ use std::io;
 
 use bytes::Bytes;
 
-/// Temporary storage that the host provides to an application.
+/// Temporary storage that a member provides to an application.
 pub trait Store: Debug + Send + Sync {
     /// Stores `bytes`, and returns a handle for reading them back.
     ///

@@ -21,7 +21,7 @@ const FLOOD: usize = 10;
 const FAULTY_PERCENT: usize = 30;
 const VIEW: usize = 50;
 
-/// Returns a flooding attack on a group that runs `basalt`.
+/// Returns a flooding attack on a network that runs `basalt`.
 fn flooded(members: usize) -> Attack<'static> {
     Attack {
         make: basalt::make,
@@ -46,7 +46,8 @@ fn flood(bench: &mut Bench<'_>) {
         ..brahms
     };
     let near = Target::AtMost(1.15 * FAULTY_PERCENT as f64);
-    // BASALT runs for longer, to cover the whole lifetime of a slot.
+    // BASALT runs for longer, to cover the whole time for which an entry of its view keeps one
+    // random seed.
     let worlds = [
         ("BASALT", flooded(n), 320, ["0", "41 in round 54"], near),
         ("Brahms, tickets", brahms, 20, ["", ""], near),

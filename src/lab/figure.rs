@@ -52,7 +52,7 @@ impl fmt::Display for Target {
 pub(crate) struct Figure {
     /// The number of the experiment.
     pub(crate) experiment: u32,
-    /// What was measured, with its unit and the group size.
+    /// What was measured, with its unit and the number of members.
     pub(crate) figure: String,
     /// The measured value.
     pub(crate) ours: f64,

@@ -1,4 +1,4 @@
-//! The keys of a simulated group, and the member list that all of its overlays share.
+//! The keys of all members in a simulation, and the member list that all of their overlays share.
 //!
 //! Member `i` has index `i` in the directory.
 
@@ -28,7 +28,7 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// Creates a group of the given size whose keys are derived from `seed`.
+    /// Creates the given number of members, with keys that are derived from `seed`.
     pub(crate) fn new(members: usize, scheme: Scheme, seed: u64) -> Self {
         let chain = digest([seed, u64::MAX, 0]);
         let secret = |i: usize| {

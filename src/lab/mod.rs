@@ -39,7 +39,7 @@ pub(crate) struct Experiment {
 pub(crate) struct Options {
     /// The seed for all randomness.
     pub(crate) seed: u64,
-    /// The maximum group size.
+    /// The maximum number of members in an experiment.
     pub(crate) members_max: usize,
     /// The maximum number of trials or seeds per measurement.
     pub(crate) trials_max: u64,
@@ -92,7 +92,7 @@ impl Bench<'_> {
         self.options.seed.wrapping_mul(1 << 32 | 1) ^ trial
     }
 
-    /// Caps the group size `full` at the configured maximum.
+    /// Caps the number of members `full` at the configured maximum.
     pub(crate) fn members(&self, full: usize) -> usize {
         full.min(self.options.members_max)
     }
@@ -109,8 +109,8 @@ impl Bench<'_> {
         full.min(self.options.trials_max)
     }
 
-    /// Records a measurement. `what` should include the group size that was run. `paper` is the
-    /// published value, and may be empty.
+    /// Records a measurement. `what` should include the number of members that was run. `paper` is
+    /// the published value, and may be empty.
     pub(crate) fn figure(&mut self, what: impl Into<String>, ours: f64, paper: &str, to: Target) {
         let figure = Figure::new(self.experiment, what.into(), ours, paper, to);
         self.findings.figures.push(figure);

@@ -46,7 +46,7 @@ impl Links {
     };
 }
 
-/// The result of one input to an overlay, as shown to an experiment.
+/// The result of one input to a member's overlay, as shown to an experiment.
 #[derive(Debug)]
 pub(crate) struct Step<'a, O> {
     /// The simulated time of the step.
@@ -203,7 +203,8 @@ impl<O: Overlay> World<O> {
         self.now = self.now.max(until);
     }
 
-    /// Converts a due event into an input. Returns `None` if the event is stale, lost or postponed.
+    /// Converts an event whose time has come into an overlay input. Returns `None` if the event is
+    /// stale, lost or postponed.
     fn input(&mut self, member: usize, serial: u64, event: Event) -> Option<OverlayInput> {
         match event {
             Event::Timer(timer) => {
@@ -281,7 +282,7 @@ enum Event {
 /// are running.
 #[derive(Default)]
 struct Agenda {
-    /// The events up to and including `slice`.
+    /// The events in the current time slice, whose number is `slice`, and in earlier ones.
     soon: BinaryHeap<Due>,
     later: BTreeMap<u64, Vec<Due>>,
     slice: u64,
@@ -313,8 +314,8 @@ impl Agenda {
         self.serial
     }
 
-    /// Removes the next event unless it is due after `until`, and returns it with its time, serial
-    /// number and member.
+    /// Removes the next event unless it is scheduled after `until`, and returns it with its time,
+    /// serial number and member.
     fn pop(&mut self, until: Time) -> Option<(Time, u64, usize, Event)> {
         if self.soon.is_empty() {
             let (slice, entries) = self.later.pop_first()?;

@@ -41,7 +41,8 @@ pub(super) struct Table {
     pub(super) target: String,
     /// The publication's row filter.
     pub(super) filter: Option<String>,
-    /// The columns and key. `schema.copied` contains the table's current mark.
+    /// The columns and key. `schema.copied` contains a fingerprint of the table's current
+    /// definition.
     pub(super) schema: Schema,
     /// Identifies the table's data files. It changes when the table is rewritten, after which an
     /// older snapshot no longer sees the rows.
@@ -126,7 +127,7 @@ fn instead_of(kind: &str) -> Option<String> {
     Some([instead, element.map_or("", |_| "[]")].concat())
 }
 
-/// Fails if any table has a flaw, and lists the statements that fix them.
+/// Fails if any table cannot be shared. The error lists the SQL statements that fix the problems.
 pub(super) fn demand_fit(tables: &[Table]) -> Result<(), Halt> {
     let flaws = || tables.iter().flat_map(|table| &table.flaws);
     let what: Vec<String> = flaws().map(|flaw| plain(&flaw.what)).collect();
@@ -142,7 +143,8 @@ pub(super) fn demand_fit(tables: &[Table]) -> Result<(), Halt> {
 }
 
 impl Table {
-    /// Builds a table from a row of [`TABLES`], taking its columns' type names from `types`.
+    /// Builds a table from a row of the query [`TABLES`], taking its columns' type names from
+    /// `types`.
     fn of(row: &tokio_postgres::Row, types: &mut impl Iterator<Item = String>) -> Self {
         let (name, names): (String, Vec<String>) = (row.get("name"), row.get("columns"));
         let kinds: Vec<String> = types.take(names.len()).collect();
@@ -190,8 +192,8 @@ impl Table {
         table
     }
 
-    /// Checks the key and the replica identity. `without` lists the table or those of its
-    /// partitions for which the WAL does not identify old rows.
+    /// Checks the key and the replica identity. `without` names the relations (the table itself or
+    /// its partitions) whose WAL records do not identify the old row of an update or deletion.
     fn judge_identity(&mut self, without: Vec<String>) {
         if self.schema.key.is_empty() {
             let what = "it has no primary key, or its primary key is deferrable";

@@ -19,8 +19,8 @@ use crate::application::records::{LIMIT_MAX, Moment, Query, Range};
 use crate::client::{Members, Page, Rules};
 use crate::tables::{Row, Schema};
 
-/// A member can prove a state only shortly after it has reported it, so a query is retried at this
-/// interval for up to `CERTIFIED_WITHIN`.
+/// There is a short delay between a member reporting a block and being able to prove that block's
+/// state. A query is therefore retried at this interval for up to `CERTIFIED_WITHIN`.
 const AGAIN: Duration = Duration::from_millis(10);
 const CERTIFIED_WITHIN: Duration = Duration::from_secs(10);
 
@@ -120,8 +120,8 @@ impl Listing {
     }
 }
 
-/// Calls `each` for every key that is in `held` or in the table. `from` is a table name with an
-/// optional `WHERE` clause.
+/// Calls `each` for every key that is in the database table or in `held`, which lists the ledger's
+/// rows. `from` is a table name with an optional `WHERE` clause.
 pub(super) async fn compare(
     (client, from, schema): (&Client, &str, &Schema),
     mut held: Listing,

@@ -73,8 +73,8 @@ impl Replication {
         .await
     }
 
-    /// Creates a slot and exports its snapshot. The server first waits for open transactions that
-    /// have written something.
+    /// Creates a replication slot and exports its snapshot. The server first waits for open
+    /// transactions that have written something.
     pub(super) async fn make_slot(
         &mut self,
         name: &str,

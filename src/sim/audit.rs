@@ -1,4 +1,5 @@
-//! A running hash of all events in a world, which shows whether two runs had the same history.
+//! A running hash of all events in a simulation run, which shows whether two runs had the same
+//! history.
 //!
 //! The same events in the same order give the same 32 hex digits in every build and on every
 //! machine. The hash is fast but not cryptographic.
@@ -16,7 +17,7 @@ impl Audit {
         Self(0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7344)
     }
 
-    /// Mixes `words` into the hash.
+    /// Mixes the numbers that describe an event into the hash.
     pub(crate) fn note<const N: usize>(&mut self, words: [u64; N]) {
         for word in words {
             let mixed = (self.0 ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);

@@ -15,20 +15,22 @@ use super::transport::Frame;
 use crate::committee::Taken;
 use crate::consortium::{Command, Execution, Timer};
 
-/// An event. A `usize` is a member's index, and a `u64` directly after it is usually the member's
-/// life (see `Member::life`), so that a restart discards the events of the previous process.
+/// An event. A `usize` is a member's index, and a `u64` directly after it is usually the number of
+/// times that the member had started (`Member::life`). That number lets a restart discard the
+/// events for the previous process.
 pub(crate) enum Happening {
     /// A member starts.
     Start(usize),
     /// A frame arrives at a member.
     Frame(usize, u64, Rc<Frame>),
-    /// A timer expires. The last number identifies the arming, so that a stale expiry is ignored.
+    /// A timer expires. The last number says which setting of the timer this is, so that the expiry
+    /// is ignored if the timer has been set again since.
     Timer(usize, u64, Timer, u64),
     /// The same as `Timer`, for a member that is fetching a checkpoint.
     StateSyncTimer(usize, u64, StateSyncTimer, u64),
     /// A snapshot becomes durable.
     Taken(usize, u64, Taken),
-    /// A sync of the log completes, which makes this many records durable.
+    /// A sync of the log completes. The last number is how many records are then durable.
     Synced(usize, u64, usize),
     /// The application finishes executing a block.
     Executed(usize, u64, Execution),
@@ -40,17 +42,17 @@ pub(crate) enum Happening {
     Keys(usize, u64, Command),
     /// A member learns that its link to another member is up or down.
     Link(usize, usize, bool),
-    /// A client submits a group.
+    /// A client submits a signed group of transactions.
     Client,
     /// The operators check the ledger and continue their membership changes.
     MembershipPlan,
-    /// A member receives a group.
+    /// A member receives a signed group of transactions.
     Submit(usize, u64, Submission),
     /// The fault schedule with this index injects its fault.
     FaultSchedule(usize),
     /// One direction of a link is cut (`true`), or both directions are restored (`false`).
     Cut(usize, usize, bool),
-    /// A member that an ambush isolated is reconnected.
+    /// A member is reconnected after `faults::ambush` isolated it for a leader change.
     Return(usize),
     /// A slow link returns to its normal speed.
     Fast(usize, usize),
@@ -58,15 +60,15 @@ pub(crate) enum Happening {
     FastDisk(usize),
     /// A paused member resumes.
     Resume(usize),
-    /// A member loses power, and will do so this many more times.
+    /// A member loses power as part of a crash loop. The number is how many more crashes follow.
     CrashLoop(usize, u64),
     /// A member loses power while it starts from a fetched snapshot.
     NewcomerCrash(usize, u64, Step),
-    /// The group of newcomers starts.
+    /// Several new members start together, and bootstrap from a snapshot.
     NewcomerGroup,
-    /// The member that abuses the application sends a batch.
+    /// The Byzantine member that submits malformed and expensive operations sends its next batch.
     Abuse,
-    /// The clients of a lying member read a value and follow events.
+    /// The clients that one member lies to each read a value or fetch the next events.
     Read,
 }
 

@@ -1,7 +1,7 @@
 //! Models the network links, which decide whether and when a frame arrives.
 //!
-//! Without loss and reordering, each lane of a link delivers its frames in order. A cut link
-//! delivers nothing, and a clogged link delivers everything at once when the clog ends.
+//! Without loss and reordering, a link delivers frames of the same priority (`Lane`) in order. A
+//! cut link delivers nothing, and a clogged link delivers everything at once when the clog ends.
 
 use super::rng::Rng;
 use crate::consortium::Lane;
@@ -73,7 +73,7 @@ struct Link {
     slow: u64,
     /// No frame arrives before this time.
     clogged_until: u64,
-    /// The arrival time of the latest frame on each lane.
+    /// The arrival time of the latest frame in each of the two priority lanes.
     last: [u64; 2],
 }
 
@@ -84,8 +84,8 @@ pub(crate) struct Net {
     rng: Rng,
     members: usize,
     links: Vec<Link>,
-    /// The member that an ambush has isolated. Its links stay down even if other faults restore
-    /// them.
+    /// The member that `faults::ambush` has isolated. Its links stay down even if another fault
+    /// ends and would restore them.
     outcast: Option<usize>,
     pub(crate) lost: u64,
     pub(crate) duplicated: u64,
@@ -129,7 +129,8 @@ impl Net {
         !is_cut && !self.is_outcast(from) && !self.is_outcast(to)
     }
 
-    /// Isolates `outcast` instead of the previously isolated member, and returns that one.
+    /// Isolates the member `outcast`, and ends the previous isolation. Returns the member that was
+    /// isolated before.
     pub(crate) fn cast_out(&mut self, outcast: Option<usize>) -> Option<usize> {
         std::mem::replace(&mut self.outcast, outcast)
     }

@@ -2,10 +2,10 @@
 //! faults.
 //!
 //! The simulated members use the same state machines as a real member, but the simulator replaces
-//! their threads, sockets, disks and clocks. One run is called a *world*. A world has a phase with
-//! faults, followed by a calm phase in which the ledger must recover. *Oracles* check the safety
-//! and liveness properties throughout. The approach follows TigerBeetle's VOPR and FoundationDB's
-//! simulation testing.
+//! their threads, sockets, disks and clocks. The code calls one run a `World`. A run has a phase
+//! with faults, followed by a calm phase in which the ledger must recover. *Oracles* check the
+//! safety and liveness properties throughout. The approach follows TigerBeetle's VOPR and
+//! FoundationDB's simulation testing.
 //!
 //! All randomness comes from the seed, so the same seed and source code produce the same history on
 //! every machine and in every build. A [`Report`] contains a digest of all events, which shows
@@ -71,20 +71,23 @@ pub struct Options {
     pub sample: bool,
     /// The number of blocks between checkpoints, which also prune the log, or 0 for no checkpoints.
     pub checkpoint_blocks: u32,
-    /// The number of newcomers that start together after the first pruning and fetch a snapshot. It
-    /// only has an effect with checkpoints. With `None` the seed decides, and usually chooses 0.
+    /// The number of new members that start together after the log is first pruned, and so must
+    /// fetch a snapshot. It only has an effect with checkpoints. With `None` the seed decides, and
+    /// usually chooses 0.
     pub joiners: Option<u32>,
     /// Makes exactly one founder Byzantine with this strategy, instead of letting the seed decide.
     pub villain: Option<VillainKind>,
-    /// The group engine as a genesis document names it, or `None` for the default.
+    /// The protocol by which all members agree that a block is final. It is named as in a genesis
+    /// file, and `None` selects the default.
     pub group_engine: Option<String>,
-    /// The committee's ordering engine as a genesis document names it, or `None` for the default.
+    /// The protocol by which the committee orders blocks. It is named as in a genesis file, and
+    /// `None` selects the default.
     pub committee_engine: Option<String>,
-    /// Whether the ledger has format 2 and runs `records`, with spaces, named clients and votes.
-    /// Otherwise it has format 1 and runs `kv`.
+    /// Whether the ledger has format 2 and runs the `records` application, with access control and
+    /// votes. Otherwise it has format 1 and runs the `kv` application.
     pub records: bool,
-    /// The overlays, named as in the settings. They are assigned to the machines in turn, and an
-    /// empty list selects the default.
+    /// The gossip protocols (overlays), named as in a member's settings. They are assigned to the
+    /// machines in turn, and an empty list selects the default.
     pub overlays: Vec<String>,
     /// The number of machines that follow the ledger without being members. With `None` the seed
     /// chooses 0 or 1.
@@ -94,7 +97,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Returns the command that replays this world.
+    /// Returns the command that replays this run.
     fn replay(&self) -> String {
         let Self {
             seed,
@@ -189,7 +192,7 @@ impl Default for Options {
 /// A property that an oracle found to be violated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Violation {
-    /// The seed of the world in which it happened.
+    /// The seed of the run in which the violation happened.
     pub seed: u64,
     /// The name of the oracle, for example `agreement` or `liveness`.
     pub oracle: String,
@@ -199,10 +202,10 @@ pub struct Violation {
     pub replay: String,
 }
 
-/// The result of simulating one world.
+/// The result of one simulation run.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Report {
-    /// The seed of the world.
+    /// The seed of the simulation.
     pub seed: u64,
     /// The number of events that were processed.
     pub steps: u64,
@@ -216,9 +219,9 @@ pub struct Report {
     pub fault_events: u64,
     /// The height of the last block.
     pub blocks: u64,
-    /// The highest regency that a correct member entered.
+    /// The highest leader term (regency) that a correct member entered.
     pub regencies: u64,
-    /// The number of views, including the first.
+    /// The number of views (committee epochs), including the first.
     pub views: u64,
     /// How often each kind of fault or other notable event occurred.
     pub faults: BTreeMap<&'static str, u64>,
@@ -228,12 +231,12 @@ pub struct Report {
     pub audit: String,
 }
 
-/// The combined result of simulating several worlds.
+/// The combined result of several simulation runs.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Summary {
-    /// The number of worlds.
+    /// The number of runs.
     pub seeds: u64,
-    /// The seed of the first world. The others have the following seeds.
+    /// The seed of the first run. The other runs use consecutive seeds after it.
     pub first: u64,
     /// The total number of blocks.
     pub blocks: u64,
@@ -243,28 +246,28 @@ pub struct Summary {
     pub wall_seconds: f64,
     /// The number of threads that were used.
     pub cores: usize,
-    /// How often each kind of fault or other notable event occurred in all worlds.
+    /// How often each kind of fault or other notable event occurred in all runs.
     pub faults: BTreeMap<&'static str, u64>,
-    /// The speed of the simulation, if any world was busy enough to be measured.
+    /// The speed of the simulation, if any run was busy enough to be measured.
     pub speed: Option<Speed>,
-    /// The violations of all worlds, ordered by seed.
+    /// The violations of all runs, ordered by seed.
     pub violations: Vec<Violation>,
 }
 
-/// How much faster than real time one core simulates. An idle world would inflate the figure, so a
-/// world counts only if it reaches [`Speed::BLOCKS_MIN`] and [`Speed::FAULTS_MIN`].
+/// How much faster than real time one core simulates. An idle run would inflate the figure, so a
+/// run counts only if it reaches [`Speed::BLOCKS_MIN`] and [`Speed::FAULTS_MIN`].
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Speed {
-    /// The number of worlds that were measured.
+    /// The number of runs that were measured.
     pub seeds: u64,
     /// Simulated seconds per second of processor time.
     pub times: f64,
 }
 
 impl Speed {
-    /// The number of blocks that a world needs in order to be measured.
+    /// The number of blocks that a simulation run needs in order to be measured.
     pub const BLOCKS_MIN: u64 = 200;
-    /// The number of injected faults that a world needs in order to be measured.
+    /// The number of injected faults that a simulation run needs in order to be measured.
     pub const FAULTS_MIN: u64 = 30;
 
     fn of(reports: &[Report]) -> Option<Self> {
@@ -288,12 +291,13 @@ fn cpu_seconds() -> Option<f64> {
     Some(nanoseconds / 1e9)
 }
 
-/// Simulates one world and returns its report.
+/// Performs one simulation run and returns its report.
 pub fn run(options: &Options) -> Report {
     let (start, spent) = (Instant::now(), cpu_seconds());
     mutants::plant(options.plant);
     let mut world = World::new(options);
-    // A panic is reported as a violation. After it, the world is only read to build the report.
+    // A panic is reported as a violation. After it, the simulation is only read to build the
+    // report.
     let outcome = catch_unwind(AssertUnwindSafe(|| world.run()));
     if let Err(panic) = outcome {
         let text = panic.downcast_ref::<String>().cloned();
@@ -308,8 +312,8 @@ pub fn run(options: &Options) -> Report {
     report
 }
 
-/// Simulates `count` worlds with consecutive seeds from `options.seed`, on `threads` threads. Calls
-/// `progress` after each world.
+/// Performs `count` simulation runs with consecutive seeds from `options.seed`, on `threads`
+/// threads. Calls `progress` after each run.
 pub fn run_many(
     options: &Options,
     count: u64,

@@ -1,7 +1,8 @@
 //! Tests the oracles by injecting known bugs, each of which must be detected within a number of
 //! seeds.
 //!
-//! The bugs are declared in `mutants`. A seed counts only if it passes without the bug.
+//! The bugs are declared in `mutants`. A seed counts as detecting a bug only if the same seed
+//! passes without the bug.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,7 +26,7 @@ const VILLAINS: &[(Mutant, &str)] = &[
     (Mutant::AnyAnchor, "exhumer"),
 ];
 
-/// Bugs in view changes, which can only show in worlds whose view changes.
+/// Bugs in view changes, which can only show in runs whose view changes.
 const OF_VIEWS: &[Mutant] = &[
     Mutant::AnyCall,
     Mutant::FewFreshKeys,
@@ -33,17 +34,19 @@ const OF_VIEWS: &[Mutant] = &[
     Mutant::AnyAssemble,
     Mutant::EndIgnored,
 ];
-/// The view length and the number of membership changes used for those bugs, unless the options
-/// specify them.
+/// The view length in blocks, and the number of membership changes, in runs that search for the
+/// bugs in `OF_VIEWS`. The options can override them.
 const ROTATION_BLOCKS: u32 = 8;
 const ACTS: u32 = 10;
 
-/// Bugs in bootstrapping, which need newcomers that start after the others have pruned.
+/// Bugs in bootstrapping, which need new members that start after the others have pruned.
 const OF_NEWCOMERS: &[Mutant] = &[Mutant::AnySegment, Mutant::AnyAnchor];
-/// Bugs in checkpoint hints. Members give hints only if they retain old blocks, which they do not
-/// in worlds that request a group of newcomers.
+/// Bugs in the hints that advise a lagging member to fetch a checkpoint. Members give hints only if
+/// they retain old blocks. Runs that search for these bugs must therefore not set `joiners`, which
+/// disables that retention.
 const OF_SHORTER_WAYS: &[Mutant] = &[Mutant::LoneHint, Mutant::PassedHint];
-/// The checkpoint interval and the number of newcomers used for those bugs.
+/// The checkpoint interval, and the number of new members, in runs that search for bugs in
+/// bootstrapping or in checkpoint hints.
 const CHECKPOINT_BLOCKS: u32 = 8;
 const JOINERS: u32 = 8;
 
@@ -56,7 +59,7 @@ pub struct Prey {
     pub villain: Option<&'static str>,
     /// Whether any seed detected the bug.
     pub found: bool,
-    /// The number of worlds that were run, including the one that detected the bug.
+    /// The number of runs that were tried, including the one that detected the bug.
     pub seeds_tried: u64,
     /// The seed that detected the bug.
     pub seed: Option<u64>,
@@ -73,7 +76,7 @@ pub struct Hunt {
     pub plants: Vec<Prey>,
 }
 
-/// Searches for each bug in `plants` in at most `count` worlds, starting at `options.seed`. Uses
+/// Searches for each bug in `plants` in at most `count` runs, starting at `options.seed`. Uses
 /// `threads` threads, and calls `told` with each result.
 pub fn hunt(
     options: &Options,

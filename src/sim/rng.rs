@@ -1,8 +1,8 @@
 //! The simulator's only source of randomness: SplitMix64 (Steele, Lea and Flood, 2014).
 //!
 //! The generator is implemented here so that a seed gives the same numbers in every build. Each
-//! part of a world draws from its own stream, so changing one part does not change the random
-//! choices of the others.
+//! part of a simulation run draws from its own stream, so changing one part does not change the
+//! random choices of the others.
 
 /// A stream of pseudorandom numbers.
 #[derive(Clone, Debug)]

@@ -1,6 +1,6 @@
-//! Derives the parameters, keys and network conditions of a world from its seed.
+//! Derives the parameters, keys and network conditions of a simulation run from its seed.
 //!
-//! Each seed chooses its own intensity forevery fault and switches some faults off, because a bug
+//! Each seed chooses its own intensity for every fault and switches some faults off, because a bug
 //! that one fault hides can show up without it (swarm testing, Groce et al., 2012). One seed in ten
 //! uses real signatures, encoded frames and the real log. The other seeds use cheaper substitutes.
 
@@ -31,7 +31,7 @@ use crate::machine::Span;
 /// The maximum drift of a clock in parts per million (1%).
 const DRIFT_MAX: u64 = 10_000;
 
-/// The parameters that were drawn for one world.
+/// The parameters that were drawn for one simulation run.
 #[derive(Clone, Debug)]
 pub(crate) struct Setting {
     seed: u64,
@@ -46,7 +46,8 @@ pub(crate) struct Setting {
     pub(crate) newcomers: usize,
     /// The number of machines that only follow the ledger.
     observers: usize,
-    /// The number of machines that start late: a group after the first pruning, and one at the end.
+    /// The number of machines that start late. Several start together after the log is first
+    /// pruned, and one starts at the end of the run.
     later: usize,
     founders: usize,
     pub(crate) sync_us: u64,
@@ -70,7 +71,8 @@ pub(crate) struct Setting {
 impl Setting {
     pub(crate) fn draw(options: &Options) -> Self {
         let mut rng = Rng::new(options.seed, 1);
-        // The clients of a lying member verify real signatures only.
+        // The clients that test a lying member can verify only real signatures, so that strategy
+        // needs real keys.
         let is_complete = options.seed % 10 == 9 || options.villain == Some(VillainKind::LIAR);
         let world = Digest::of(Domain::Audit, &options.seed.to_le_bytes());
         let delay_us = [200, 2_000, 20_000, 80_000][rng.index(4)];
@@ -114,8 +116,8 @@ impl Setting {
             client_us: [300_000, 600_000, 1_200_000][rng.index(3)],
             lasts_us: rng.within(240_000_000, 600_000_000),
             drift,
-            // The timeout normally covers several round trips and syncs. In one world of five it
-            // starts too short, so that members have to adapt it.
+            // The leader timeout normally covers several round trips and syncs. In one run of five
+            // it starts too short, so that members have to adapt it.
             pace: pace(match rng.below(5) {
                 0 => (delay_us * 2).max(10_000),
                 patience => (delay_us * 10).max(200_000) * patience,
@@ -153,7 +155,8 @@ impl Setting {
         self.pace
     }
 
-    /// Returns whether member `n` is Byzantine and ignores the control bodies that are due.
+    /// Returns whether member `n` is Byzantine and never proposes the control blocks, such as
+    /// reconfigurations, that the ledger requires.
     pub(crate) fn dodges(&self, n: usize) -> bool {
         self.villains.get(&n).is_some_and(|kind| kind.dodges())
     }
@@ -164,7 +167,8 @@ impl Setting {
         found.map(|(member, _)| *member)
     }
 
-    /// Returns the client key of the member that abuses the application.
+    /// Returns the client key of the Byzantine member that submits malformed and expensive
+    /// operations.
     pub(crate) fn abuser_secret(&self) -> SecretKey {
         self.secret_of(&format!("{} abuser", self.seed))
     }
@@ -174,7 +178,8 @@ impl Setting {
         self.secret_of(&format!("{} {kind} {n}", self.seed))
     }
 
-    /// Derives the key that member `n` generates for `call`. It is different after every restart.
+    /// Derives the consensus key that member `n` generates when `call` requests keys for the next
+    /// view. It is different after every restart.
     pub(crate) fn key_for(&self, (n, life): (usize, u64), call: &Call) -> SecretKey {
         self.secret_of(&format!("{} {n} {life} {}", self.seed, call.assemble))
     }
@@ -241,7 +246,7 @@ impl Setting {
         (genesis, view, verifier)
     }
 
-    /// Creates every machine of the world, starting with the founders.
+    /// Creates every machine of the simulation, starting with the founders.
     pub(crate) fn members(&self, genesis: &Genesis) -> Vec<Member> {
         let mut rng = Rng::new(self.seed, 5);
         let mut clock = || {
@@ -306,8 +311,9 @@ fn parameters(rng: &mut Rng, options: &Options) -> Parameters {
     let views = ViewRules {
         rotation_blocks: options.rotation_blocks,
         assemble_blocks: 16,
-        // Threshold keys are expensive, so large worlds raise the limit to keep every member
-        // seated.
+        // A sampled committee needs a threshold key, which is expensive to generate. Large runs
+        // therefore raise the size at which sampling starts, so that every member is on the
+        // committee.
         everyone_below: match options.members as u64 + NEWCOMERS_MAX < EVERYONE_BELOW.into() {
             true => EVERYONE_BELOW,
             false => u32::try_from(SEATS_MAX).expect("a few hundred"),

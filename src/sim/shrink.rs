@@ -1,7 +1,7 @@
-//! Reduces a failing world to a smaller one that violates the same oracle.
+//! Reduces a failing run to a smaller one that violates the same oracle.
 //!
 //! This is a greedy form of delta debugging (Zeller and Hildebrandt, 2002). A reduction is accepted
-//! only after the reduced world has been run and has failed.
+//! only after the reduced run has been tried and has failed.
 
 use super::{Options, Report, run};
 
@@ -21,8 +21,8 @@ pub fn shrink(options: &Options, oracle: &str, told: &mut dyn FnMut(&Report)) ->
             .is_some_and(|first| first.oracle == oracle);
         found.then_some(report.steps)
     };
-    // Without one of the faults the violation may come later, so smaller worlds get twice the
-    // steps.
+    // With a fault removed, the violation may come later. The reduced runs therefore get twice as
+    // many steps as the original needed.
     if let Some(taken) = breaks(&least) {
         least.steps = least.steps.min(taken.saturating_mul(2));
     }
@@ -50,7 +50,8 @@ pub fn shrink(options: &Options, oracle: &str, told: &mut dyn FnMut(&Report)) ->
     least
 }
 
-/// Removes ever smaller shares of the steps, starting with half, as long as the violation remains.
+/// Reduces the number of steps as long as the violation remains. It first tries to remove half of
+/// them, and then ever smaller shares.
 fn fewer_steps(least: &mut Options, breaks: &mut dyn FnMut(&Options) -> Option<u64>) {
     if let Some(taken) = breaks(least) {
         least.steps = least.steps.min(taken);

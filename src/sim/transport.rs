@@ -1,7 +1,7 @@
 //! Delivers messages between simulated members, and checks them as a real member would.
 //!
 //! A broadcast frame is checked once for all receivers in the same view, which saves most of the
-//! simulator's signature checks. Worlds with real keys encode and decode every frame, and the
+//! simulator's signature checks. Simulations with real keys encode and decode every frame, and the
 //! others pass the messages themselves. The `links` module decides when a frame arrives.
 
 use std::cell::OnceCell;
@@ -28,7 +28,8 @@ pub(crate) struct Frame {
     from: usize,
     content: Content,
     length: usize,
-    /// The result of the first check, with the view in which it was made.
+    /// The cached result of the first receiver's check of this frame, and the view that this
+    /// receiver was in.
     heard: OnceCell<(ViewId, Result<Heard, HearError>)>,
 }
 
@@ -90,7 +91,7 @@ impl Frame {
         }
     }
 
-    /// Returns the fault that a rejected frame proves, if any.
+    /// Returns the misbehaviour of the sender that a rejected frame proves, if any.
     fn convict(&self, frame_checkers: &FrameChecker, refused: &HearError) -> Option<Fault> {
         match &self.content {
             Content::Bytes(bytes) => frame_checkers.convict(bytes, refused),
@@ -171,7 +172,8 @@ impl World {
         }
     }
 
-    /// Delivers a frame again that `to` received earlier and put aside.
+    /// Delivers a frame to member `to` a second time. The member first received it while
+    /// bootstrapping, and stored it for later.
     pub(crate) fn hear_again(&mut self, to: usize, from: MemberId, frame: Bytes) {
         let Some(from) = self.ground.by_id.get(&from).copied() else {
             return;

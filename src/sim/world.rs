@@ -38,12 +38,12 @@ use crate::crypto::{Digest, Verifier};
 use crate::fsm::PaceOptions;
 use crate::machine::Input;
 
-/// The virtual time at which every world starts, in microseconds since the Unix epoch.
+/// The virtual time at which every run starts, in microseconds since the Unix epoch.
 pub(crate) const BEGINNING_US: u64 = 1_700_000_000_000_000;
 /// How long the ledger may take to commit everything that was admitted, once the faults have ended.
 const CALM_US: u64 = 300_000_000;
-/// Of a thousand submissions, `SILENCES` are followed by a long pause and the rest of the first
-/// `BURSTS` start a burst.
+/// Of a thousand submissions, `SILENCES` are followed by a long pause, and `BURSTS - SILENCES`
+/// start a burst.
 const BURSTS: u64 = 30;
 const SILENCES: u64 = 3;
 /// The maximum number of submissions in a burst, and the maximum length of a pause.
@@ -51,10 +51,10 @@ const BURST_MAX: u64 = 20;
 const SILENCE_US_MAX: u64 = 20_000_000;
 /// The maximum number of events that are buffered for a paused member.
 const HELD_MAX: usize = 20_000;
-/// How often the calm phase checks whether the ledger has settled.
+/// How often the fault-free final phase checks whether all pending work has been committed.
 const LOOK_US: u64 = 200_000;
 
-/// The configuration of a world, which all members share.
+/// The configuration of a simulation run, which all members share.
 pub(crate) struct Ground {
     pub(crate) options: Options,
     pub(crate) setting: Setting,
@@ -113,7 +113,7 @@ pub(crate) struct World {
     pub(crate) hints: Hints,
     pub(crate) abuser: Option<Abuser>,
     pub(crate) readers: Option<Readers>,
-    /// Whether the membership changes in this world.
+    /// Whether the membership changes in this run.
     pub(crate) has_membership_plan: bool,
     pub(crate) membership_plan: MembershipPlan,
     /// The earliest time at which the next membership change may start.
@@ -198,7 +198,8 @@ impl World {
         self.judge_the_end();
         let regencies = self.counts.regencies;
         self.judge_healing();
-        self.counts.regencies = regencies; // The leaders killed on purpose do not count.
+        // `judge_healing` crashes leaders on purpose, so its leader changes are not reported.
+        self.counts.regencies = regencies;
     }
 
     /// Schedules the start of the members, the clients and the faults.
@@ -221,7 +222,8 @@ impl World {
         self.oracle.broken.is_empty()
     }
 
-    /// Runs until the ledger has settled, and reports a liveness violation if that takes too long.
+    /// Runs until all pending work is committed on every healthy member. Reports a liveness
+    /// violation if that takes too long.
     pub(crate) fn settle(&mut self) {
         let deadline = self.now + CALM_US;
         let mut look = self.now;
@@ -241,7 +243,7 @@ impl World {
         }
     }
 
-    /// Submits a new group to every healthy founder.
+    /// Submits new transactions to every healthy founding member.
     fn probe(&mut self) {
         for index in 0..self.ground.options.members {
             if self.members[index].fate == Fate::Healthy && self.goes_on() {
@@ -369,7 +371,8 @@ impl World {
         self.queue.push(self.now + after, what);
     }
 
-    /// Returns the running member, unless it has stopped or restarted since `life` began.
+    /// Returns the member's running process. Returns `None` if it is down, or if it has restarted
+    /// so that its start count is no longer `life`.
     pub(crate) fn alive(&mut self, member: usize, life: u64) -> Option<&mut Running> {
         let member = &mut self.members[member];
         if member.life == life {
@@ -407,7 +410,8 @@ impl World {
         self.later(after, Happening::Client);
     }
 
-    /// Returns the reason why the ledger has not settled yet, or `None` if it has.
+    /// Describes the work that is still pending, such as a lagging member or an uncommitted
+    /// transaction. Returns `None` if there is none.
     pub(crate) fn unsettled(&self) -> Option<String> {
         let height = self.oracle.height();
         if self.has_membership_plan && !self.membership_plan.is_settled() {

@@ -1,9 +1,10 @@
 //! The representation of shared database tables as keys of the `records` application.
 //!
-//! Each member has one space, which contains its replication position, its tables' schemas and
-//! their rows. This module encodes and decodes those keys and values, and turns ledger events into
-//! row changes. It does not depend on a particular database. The values come from other members, so
-//! they are validated before use. `docs/reference/tables.md` specifies the format.
+//! Each member has one space (a key prefix that it owns), which contains its replication position,
+//! its tables' schemas and their rows. This module encodes and decodes those keys and values, and
+//! turns ledger events into row changes. It does not depend on a particular database. The values
+//! come from other members, so they are validated before use. `docs/reference/tables.md` specifies
+//! the format.
 //!
 //! ```text
 //! _tables/alice/position           how far alice's database has been copied to the ledger

@@ -20,7 +20,8 @@ use crate::blocks::time;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Part {
-    /// The member's position after this part. It [is open](Position::is_open) until the last part.
+    /// How far the member's database has been copied after this part. [`Position::is_open`] is true
+    /// for every part of a transaction except the last.
     pub position: Option<Position>,
     /// The schemas of new or altered tables, by table name.
     pub schemas: BTreeMap<String, Schema>,
@@ -62,7 +63,7 @@ pub struct Stamp {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key:?} cannot be read: {why}")]
 pub struct PartError {
-    /// The member that owns the space.
+    /// The member whose tables contain the invalid value.
     pub owner: String,
     /// The ledger key of the invalid value.
     pub key: String,

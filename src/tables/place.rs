@@ -8,7 +8,7 @@ use crate::application::records::TABLES;
 /// The maximum length of a name. PostgreSQL would truncate a longer one.
 pub const NAME_BYTES_MAX: usize = 63;
 
-/// The meaning of a key in a member's space.
+/// What a ledger key under `_tables/MEMBER/` stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place<'a> {
     /// The member's [`Position`](super::Position).
@@ -21,8 +21,8 @@ pub enum Place<'a> {
 }
 
 impl<'a> Place<'a> {
-    /// Returns the ledger key in the space of `owner`. If the last field is empty, the result is
-    /// the prefix of all schemas, or of all rows of the table.
+    /// Returns the ledger key for the tables of `owner`. An empty table name in `Schema` gives the
+    /// prefix of all schemas, and an empty key in `Row` gives the prefix of all rows of that table.
     pub fn key(self, owner: &str) -> String {
         match self {
             Self::Position => [TABLES, owner, "/position"].concat(),
@@ -31,7 +31,8 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// Parses a ledger key into its owner and place. Returns `None` for any other key.
+    /// Parses a ledger key into the owning member and what the key stores. Returns `None` if it is
+    /// not a key of a shared table.
     pub fn of(key: &'a [u8]) -> Option<(&'a str, Self)> {
         let key = str::from_utf8(key).ok()?.strip_prefix(TABLES)?;
         let place = match key.split_once('/')? {

@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 pub struct Position {
     /// Identifies the source database.
     pub source: String,
-    /// A random number that a writer chooses when it starts. Pending operations of an earlier
-    /// writer then fail their condition.
+    /// A random number that `share` chooses when it starts. It changes the position, so any pending
+    /// operations of an earlier process, which expect the old position, fail.
     pub run: u32,
-    /// The number of operations so far.
+    /// The number of ledger operations that have written this position so far.
     pub step: u64,
     /// The WAL position at which the last complete transaction ends, or 0 before the first
     /// snapshot.

@@ -11,7 +11,8 @@ use serde::{Serialize, Serializer};
 use super::place::join_key;
 use super::schema::Schema;
 
-/// The field that lists the columns whose values were left out. No column can have an empty name.
+/// The JSON field that lists the columns whose values were too long to share. Its name is empty, so
+/// it cannot collide with a column.
 const LEFT_OUT: &str = "";
 
 /// The values of a row, in the order of its schema's columns.

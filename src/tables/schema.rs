@@ -22,8 +22,8 @@ const TYPES: &str = "\"bit\",\"char\",bigint,bit,bit varying,boolean,box,bpchar,
     timestamp without time zone,tsmultirange,tsquery,tsrange,tstzmultirange,tstzrange,tsvector,\
     uuid,xml";
 
-/// The types that pad a value to their declared length, which `PADDED_MAX` limits. Without a limit,
-/// a few bytes on the ledger could expand to gigabytes in every member's database.
+/// The types that pad a value to their declared length. `PADDED_MAX` limits that length. Without a
+/// limit, a few bytes on the ledger could expand to gigabytes in every member's database.
 const PADDED: [&str; 3] = ["bit", "bpchar", "character"];
 const PADDED_MAX: i32 = 255;
 
@@ -38,8 +38,8 @@ pub struct Schema {
     pub columns: Vec<Column>,
     /// The names of the key columns.
     pub key: Vec<String>,
-    /// A fingerprint of the table definition under which all rows were last compared with the
-    /// source, or `None` while a comparison is pending.
+    /// A fingerprint of the source table's definition at the time when all its rows were last
+    /// compared with the ledger. It is `None` while a comparison is pending.
     pub copied: Option<String>,
 }
 

@@ -72,7 +72,8 @@ pub struct State<'a> {
     timestamp_us: u64,
     signer: &'a Signer,
     changes: BTreeMap<Bytes, Option<Bytes>>,
-    /// The accounted size of the whole state, including these writes.
+    /// The size of the whole state, including these writes, as counted towards the state's size
+    /// limit.
     bytes: u64,
 }
 
@@ -138,7 +139,8 @@ impl<'a> State<'a> {
         self.changes.insert(Bytes::copy_from_slice(key), None);
     }
 
-    /// Returns the accounted size of the current entry for `key`, or 0 if there is none.
+    /// Returns how much the current entry for `key` counts towards the state's size limit, or 0 if
+    /// there is none.
     fn counts(&self, key: &[u8]) -> u64 {
         let value = match self.changes.get(key) {
             Some(changed) => changed.as_ref().map(ValueRef::Shared),

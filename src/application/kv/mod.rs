@@ -1,8 +1,8 @@
 //! The `kv` application: put, get, delete and compare-and-set on an authenticated [`Map`].
 //!
 //! The whole state is kept in memory. A block's changes are collected and applied to the map
-//! together, and the root is computed only at sealed heights. An operation whose code is not `Done`
-//! changes nothing.
+//! together, and the root is computed only for blocks whose header the committee signs. An
+//! operation whose code is not `Done` changes nothing.
 //!
 //! This module defines the results of operations. They are certified, so they must never change.
 
@@ -42,11 +42,12 @@ pub const STATE_BYTES_MAX: u64 = 4 << 30;
 /// The size of the pending changes at which they are applied to the map before the block ends.
 const WAITING_BYTES_MAX: u64 = 4 << 20;
 
-/// The overhead that is counted for each entry. It is about the real memory overhead of a long
-/// entry, and four times that of a short one. Outcomes depend on it, so it must not change.
+/// The number of bytes that each entry counts towards [`STATE_BYTES_MAX`] in addition to its key
+/// and value. It is about the real memory overhead of a long entry, and four times that of a short
+/// one. Outcomes depend on it, so it must not change.
 pub const ENTRY_BYTES: u64 = 320;
 
-/// The maximum number of sealed states that are retained for proofs. The oldest is released first.
+/// The maximum number of past states that are retained for proofs. The oldest is released first.
 pub const ROOTS_MAX: usize = 256;
 
 /// The plug-in that a genesis file selects with the name `kv`.
@@ -70,7 +71,7 @@ pub struct Kv {
     edits: Vec<Edit>,
     /// The total size of `edits`.
     waiting: u64,
-    /// The accounted size of the state, including `edits`.
+    /// The size of the state, including `edits`, as counted towards the state's size limit.
     bytes: u64,
 }
 
@@ -156,7 +157,8 @@ impl Kv {
         }
     }
 
-    /// Returns the latest value of `key`, including pending changes. `path` is the key's path.
+    /// Returns the latest value of `key`, including pending changes. `path` is the key's digest,
+    /// which locates it in the trie.
     fn value(&self, path: &Digest, key: &[u8]) -> Option<ValueRef<'_>> {
         // `changes` always has the latest value, whether or not it has been applied to the map.
         match self.changes.get(key) {
@@ -165,8 +167,8 @@ impl Kv {
         }
     }
 
-    /// Returns whether `key` exists, and the accounted size that the state would have if it were
-    /// set to `value`.
+    /// Returns whether `key` exists, and what the state would count towards its size limit if `key`
+    /// were set to `value`.
     fn counts_with(&self, path: &Digest, key: &[u8], value: Option<&[u8]>) -> (bool, u64) {
         let before = self
             .value(path, key)
@@ -246,7 +248,7 @@ pub(super) fn outcome(code: Code, bytes: Bytes) -> Outcome {
     }
 }
 
-/// Returns the accounted size of an entry.
+/// Returns how much an entry counts towards the state's size limit.
 fn entry_bytes(key: &[u8], value: &[u8]) -> u64 {
     key.len() as u64 + value.len() as u64 + ENTRY_BYTES
 }
@@ -390,7 +392,7 @@ impl Application for Kv {
 /// number so that they reach it.
 const FILLING_MAX: usize = if cfg!(test) { 100 } else { 1 << 16 };
 
-/// The maximum accounted size of the buffered entries.
+/// The maximum total size of the buffered entries, including the overhead that is counted for each.
 const FILLING_BYTES_MAX: u64 = 32 << 20;
 
 /// Builds a map from stored entries, and rejects duplicates and entries that exceed a limit.
@@ -399,7 +401,8 @@ struct Filling {
     state_bytes_max: u64,
     /// The buffered entries, in input order.
     edits: Vec<Edit>,
-    /// The accounted size of the state, including the buffered entries.
+    /// The size of the state, including the buffered entries, as counted towards the state's size
+    /// limit.
     bytes: u64,
 }
 

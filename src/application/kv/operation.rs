@@ -72,7 +72,7 @@ impl<'a> Operation<'a> {
         }
     }
 
-    /// Returns the key whose value it returns or compares.
+    /// Returns the key whose value the operation returns or compares.
     pub(crate) fn read_key(&self) -> Option<&'a [u8]> {
         match *self {
             Operation::Get { key } | Operation::CompareAndSet { key, .. } => Some(key),

@@ -30,7 +30,7 @@ impl Answer {
     }
 }
 
-/// The state at one height, with the sealed states that are retained for proofs. Cloning it only
+/// The state at one height, with the past states that are retained for proofs. Cloning it only
 /// increments a reference count for each state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct View {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::crypto::Digest;
 
-/// An append-only trie in which each level consumes two bits of the path.
+/// An append-only trie in which each level consumes two bits of a key's digest.
 #[derive(Debug, Default)]
 pub(super) struct Lent(OnceLock<Box<Entry>>);
 

@@ -94,7 +94,7 @@ impl Map {
         })
     }
 
-    /// Returns the value of `key`, whose path the caller has already computed.
+    /// Returns the value of `key`, whose digest `path` the caller has already computed.
     pub(crate) fn value_at(&self, path: &Digest, key: &[u8]) -> Option<ValueRef<'_>> {
         self.root.as_ref()?.value(path, key)
     }
@@ -166,9 +166,9 @@ impl Map {
         MapProof::other(path, key_path(&found), held_digest(&held, is_digest), steps)
     }
 
-    /// Splits the entries, in path order, into the largest subtrees of at most `most` bytes. An
-    /// entry counts as its key, its value and `overhead`. An entry that is larger than `most` forms
-    /// its own piece.
+    /// Splits the entries, in the order of their keys' digests, into the largest subtrees of at
+    /// most `most` bytes. An entry counts as its key, its value and `overhead`. An entry that is
+    /// larger than `most` forms its own piece.
     pub fn pieces(&self, overhead: u64, most: usize) -> Pieces {
         Pieces {
             todo: self.root.iter().map(Trie::new).collect(),
@@ -177,7 +177,8 @@ impl Map {
         }
     }
 
-    /// Returns all entries in path order. Later changes to the map do not affect the iterator.
+    /// Returns all entries in the order of their keys' digests. Later changes to the map do not
+    /// affect the iterator.
     pub fn entries(&self) -> Entries {
         Entries {
             todo: self.root.iter().map(Trie::new).collect(),

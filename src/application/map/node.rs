@@ -32,8 +32,8 @@ pub(super) fn empty_hash() -> Digest {
     hash(0, &[])
 }
 
-// Leaves and branches are hashed from one buffer, because they are most of the work at a sealed
-// height.
+// Leaves and branches are hashed from a single buffer for speed, because they are most of the work
+// of computing a root.
 pub(super) fn leaf_hash(path: &Digest, value: &Digest) -> Digest {
     let mut bytes = [0; 65];
     bytes[0] = 1;
@@ -118,7 +118,7 @@ pub(super) fn held_digest(held: &[u8], is_digest: bool) -> Digest {
 pub(super) enum Node {
     Branch(Arc<Branch>),
     Part(Part),
-    /// A single entry that is too long for a part.
+    /// A single entry that is too long to be packed with others into a `Part`.
     Leaf(Arc<Leaf>),
 }
 
@@ -126,8 +126,8 @@ pub(super) enum Node {
 #[derive(Debug)]
 pub(super) struct Branch {
     bit: u8,
-    /// The first 32 bits of one of the paths below. The bits before `bit` are common to all of
-    /// them.
+    /// The first 32 bits of the digest of one key in this subtree. The bits before `bit` are the
+    /// same for all its keys.
     prefix: u32,
     children: [Node; 2],
     hash: OnceLock<Digest>,
@@ -179,7 +179,7 @@ impl Node {
         }
     }
 
-    /// Returns the value of `key`, whose path is `path`.
+    /// Returns the value of `key`, whose digest is `path`.
     pub(super) fn value(&self, path: &Digest, key: &[u8]) -> Option<ValueRef<'_>> {
         let mut node = self;
         loop {
@@ -224,7 +224,7 @@ impl Node {
 /// A borrowed value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ValueRef<'a> {
-    /// A slice of a packed part.
+    /// A slice of an allocation in which several entries are packed.
     Slice(&'a [u8]),
     /// A separate allocation, which can be shared without copying.
     Shared(&'a Bytes),
@@ -259,7 +259,8 @@ pub(super) fn merge(node: Option<&Node>, edits: &[Edit]) -> Option<Node> {
     let (node, parting) = match node {
         None => return build(&edits.iter().filter_map(Entry::set).collect::<Vec<_>>()),
         Some(Node::Part(part)) => return build(&part.edited(edits)),
-        // The edits are sorted, so the earliest divergence is in the first or the last one.
+        // The edits are sorted, so if any of them leaves the node's common prefix, the first or the
+        // last does so at the earliest bit.
         Some(node) => (node, [first, last].map(|edit| node.parting(&edit.path))),
     };
     let split = |bit| edits.split_at(edits.partition_point(|edit| side(&edit.path, bit) == 0));
@@ -305,7 +306,8 @@ fn build(entries: &[Entry<'_>]) -> Option<Node> {
     join(bit, [build(low), build(high)])
 }
 
-/// Combines two subtrees that first differ in `bit`, into one part if they fit.
+/// Combines two subtrees that first differ in `bit`. If they are small enough, they are packed into
+/// one allocation.
 fn join(bit: u8, children: [Option<Node>; 2]) -> Option<Node> {
     let (low, high) = match children {
         [Some(low), Some(high)] => (low, high),
@@ -333,11 +335,13 @@ fn join(bit: u8, children: [Option<Node>; 2]) -> Option<Node> {
     })))
 }
 
-/// A subtree of the logical trie, which may be only some of the entries of a part.
+/// A subtree of the logical trie. It may cover only some of the entries that are packed into one
+/// `Part`.
 #[derive(Clone, Debug)]
 pub(super) struct Trie {
     node: Node,
-    /// The range of entries within a part. It has length one for a leaf, and is empty for a branch.
+    /// The range of this subtree's entries within a packed `Part`. It has length one for a leaf,
+    /// and is empty for a branch.
     places: Range<usize>,
 }
 

@@ -53,10 +53,10 @@ pub(super) struct Entry<'a> {
     pub(super) is_digest: bool,
     /// The edit that sets the entry, or `None` if it comes from an existing part.
     pub(super) edit: Option<&'a Edit>,
-    /// The hash of the fork between the previous entry and this one, in the part that it comes
-    /// from.
+    /// The stored hash of the branch point (fork) between the previous entry and this one, if this
+    /// entry comes from an existing part.
     fork: Option<&'a [u8; 32]>,
-    /// Whether the stored hashes of the forks above this entry may be out of date.
+    /// Whether the stored hashes of the branch points above this entry may be out of date.
     is_changed: bool,
 }
 
@@ -177,7 +177,7 @@ impl Part {
             .expect("the offset is within the part")
     }
 
-    /// Returns the hash of the fork between the entries at `place - 1` and `place`.
+    /// Returns the hash of the branch point between the entries at `place - 1` and `place`.
     fn fork(&self, place: usize) -> &[u8; 32] {
         self.at(HEAD + self.len() * PLACE + (place - 1) * 32)
     }
@@ -215,7 +215,7 @@ impl Part {
         (0..self.len()).map(|place| self.entry(place))
     }
 
-    /// Returns the value of `key`, whose path is `path`.
+    /// Returns the value of `key`, whose digest is `path`.
     pub(super) fn value(&self, path: &Digest, key: &[u8]) -> Option<&[u8]> {
         let prefix = prefix(path);
         let alike = (0..self.len()).filter(|place| self.prefix(*place) == prefix);
@@ -223,8 +223,8 @@ impl Part {
         Some(alike.find(|entry| entry.key == key)?.value)
     }
 
-    /// Returns the bit of the top fork above the entries at `places`, and the index at which its
-    /// high side starts.
+    /// Finds the top branch point of the subtree that consists of the entries at `places`. Returns
+    /// the bit that it tests, and the index of the first entry in which that bit is 1.
     pub(super) fn top(&self, places: &Range<usize>) -> (u8, usize) {
         let (first, last) = (self.entry(places.start), self.entry(places.end - 1));
         let bit = first.difference(&last);
@@ -272,20 +272,21 @@ impl Part {
     }
 }
 
-/// A completed subtree during hashing, which is a fork or a single entry.
+/// A subtree that `hash_forks` has finished, which is a branch point (fork) or a single entry.
 struct Below {
-    /// The index at which the fork's high side starts, or the index of the entry.
+    /// For a branch point, the index of the first entry in its right subtree. For a single entry,
+    /// its own index.
     at: usize,
     is_fork: bool,
     is_changed: bool,
 }
 
-/// A fork whose low side is complete, and whose high side is still being read.
+/// A branch point whose left subtree is complete, and whose right subtree is still being read.
 struct Low {
     below: Below,
     /// The bit that the fork tests.
     bit: u8,
-    /// The index at which its high side starts.
+    /// The index of the first entry in the right subtree.
     high: usize,
 }
 

@@ -24,7 +24,7 @@ use crate::crypto::Digest;
 /// The format version, which is the first byte of an encoded proof.
 const PROOF_VERSION: u8 = 1;
 
-/// The maximum number of steps, which is one per bit of a path.
+/// The maximum number of branches in a proof, which is one per bit of a key's digest.
 const STEPS_MAX: usize = 256;
 
 /// The maximum size of an encoded proof.
@@ -68,8 +68,8 @@ impl MapProof {
         Self { end, steps }
     }
 
-    /// Creates a proof that `path` is absent, because it leads to the entry with the path `leaf`
-    /// and the value digest `value`.
+    /// Creates a proof that the key with the digest `path` is absent. Following that digest leads
+    /// to another entry, whose key has the digest `leaf` and whose value has the digest `value`.
     pub(super) fn other(
         path: Digest,
         leaf: Digest,
@@ -194,8 +194,8 @@ impl MapProof {
         Ok(proof)
     }
 
-    /// Checks that the bit indexes increase. For an absence proof, also checks that the other leaf
-    /// has a different path, which agrees with the key's at every step.
+    /// Checks that the bit indexes increase. For an absence proof, also checks that the leaf
+    /// belongs to a different key, whose digest takes the same side at every branch.
     fn check_shape(&self) -> Result<(), ProofError> {
         if !self
             .steps

@@ -142,8 +142,9 @@ fn read_head(body: &Bytes) -> Result<Head, Missing> {
 /// Looks up the version that a key had at a given moment.
 struct Past<'a> {
     walk: &'a Walk,
-    /// The time of this ledger's first block, if it is a successor. Earlier versions carry the
-    /// predecessor's heights, and precede every height of this ledger.
+    /// The time of this ledger's first block, if the ledger took over the state of a predecessor.
+    /// Versions from before that time carry the predecessor's heights, so they count as older than
+    /// every height of this ledger.
     succeeded_us: u64,
 }
 

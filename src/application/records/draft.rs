@@ -23,16 +23,16 @@ use super::space::{Keep, Space};
 /// depend on it, so it must not change.
 pub const ROWS_BYTES_MAX: u64 = 64 << 30;
 
-/// The size of the buffered rows at which they are applied before the block ends. Batch boundaries
-/// affect the tree's pages and thus the state root, so this and the next two constants must not
-/// change.
+/// The size of the buffered rows at which they are applied to the tree before the block ends. The
+/// points at which rows are applied affect the tree's pages, and thus the state root. This and the
+/// next two constants must therefore not change.
 const WAITING_BYTES_MAX: u64 = 4 << 20;
 /// The maximum number of versions of one key that are dropped in one step.
 const DROPPED_MAX: u64 = 16;
 /// How many keys are checked for expiry per block, in addition to one per operation.
 const EXPIRED_MAX: usize = 64;
 
-/// The map and the tree at one point in time. Cloning it takes constant time.
+/// The two Merkle trees of the state at one point in time. Cloning it takes constant time.
 #[derive(Clone, Debug)]
 pub(super) struct State {
     pub(super) map: Map,
@@ -85,8 +85,8 @@ impl Draft {
         }
     }
 
-    /// Returns whether puts must be rejected. The map has the same limit as in `kv`, but stores
-    /// digests instead of values.
+    /// Returns whether puts must be rejected. The Merkle map has the same size limit as in `kv`,
+    /// although here it stores digests instead of values.
     pub(super) fn is_full(&self) -> bool {
         let State { map, tree } = &self.state;
         let entries = map.len() + self.edits.len() as u64;
@@ -194,8 +194,8 @@ impl Draft {
             self.drop_oldest(key, &mut head);
             next = self.expiry(key, &head, keep);
         }
-        // Outside spaces, remove a deleted key completely. Otherwise short-lived keys would
-        // eventually fill the state.
+        // If a deleted key is not in any space, remove it completely. Otherwise short-lived keys
+        // would eventually fill the state.
         if next.is_none() && space.is_none() && head.version.value.is_none() {
             return self.purge(key, head);
         }

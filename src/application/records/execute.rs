@@ -22,8 +22,8 @@ use super::rows::{self, ENTRY, Head, SPACE, Version};
 use super::space::{Keep, Space};
 use crate::crypto::{Digest, PublicKey};
 
-/// The maximum number of deleted keys under a prefix that becomes a space. It bounds the work of
-/// purging them.
+/// The maximum number of deleted keys that a prefix may contain when a space is created for it. It
+/// bounds the work of purging those keys.
 const DELETED_MAX: usize = 1024;
 
 /// The context in which one operation executes.
@@ -138,8 +138,9 @@ impl Step<'_> {
         for (key, new) in &transaction.changes {
             self.allowed(key, new.as_deref())?;
         }
-        // Each distinct condition is checked once, because a short one can read a long value. At
-        // most a few can hold for one key.
+        // Each distinct condition is checked once, because a short condition can read a long value.
+        // The list for each key stays short, because only a few distinct conditions can be true of
+        // one key.
         let mut held: BTreeMap<&Bytes, Vec<&Condition>> = BTreeMap::new();
         for (index, (key, condition)) in transaction.conditions.iter().enumerate() {
             let held = held.entry(key).or_default();
@@ -178,7 +179,7 @@ impl Step<'_> {
         Ok(Bytes::copy_from_slice(told.trim_end().as_bytes()))
     }
 
-    /// Checks that the signer may set `key` to `new`, and returns the key's current head.
+    /// Checks that the signer may set `key` to `new`, and returns the key's newest version.
     fn allowed(&self, key: &[u8], new: Option<&[u8]>) -> Result<Option<Head>, Outcome> {
         let head = self.draft.head(key);
         if let Some(space) = self.spaces.of(key) {
@@ -225,8 +226,8 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Returns up to `count` keys under `prefix` with their heads, stopping at the first that has a
-    /// value.
+    /// Returns up to `count` keys under `prefix` with their newest versions, stopping at the first
+    /// key that has a value.
     fn heads(&self, prefix: &[u8], count: usize) -> Vec<(Bytes, Head)> {
         let mut found = Vec::new();
         self.draft.rows_of(&rows::row(ENTRY, prefix), |row, body| {

@@ -1,18 +1,20 @@
-//! Stand-ins for forgettable values. The ledger stores only a salted digest, and members store the
-//! value itself separately, so that they can erase it.
+//! Supports values that can be erased later (forgettable values). The ledger stores only a salted
+//! digest, called the *stand-in*, and members store the value itself separately, so that they can
+//! erase it.
 //!
-//! Without the salt, the digest reveals nothing about the value. It also covers the key, so copying
-//! a stand-in to another key cannot keep the value from being erased.
+//! Without the salt, the digest reveals nothing about the value. The digest also covers the key, so
+//! copying a stand-in to another key cannot keep the value from being erased.
 
 use bytes::Bytes;
 
 use crate::crypto::{Digest, Domain, Hasher};
 
-/// The prefix of a stand-in, which is followed by 64 lower-case hex digits.
+/// The prefix of the text that the ledger stores instead of an erasable value. The salted digest
+/// follows as 64 lower-case hex digits.
 const MARK: &str = "forgettable:";
 
-/// Returns the stand-in that the ledger stores for `value` under `key`. `salt` must be random and
-/// secret.
+/// Returns the salted digest (stand-in) that the ledger stores under `key` instead of `value`.
+/// `salt` must be random and secret.
 pub fn stand_in(key: &[u8], salt: &[u8; 32], value: &[u8]) -> Bytes {
     let mut hasher = Hasher::new(Domain::Map);
     hasher

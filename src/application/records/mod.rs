@@ -196,7 +196,7 @@ impl Application for Records {
         })
     }
 
-    /// For the empty key, `proof` is a query proof, and the verified value is the root of the
+    /// If `key` is empty, `proof` must be a query proof, and the returned value is the root of the
     /// ordered tree.
     fn verify(
         &self,

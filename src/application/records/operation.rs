@@ -31,8 +31,8 @@ const PREFIX: Bound = Bound {
 pub enum Operation {
     /// Applies several changes atomically.
     Transact(Transaction),
-    /// Creates a space for a prefix that has no entries. The signer must be a member or one of its
-    /// listed clients, and becomes the owner.
+    /// Creates a space, which gives an owner and access rules to a key prefix that has no entries.
+    /// The signer must be a member or one of its registered clients, and becomes the owner.
     CreateSpace(Bytes, Rules),
     /// Changes the space with this prefix. The owner may do this, unless the change loosens the
     /// rules, which requires a vote of the members.
@@ -282,7 +282,8 @@ pub enum Code {
     BadRules = 11,
     /// No space has this prefix, or the key is not in a forgettable space.
     NoSpace = 12,
-    /// The value is not a stand-in, which a forgettable space requires.
+    /// The space is forgettable, so it accepts only salted digests of values, but the operation
+    /// contains a plain value.
     Forgettable = 13,
 }
 

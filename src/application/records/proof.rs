@@ -37,8 +37,8 @@ const PART: Bound = Bound {
 /// Returns the proof for the encoded `query` on `state`. Fails if the query is invalid.
 pub(super) fn prove(state: &State, query: &[u8]) -> Result<Vec<u8>, FormError> {
     let walk = Walk::of_tree(&state.tree, PAGES_BYTES);
-    // Ignore a failure, which can occur if a faulty predecessor ledger left malformed rows. The
-    // verifier then rejects the proof.
+    // Ignore a failure, which can occur if this ledger took over malformed rows from a faulty
+    // predecessor. The verifier then rejects the proof.
     answer(&walk, &Query::from_bytes(query)?).ok();
     let way = state.map.prove(&[]).to_bytes();
     let mut out = vec![VERSION];

@@ -31,8 +31,8 @@ const PREFIX: Bound = Bound {
     min: 0,
     max: KEY_BYTES_MAX,
 };
-/// This may be one byte longer than a key, so that a page can start right after a key of the
-/// maximum length.
+/// The length limit of the key at which a page starts. It is one byte more than for a stored key,
+/// so that a page can start right after a key of the maximum length.
 const FROM: Bound = Bound {
     field: "from",
     min: 0,

@@ -151,7 +151,8 @@ fn flaw<'a>(
         if let Some(name) = who.member().filter(|name| !signers.is_member(name)) {
             return Some(format!("no member is called {name}"));
         }
-        // No client can have such a name, and anyone can sign for the all-zero key.
+        // No client can have a name with these characters, and anyone can sign for the all-zero
+        // key, so reject both.
         let is_odd = matches!(who, Who::Client(_, name) if name.contains(['/', ',', '#']));
         if is_odd || *who == Who::Key(PublicKey(Digest::ZERO)) {
             return Some(format!("nobody can be {who}"));

@@ -11,18 +11,21 @@ use super::super::read::{Cursor, ReadError};
 use super::form::{read_flag, unknown};
 use crate::crypto::PublicKey;
 
-/// The prefix of a current entry. The key follows, and the body is its [`Head`].
+/// The first byte of the row for a key's newest version. The key follows, and the body is its
+/// [`Head`].
 pub(super) const ENTRY: u8 = b'e';
-/// The prefix of an earlier version. The key's length (u16), the key and the bitwise inverse of the
-/// version number (u64) follow, in big-endian. The body is the version.
+/// The first byte of the row for an earlier version. It is followed by the key's length (u16), the
+/// key, and the bitwise inverse of the version number (u64), with big-endian integers. The body is
+/// the version.
 const EARLIER: u8 = b'h';
-/// The row that stores the time of a successor ledger's first block. Older versions carry the
-/// predecessor's heights.
+/// The row that stores the time of the first block, on a ledger that took over a predecessor's
+/// state. Versions from before that time carry the predecessor's heights.
 pub(super) const SUCCEEDED: &[u8] = b"m";
-/// The prefix of a space. The space's own prefix follows, and the body is its owner and rules.
+/// The first byte of the row for a space. The space's key prefix follows, and the body is its owner
+/// and rules.
 pub(super) const SPACE: u8 = b's';
-/// The prefix of a scheduled expiry check. The time (big-endian u64) and the key follow, and the
-/// body is empty.
+/// The first byte of the row for a scheduled expiry check. The time (big-endian u64) and the key
+/// follow, and the body is empty.
 pub(super) const DUE: u8 = b'x';
 
 /// Returns the row key for `key` with the prefix `kind`.
@@ -70,7 +73,8 @@ pub struct Version {
     pub signer: Option<String>,
     /// The value, or `None` if the key was deleted.
     pub value: Option<Bytes>,
-    /// Whether the value is a stand-in for data that the owner has had erased.
+    /// Whether the owner has had the original value erased. The ledger then has only its salted
+    /// digest, in `value`.
     pub is_forgotten: bool,
 }
 
@@ -122,7 +126,7 @@ pub(super) struct Head {
     pub(super) oldest: u64,
     /// The values of the versions up to this number have been erased.
     pub(super) forgotten: u64,
-    /// Whether a [`DUE`] row exists for the key.
+    /// Whether an expiry check is scheduled for the key, as a [`DUE`] row.
     pub(super) is_due: bool,
     pub(super) version: Version,
 }

@@ -33,10 +33,11 @@ const WHO: Bound = Bound {
 pub enum Who {
     /// Any key that may submit transactions. It is written as `everybody`.
     Everybody,
-    /// A member, written as `alice`. As a writer, it includes the member's identity key and all its
-    /// listed clients. As an owner, it includes only the identity key.
+    /// A member, written as `alice`. As a writer, it includes the member's identity key and all the
+    /// clients that it has registered. As an owner, it includes only the identity key.
     Member(String),
-    /// The key that a member currently lists under a client name, written as `alice/billing`.
+    /// The key that a member has currently registered under a client name, written as
+    /// `alice/billing`.
     Client(String, String),
     /// One specific key, written as 64 hex digits.
     Key(PublicKey),
@@ -69,8 +70,9 @@ impl Who {
         }
     }
 
-    /// Returns whether `signer` has the rights of this principal as an owner. A vote always does. A
-    /// member has its clients' rights, because it could list another key under their names anyway.
+    /// Returns whether `signer` has the rights of this principal as an owner. A vote of the members
+    /// always has these rights. A member has its clients' rights, because it could register another
+    /// key under their names anyway.
     pub(super) fn owns_as(&self, signer: &Signer) -> bool {
         match (self, signer) {
             (_, Signer::Vote) => true,
@@ -205,8 +207,8 @@ pub struct Keep {
 }
 
 impl Keep {
-    /// The retention for keys outside all spaces. There, a deleted key is removed completely after
-    /// this time.
+    /// The retention for keys that are not in any space. A deleted key of this kind is removed
+    /// completely once the time limit has passed.
     pub const OUTSIDE: Self = Self {
         versions: 10,
         seconds: 30 * 86_400,
@@ -229,8 +231,8 @@ pub struct Rules {
     pub mode: Mode,
     /// How long earlier versions are retained.
     pub keep: Keep,
-    /// Whether the ledger stores only stand-ins for the values, so that they can be erased. This
-    /// cannot be changed later.
+    /// Whether the ledger stores only salted digests of the values, so that the values themselves
+    /// can be erased. This cannot be changed later.
     pub is_forgettable: bool,
 }
 

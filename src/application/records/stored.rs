@@ -95,8 +95,8 @@ pub(super) fn load(
 /// Builds the state from entries in ascending key order.
 struct Filling<'a> {
     loader: Loader<'a>,
-    /// The fences seen so far, in case the input turns out to be unsorted. They are few compared
-    /// with the rows.
+    /// The page boundaries (fences) seen so far, which are kept in case the input turns out to be
+    /// unsorted. There are far fewer of them than rows.
     fences: Vec<Bytes>,
     map: Map,
     edits: Vec<Edit>,

@@ -15,10 +15,10 @@ use super::query::Query;
 use super::rows::{self, ENTRY, Head};
 use crate::crypto::Digest;
 
-/// The sealed states that are retained for proofs, by height.
+/// The past states that are retained for proofs, by height.
 pub(super) type Sealed = BTreeMap<u64, (Digest, State)>;
 
-/// The state at one height, with the retained sealed states.
+/// The state at one height, with the past states that are retained for proofs.
 pub(super) struct View {
     pub(super) height: u64,
     pub(super) state: State,

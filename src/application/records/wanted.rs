@@ -77,8 +77,8 @@ fn is_forgettable(prefix: &[u8], body: &[u8]) -> bool {
     Space::from_body(prefix, body).is_ok_and(|space| space.rules.is_forgettable)
 }
 
-/// Returns the keys for which `operation` contains a plain value instead of a stand-in, including
-/// values in conditions.
+/// Returns the keys for which `operation` contains a plain value instead of a salted digest,
+/// including values in conditions.
 pub(crate) fn plain_keys(operation: &[u8]) -> Vec<Bytes> {
     let is_plain = |value: &[u8]| digest_in(value).is_none();
     if let Ok(Operation::Transact(transaction)) = Operation::from_bytes(operation) {
@@ -183,8 +183,8 @@ impl<'a> StandIns<'a> {
         Some(Self { reader, key, head })
     }
 
-    /// Returns the number below which every version is forgotten or no longer retained. It never
-    /// decreases.
+    /// Returns the lowest version number whose value may still be needed. Every earlier version has
+    /// been erased or is no longer retained. The number never decreases.
     pub(crate) fn floor(&self) -> u64 {
         self.head.oldest.max(self.head.forgotten.saturating_add(1))
     }
@@ -209,8 +209,8 @@ impl<'a> StandIns<'a> {
         self.head.forgotten
     }
 
-    /// Returns whether a forgotten version has `digest`. Anybody can see a stand-in, so a writer
-    /// who puts it again must not bring its bytes back.
+    /// Returns whether an erased version has the salted digest `digest`. Digests are public, so a
+    /// writer could put the same one again, and that must not bring the erased value back.
     pub(crate) fn was_forgotten(&self, digest: &Digest) -> bool {
         self.find(1..=self.forgotten(), digest).is_some()
     }

@@ -1,4 +1,5 @@
-//! Keeps the most recently written leaves in memory, and moves older ones to the host's [`Store`].
+//! Keeps the most recently written leaves in memory, and moves older ones to the member's on-disk
+//! [`Store`].
 //!
 //! A leaf that is replaced soon is therefore never written to disk. If there is no store or it is
 //! full, all leaves stay in memory. Readers of the tree see no difference.

@@ -24,7 +24,8 @@ pub(super) const CHILDREN_MAX: usize = 16;
 const LEAF_BYTES_JOINED: u64 = 2048;
 const CHILDREN_JOINED: usize = 8;
 
-/// The context of a batch: the cache for new leaves, and the list of added and removed fences.
+/// The context of a batch: the cache for new leaves, and the list of added and removed page
+/// boundaries (fences).
 pub(super) struct Editor<'a> {
     pub(super) cache: &'a mut Cache,
     pub(super) fences: &'a mut Vec<Change>,

@@ -1,5 +1,5 @@
-//! Rebuilds the ordered tree from its stored entries, which are the fences and then the rows, in
-//! ascending order.
+//! Rebuilds the ordered tree from its stored entries, which are the page boundaries (fences) and
+//! then the rows, in ascending order.
 //!
 //! Apart from the cache, only one leaf's rows are in memory at a time. Wrong fences only lead to a
 //! different root, which the caller detects by comparing it with the certified one.
@@ -16,7 +16,7 @@ use super::{FENCE, Tree};
 /// A tree under construction.
 pub(crate) struct Loader<'a> {
     cache: &'a mut Cache,
-    /// The fences of each level that have not been reached yet.
+    /// For each level of the tree, the page boundaries that the loaded rows have not reached yet.
     fences: BTreeMap<u8, VecDeque<Bytes>>,
     leaves: Vec<Child>,
     /// The lower bound of the leaf that is being filled with `rows`.
@@ -35,7 +35,7 @@ impl<'a> Loader<'a> {
         }
     }
 
-    /// Returns whether `key` belongs to a fence, as opposed to a row.
+    /// Returns whether `key` records a page boundary (a fence), as opposed to a row.
     pub(crate) fn is_fence(key: &[u8]) -> bool {
         matches!(key, [FENCE, _, ..])
     }
@@ -74,7 +74,7 @@ impl<'a> Loader<'a> {
         Tree { root }
     }
 
-    /// Removes and returns the next fence of `level`, unless it is above `key`.
+    /// Removes and returns the next page boundary of `level`, unless it is above `key`.
     fn pass(&mut self, level: u8, key: Option<&Bytes>) -> Option<Bytes> {
         let fences = self.fences.get_mut(&level)?;
         fences.pop_front_if(|low| key.is_none_or(|key| *low <= *key))

@@ -32,10 +32,10 @@ pub(crate) use self::walk::{Missing, Walk};
 use super::Change;
 use crate::crypto::Digest;
 
-/// The first byte of a fence's key.
+/// The first byte of a key that records a page boundary (a fence).
 const FENCE: u8 = b'!';
 
-/// Returns the key of the fence for the page on `level` whose lower bound is `low`.
+/// Returns the key that records the boundary of the page on `level` whose lower bound is `low`.
 fn fence(level: u8, low: &[u8]) -> Bytes {
     [&[FENCE, level], low].concat().into()
 }
@@ -70,8 +70,8 @@ impl Tree {
         found.expect("a whole tree has every page")
     }
 
-    /// Returns the size of the leaf that a lookup of `key` reads, if a single long row makes it
-    /// larger than usual, and otherwise 0. It does not read the disk.
+    /// If a single long row makes the leaf for `key` larger than a normal page, returns that leaf's
+    /// size. Otherwise returns 0. It does not read the disk.
     pub(crate) fn long_row_bytes(&self, key: &[u8]) -> usize {
         let mut node = &self.root;
         while node.level() > 0 {
@@ -88,8 +88,8 @@ impl Tree {
         scanned.expect("a whole tree has every page");
     }
 
-    /// Applies `edits`, which must be strictly sorted by key. Appends the added and removed fences
-    /// to `fences`, in the order in which they changed.
+    /// Applies `edits`, which must be strictly sorted by key. Appends the added and removed page
+    /// boundaries to `fences`, in the order in which they changed.
     pub(crate) fn apply(&mut self, edits: &[Change], cache: &mut Cache, fences: &mut Vec<Change>) {
         assert!(
             edits.is_sorted_by(|(one, _), (next, _)| one < next),
@@ -98,7 +98,7 @@ impl Tree {
         self.root = edit::Editor { cache, fences }.root(&self.root, edits);
     }
 
-    /// Returns the fences and then the rows, in key order, as a [`Loader`] expects them.
+    /// Returns the page boundaries and then the rows, in key order, as a [`Loader`] expects them.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (Bytes, Bytes)> + Send + use<> {
         let fences = self.fences().into_iter().map(|key| (key, Bytes::new()));
         fences.chain(leaves(vec![self.root.clone()]).flat_map(|page| {

@@ -1,5 +1,5 @@
 //! The nodes of the ordered tree. Inner nodes are always in memory, and leaves can be moved to the
-//! host's store.
+//! member's disk.
 //!
 //! A node's contents never change.
 
@@ -43,15 +43,15 @@ enum Place {
     Store(Box<dyn Stored>),
 }
 
-/// A long page in the store. While the result of a read still refers to its bytes, further reads
-/// share them, so that any number of results hold one copy of a value.
+/// An oversized page on disk. As long as the result of one read is still in use, further reads
+/// share its bytes, so that any number of results hold only one copy of a long value.
 #[derive(Debug)]
 struct SharedReads {
     stored: Box<dyn Stored>,
     in_use: Mutex<Weak<Bytes>>,
 }
 
-/// Lets [`Bytes`] own an `Arc`, because it has no weak references of its own.
+/// Lets [`Bytes`] own an `Arc`. This is needed because `Bytes` has no weak references of its own.
 struct InUse(Arc<Bytes>);
 
 impl AsRef<[u8]> for InUse {

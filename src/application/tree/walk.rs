@@ -32,12 +32,12 @@ pub(crate) struct Walk {
 }
 
 impl Walk {
-    /// Starts a walk on `tree` that records about `bytes_max` of pages at most.
+    /// Starts a sequence of reads on `tree` that records at most about `bytes_max` bytes of pages.
     pub(crate) fn of_tree(tree: &Tree, bytes_max: usize) -> Self {
         Self::new(tree.root.clone(), bytes_max)
     }
 
-    /// Starts a walk on the partial tree that `pages` form under `root`.
+    /// Starts a sequence of reads on the partial tree that `pages` form under `root`.
     pub(crate) fn of_pages(root: &Digest, mut pages: BTreeMap<Digest, Page>) -> Self {
         Self::new(link(&root.0, &mut pages, LEVELS_MAX), usize::MAX)
     }

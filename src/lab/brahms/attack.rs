@@ -24,7 +24,8 @@ use crate::membership::{
 /// What each faulty member pushes in a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pushes {
-    /// The pushes that its tickets allow, plus this many without a valid ticket.
+    /// The pushes that the rate limit allows, each with a ticket that proves this, plus this many
+    /// pushes without a valid ticket.
     Tickets(usize),
     /// This many pushes to random correct members, each with a trivial one-bit proof of work. The
     /// number models the attacker's computing power.
@@ -48,8 +49,8 @@ pub(crate) struct Attack<'a> {
     pub(crate) faulty_percent: usize,
     /// What the faulty members push.
     pub(crate) pushes: Pushes,
-    /// The number of correct members that join late and are targeted. Each gets one faulty push
-    /// fewer than the most that does not count as a flood.
+    /// The number of correct members that join late and are targeted. In each round, the faulty
+    /// members send each of them just too few pushes to trigger its flood detection.
     pub(crate) victims: usize,
 }
 
@@ -69,9 +70,11 @@ pub(crate) struct Census {
     pub(crate) in_views: f64,
     /// The percentage of faulty entries in their samples.
     pub(crate) in_samples: f64,
-    /// The number that no view connects to another correct member, in either direction.
+    /// The number of correct members that are cut off in the views: their own view contains no
+    /// correct member, and no correct member's view contains them.
     pub(crate) out_of_views: usize,
-    /// The number of those that no sample connects to one either.
+    /// The number of correct members that are cut off from all other correct members in both the
+    /// views and the samples.
     pub(crate) isolated: usize,
 }
 
@@ -180,7 +183,7 @@ struct Plot {
     pushes: Pushes,
 }
 
-/// The mesh that a faulty member runs.
+/// The peer sampling protocol that a faulty member runs.
 #[derive(Debug)]
 struct Liar {
     plot: Arc<Plot>,

@@ -2,7 +2,7 @@
 //! size estimate.
 //!
 //! The experiments follow sections 6 and 7 of the paper (Bortnikov et al., 2009). Unless a result
-//! says otherwise, the view size is twice the cube root of the group size.
+//! says otherwise, the view size is twice the cube root of the number of members.
 
 mod attack;
 
@@ -35,7 +35,8 @@ pub(crate) static EXPERIMENTS: &[Experiment] = &[
     },
 ];
 
-/// Returns an attack on default `brahms` in which faulty members push only as their tickets allow.
+/// Returns an attack on `brahms` with default parameters, in which faulty members stay within the
+/// rate limit for pushes.
 pub(crate) fn with_tickets(members: usize, faulty_percent: usize) -> Attack<'static> {
     Attack {
         make,
@@ -93,11 +94,12 @@ fn balanced(bench: &mut Bench<'_>) {
     bench.chart(chart);
 }
 
-/// The number of rounds before the newcomers join, and the number for which they are attacked.
+/// The number of rounds before the victims join, and the number of rounds for which they are then
+/// attacked.
 const TARGETED_ROUNDS: (u64, u64) = (2, 20);
 
-/// Runs one targeted attack and returns how many members are isolated at its end. Without history a
-/// member never uses its sample, so only views count.
+/// Runs one targeted attack and returns how many members are isolated at its end. If `has_history`
+/// is false, a member never refills its view from its sample, so only the views are considered.
 fn isolated(members: usize, has_history: bool, seed: u64) -> usize {
     let base = with_tickets(members, 20);
     let attack = Attack {

@@ -1,8 +1,9 @@
 //! `lab hyparview`: measures broadcast reliability after mass crashes, and the shape of the mesh.
 //!
 //! The experiments follow section 5 of the paper (Leitão et al., 2007), in which a member detects a
-//! crash when it sends to the crashed peer. Unlike in the paper, a broadcast also counts if it was
-//! pulled, and members can find new neighbours in the certified list.
+//! crash when it sends to the crashed peer. Unlike in the paper, a broadcast also counts as
+//! delivered if the member had to request it, and members can find new neighbours in the ledger's
+//! member list.
 
 use std::collections::VecDeque;
 

@@ -149,7 +149,8 @@ enum Senders {
     All,
 }
 
-/// A group size, and the RMR, LDH and latency in milliseconds measured for it.
+/// A number of members, and iroh-gossip's results for it: the relative message redundancy, the hops
+/// to the last delivery, and the latency in milliseconds.
 type Measured = (usize, [f64; 3]);
 
 /// The results of iroh-gossip's own simulator.

@@ -22,7 +22,7 @@ pub(crate) const WIDE: Links = Links {
 /// The maximum delay before a member learns that a link is broken.
 const SLICE: Span = Span::from_ms(20);
 
-/// A simulated group of tree overlays and its traffic statistics.
+/// A simulated network of members that run Plumtree, with its traffic statistics.
 pub(crate) struct Network {
     /// The members and their keys.
     pub(crate) group: Group,
@@ -37,9 +37,10 @@ pub(crate) struct Network {
 pub(crate) struct Traffic {
     /// The progress of each broadcast, in the order in which they were sent.
     pub(crate) spreads: Vec<Spread>,
-    /// The number of scouts, offers, grafts and prunes.
+    /// The number of control messages that build and repair the broadcast tree, such as grafts and
+    /// prunes.
     pub(crate) control: u64,
-    /// The number of mesh messages.
+    /// The number of messages that maintain the members' sets of neighbours.
     pub(crate) mesh: u64,
     /// The number of faults reported.
     pub(crate) faults: u64,
@@ -101,7 +102,8 @@ impl Network {
         network
     }
 
-    /// Starts a member by giving it the list. It assumes that all members are reachable.
+    /// Starts a member by giving it the member list. The member assumes that all others are
+    /// reachable.
     pub(crate) fn start(&mut self, member: usize) {
         let list = Arc::clone(self.group.directory());
         self.act(member, |machine, now, out| machine.share(now, list, out));

@@ -17,7 +17,7 @@ use crate::machine::Time;
 use crate::membership::swim::Swim;
 use crate::membership::{Overlay, OverlayInput, OverlayOutput};
 
-/// Experiment 8: the time and memory needed to form a large group.
+/// Experiment 8: the time and memory needed to start a large number of members.
 pub(super) fn forming(bench: &mut Bench<'_>) {
     let (n, seed, start) = (bench.members(16_384), bench.seed(0), processor_seconds());
     let group = Group::new(n, Scheme::Ed25519, seed);
@@ -38,8 +38,8 @@ pub(super) fn forming(bench: &mut Bench<'_>) {
     let what = "members whose first probe got no ack";
     bench.figure(what, unanswered, "", Target::AtMost(0.0));
 
-    // Members use memory only for what the list does not say, so crash some and wait until all
-    // others have noticed.
+    // A member uses memory only for peers whose state differs from the shared member list. To
+    // measure that memory, crash some members and wait until all others have noticed.
     drop(world);
     let group = Group::new(n, Scheme::Simulated, seed);
     let mut world = super::world(&group, Links::LOCAL, seed, &[]);
@@ -155,7 +155,8 @@ pub(super) fn steps(bench: &mut Bench<'_>) {
         let mut watch = Stopwatch::new(n, Scheme::Simulated, bench.seed(0));
         let quiet: Vec<_> = (0..probes).map(|_| watch.probe()).collect();
         let mut news = watch.fill_queue();
-        // Limit the probes so that the queue is still full at the end.
+        // Limit the number of probes, so that the queue of updates to gossip is still full at the
+        // end.
         let full: Vec<_> = (0..probes.min(n as u64)).map(|_| watch.probe()).collect();
         let median = |probes: &[[f64; 3]], step: usize| {
             quantile(&mut probes.iter().map(|p| p[step]).collect::<Vec<_>>(), 0.5)

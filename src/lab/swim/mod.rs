@@ -38,7 +38,8 @@ type Parameters<'a> = &'a [(&'a str, u64)];
 /// The default protocol period.
 const PERIOD: Span = Span::from_ms(1_000);
 
-/// Disables Lifeguard's three extensions and our last call.
+/// Disables Lifeguard's three extensions and our own, `last_call`, which pings a suspect once more
+/// before it is declared dead.
 const PLAIN: Parameters<'_> = &[
     ("slowdown", 1),
     ("confirmations", 0),
@@ -59,7 +60,7 @@ const PAPER: Parameters<'_> = &[
     ("last_call", 0),
 ];
 
-/// Creates the overlay of member `i`, without a list. `life` distinguishes restarts.
+/// Creates the overlay of member `i`, without a member list. `life` distinguishes restarts.
 fn machine(group: &Group, i: usize, life: u64, parameters: Parameters<'_>) -> Swim {
     let mut swim = Swim::new(&group.setup(i, life));
     for (name, value) in parameters {
@@ -68,7 +69,7 @@ fn machine(group: &Group, i: usize, life: u64, parameters: Parameters<'_>) -> Sw
     swim
 }
 
-/// Creates a simulation in which every member has the full list.
+/// Creates a simulation in which every member has the full member list.
 fn world(group: &Group, links: Links, seed: u64, parameters: Parameters<'_>) -> World<Swim> {
     let mut world = World::new(group, links, seed, |i| machine(group, i, seed, parameters));
     for i in 0..group.directory().len() {

@@ -1,5 +1,5 @@
-//! Experiments 1 to 5, which reproduce figures 2 to 4 of the SWIM paper at its group sizes and at
-//! much larger ones.
+//! Experiments 1 to 5, which reproduce figures 2 to 4 of the SWIM paper with the paper's numbers of
+//! members and with much larger ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::f64::consts::E;
@@ -72,7 +72,8 @@ pub(super) fn detection(bench: &mut Bench<'_>) {
         // A probe fails one period after it was sent, but the paper counts the period of sending.
         let mut found: Vec<_> = times.iter().map(|time| time.floor()).collect();
         let target = match n < 1_000 {
-            // round-robin beats random choice in a small group
+            // With few members, probing in round-robin order detects a crash sooner than the
+            // paper's random choice.
             true => Target::AtMost(limit * 1.02),
             false => Target::near(limit, 2.0),
         };
@@ -193,7 +194,8 @@ pub(super) fn suspicion(bench: &mut Bench<'_>) {
         chart.point("ours", n as f64, lasted);
     }
     bench.chart(chart);
-    // With four members, the number of live members fixes the number of accusers.
+    // With four members, every live member suspects the crashed one, so crashing others controls
+    // the number of accusers.
     let least = 10.0 * 5_f64.ln();
     let parameters = [("suspicion", 10), ("slowdown", 1), ("last_call", 0)];
     for accusers in 1..=3 {
@@ -266,8 +268,8 @@ pub(super) fn loss(bench: &mut Bench<'_>) {
 }
 
 /// Adds one member every second period, with equal loss on links and datagrams, and returns the
-/// group size after each period. As in the paper, a member is removed permanently once anyone
-/// declares it dead.
+/// number of members after each period. As in the paper, a member is removed permanently once
+/// anyone declares it dead.
 pub(super) fn joins(n: usize, seed: u64, parameters: Parameters<'_>, loss: f64) -> Vec<usize> {
     let group = Group::new(n, Scheme::Simulated, seed);
     let links = Links {

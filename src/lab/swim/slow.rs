@@ -6,7 +6,7 @@ use crate::lab::{Bench, Chart, Group, Links, Scheme, Target, quantile};
 use crate::machine::{Span, Time};
 
 /// The configurations compared: plain SWIM, each Lifeguard extension alone, all three, and all
-/// three with our last call.
+/// three with our final ping of a suspect (`last_call`).
 #[rustfmt::skip]
 const VARIANTS: [(&str, Parameters<'_>); 6] = [
     ("SWIM", PLAIN),

@@ -58,7 +58,8 @@ impl Batch {
         self.bytes
     }
 
-    /// Adds changes. `at` is the stamp for those that do not have their own.
+    /// Adds changes to the batch. `at` gives the block, time and signer for the changes that do not
+    /// record their own.
     pub(super) fn add(&mut self, owner: &str, changes: Vec<Change>, at: &Stamp) {
         if let Some(history) = &mut self.history {
             let stamped = |it: &Change| (it.clone(), it.stamp.as_ref().unwrap_or(at).clone());
@@ -209,8 +210,8 @@ pub(super) fn at_fault(owner: &str, table: &str, error: tokio_postgres::Error) -
     }
 }
 
-/// Inserts `versions` into the history. Duplicates are ignored, because a fill can repeat a
-/// version.
+/// Inserts `versions` into the history. Duplicates are ignored, because reloading the copies can
+/// repeat a version.
 async fn remember(
     client: &Client,
     owner: &str,
@@ -241,8 +242,8 @@ async fn remember(
     client.execute_typed(&insert, &values).await
 }
 
-/// After a fill, records a deletion in the history for each row that has disappeared. The signer of
-/// such a deletion is unknown.
+/// After the copies have been reloaded from a certified state, records a deletion in the history
+/// for each row that has disappeared. The signer of such a deletion is unknown.
 pub(super) async fn bury(
     client: &Client,
     (owner, source): (&str, &Source),

@@ -22,12 +22,12 @@ use crate::tables::{Place, Position, Row, Schema};
 
 /// The maximum number of differing rows that are listed for each table. The rest are only counted.
 const NAMED_MAX: usize = 10;
-/// A commit can end in the middle of a block, and no certificate covers such a state. We then try a
-/// new snapshot at this interval for up to `ALIGNED_WITHIN`.
+/// `apply` can commit in the middle of a ledger block, and no certificate covers such a state. The
+/// check then tries a new database snapshot at this interval for up to `ALIGNED_WITHIN`.
 const AGAIN: Duration = Duration::from_millis(30);
 const ALIGNED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Takes the place of a key if the ledger does not have the table at all.
+/// Reported instead of a row's key if the ledger does not have the table at all.
 const WHOLE_TABLE: &str = "(whole table)";
 const NOT_ON_LEDGER: &str = "not on the ledger";
 
@@ -37,7 +37,8 @@ pub(crate) struct Checked {
     pub(crate) table: String,
     /// The height of the state with which the table was compared.
     pub(crate) height: u64,
-    /// The number of the owner's row changes that the ledger has after that state.
+    /// The number of row changes that the table's owner has shared after `height`, and that are not
+    /// applied here yet.
     pub(crate) behind: u64,
     pub(crate) rows: u64,
     pub(crate) differences_count: u64,
@@ -100,14 +101,15 @@ pub(crate) async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
     Ok(all)
 }
 
-/// What a snapshot of the database has stored, and the ledger's height when it was taken.
+/// The state of `apply` in one database snapshot, and the ledger's height when that snapshot was
+/// taken.
 struct Aligned {
     kept: Kept,
     height: u64,
 }
 
-/// Starts a snapshot in which every member's position is one that the ledger had at the end of a
-/// block.
+/// Starts a database snapshot that can be compared with a certified state. In it, the copies of
+/// each member's tables must be exactly at the end of a ledger block.
 async fn aligned(plan: &Plan<'_>, client: &Client) -> Result<Aligned, Halt> {
     let (start, is_set_up) = (Instant::now(), state::is_set_up(client).await?);
     while is_set_up && start.elapsed() < ALIGNED_WITHIN {
@@ -144,7 +146,8 @@ async fn are_certified(plan: &Plan<'_>, kept: &Kept, current: State) -> Result<b
         },
     ) in sources
     {
-        // If the owner has shared nothing, all its copies are reported as strays.
+        // If the ledger has nothing from this owner, there is no position to compare. The check
+        // later reports all its copies as not on the ledger.
         let now = plan.ledger.get(Place::Position.key(owner), current);
         if now.await?.is_none() {
             continue;

@@ -28,7 +28,7 @@ const COLUMNS: &str = "SELECT attname::text, format_type(atttypid, atttypmod) FR
     WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped";
 
 /// Creates or alters the copy of `table` to match `schema`, and empties it if `is_fill` is true.
-/// `known` contains the owner's tables so far.
+/// `known` contains the schemas of the owner's tables that already have a copy.
 pub(super) async fn adopt(
     client: &Client,
     (owner, table): (&str, &str),

@@ -115,7 +115,8 @@ impl Filled {
     }
 }
 
-/// If the next page would start within the space of an excluded member, moves it past that space.
+/// If the next page would start within the keys of a member that `--except` excludes, moves its
+/// start past those keys.
 fn skip_excepted(plan: &Plan<'_>, next: &mut Option<Next>) {
     let Some(Next::Key(key)) = next else {
         return;

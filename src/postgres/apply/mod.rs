@@ -118,8 +118,8 @@ async fn follow(
     }
 }
 
-/// Returns a fatal error about data that `owner` shared. The advice is `mend`, or to exclude that
-/// member.
+/// Returns a fatal error about data that `owner` shared. It advises the operator to follow `mend`,
+/// or else to exclude that member's tables.
 fn stop_at(owner: &str, what: impl std::fmt::Display, mend: &str) -> Halt {
     let owner = plain(owner);
     let word = shlex::try_quote(&owner).unwrap_or_default();

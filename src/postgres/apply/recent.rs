@@ -1,4 +1,5 @@
-//! Keeps a fill or a check from silently using a state that is older than the copies.
+//! Keeps a reload or a check of the copies from silently using a ledger state that is older than
+//! the copies.
 //!
 //! A member that is cut off or dishonest can prove an old state. Loading that would rewind the
 //! copies and drop the tables that were shared since. However, the stored position is not certain
@@ -15,13 +16,15 @@ use super::Plan;
 use crate::application::records::Query;
 use crate::client::Page;
 
-/// A member can prove a state only shortly after its events, so an older state is requested again
-/// at this interval for up to `CAUGHT_UP_WITHIN`.
+/// There is a short delay between a member sending events and being able to prove the resulting
+/// state. If the proved state is too old, it is therefore requested again at this interval for up
+/// to `CAUGHT_UP_WITHIN`.
 const AGAIN: Duration = Duration::from_millis(50);
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(2);
 
-/// Runs `query` on a state that contains the events before `next`, and reports its age if it may be
-/// out of date. If `may_be_older`, an older state is accepted if it is confirmed to be current.
+/// Runs `query` on a state that includes all events with sequence numbers below `next`. If
+/// `may_be_older` is set, an older state is accepted too, provided that enough members confirm it
+/// as current. Tells the operator if the state may be out of date.
 pub(super) async fn page(
     plan: &Plan<'_>,
     query: &Query,

@@ -42,13 +42,14 @@ pub(super) struct Waiting {
     pub(super) rows: u64,
     /// The latest schema that the transaction has set for each table.
     pub(super) schemas: BTreeMap<String, Schema>,
-    /// Whether this is a fill, which contains all rows and replaces the existing ones.
+    /// Whether the buffered parts are a full reload from a certified state, which replaces all
+    /// existing rows.
     pub(super) is_fill: bool,
 }
 
 impl Source {
-    /// Adds `schemas` to the incomplete transaction, starting one if necessary, and returns it.
-    /// Fails if the owner would have too many tables.
+    /// Adds `schemas` to the incomplete transaction, starting one if necessary, and returns that
+    /// transaction. Fails if the owner would have too many tables.
     pub(super) fn wait_with(
         &mut self,
         owner: &str,
@@ -106,7 +107,7 @@ pub(super) async fn load(client: &Client) -> Result<Option<Kept>, Halt> {
     }))
 }
 
-/// Saves the position and the sources that have `changed`.
+/// Saves the position in the event stream, and the replication state of the members in `changed`.
 pub(super) async fn save<'a>(
     client: &Client,
     (plan, next): (&Plan<'_>, u64),

@@ -1,7 +1,7 @@
 //! Finds copies of tables that the ledger does not have.
 //!
 //! Earlier releases applied unverified events, so a dishonest member could make them create such a
-//! copy. One also remains if the ledger is restored to a point before the table was shared.
+//! copy. Such a copy also remains if the ledger is restored to a point before the table was shared.
 
 use std::collections::{BTreeMap, BTreeSet};
 

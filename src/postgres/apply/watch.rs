@@ -64,8 +64,8 @@ pub(super) async fn watch(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Infall
     }
 }
 
-/// Returns the ledger position of each member that shares tables and is not excluded, in a state
-/// at or above `height`.
+/// Returns how far each member has shared its database, except for excluded members. The positions
+/// are read from a state at or above `height`.
 pub(super) async fn positions(
     plan: &Plan<'_>,
     height: u64,

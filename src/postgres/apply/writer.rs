@@ -23,8 +23,8 @@ use super::{FILL_AGAIN, Plan, copies, stop_at};
 use crate::api::DetailedEvent;
 use crate::tables::{Change, Part, Stamp};
 
-/// Commits can be asynchronous, because a commit that is lost in a crash also loses its position
-/// and is simply repeated.
+/// Commits can be asynchronous, because the position is saved with the rows. If a crash loses a
+/// commit, its events are simply applied again.
 const SETTINGS: &str = "SET consortium.applies = on; SET synchronous_commit = off";
 /// The number of bytes of rows that are gathered before they are written.
 const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -47,7 +47,8 @@ pub(super) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// Connects and loads the stored state. Also returns whether a fill is needed first.
+    /// Connects and loads the stored state. Also returns whether the copies must first be reloaded
+    /// from a certified state.
     pub(super) async fn open(
         plan: &'a Plan<'a>,
         applied: &'a RefCell<Applied>,
@@ -60,7 +61,7 @@ impl<'a> Writer<'a> {
         }
         let kept = state::load(&client).await?;
         let is_fill_due = plan.is_again.get() || is_fill_due(plan, kept.as_ref())?;
-        // A position on another ledger says nothing about this one.
+        // If the stored position belongs to another ledger, ignore it and start at event 0.
         let chain = plan.ledger.rules.chain().to_string();
         let here = kept.as_ref().filter(|kept| kept.chain == chain);
         let next = here.map_or(0, |kept| kept.next);
@@ -122,8 +123,8 @@ impl<'a> Writer<'a> {
         part.position.as_ref().map_or_else(waits, |it| it.is_open())
     }
 
-    /// Starts a fill for `owner`, discarding its buffered parts. The parts that follow contain all
-    /// of its rows.
+    /// Starts reloading the tables of `owner`, and discards any buffered parts of its unfinished
+    /// transaction. The parts that follow contain all of its rows.
     pub(super) async fn begin_fill(&mut self, owner: &str) -> Result<(), Halt> {
         self.forget_parts(owner).await?;
         self.source(owner).waiting = Some(Waiting {
@@ -141,7 +142,8 @@ impl<'a> Writer<'a> {
         let strays = strays::find(&self.client, &self.sources, &plan.excepted, shared).await?;
         for (owner, tables) in &strays {
             for table in tables {
-                // A person may have renamed a copy to keep it, so only `--again` drops such a one.
+                // An operator may have renamed a copy in order to keep it, so a copy with an
+                // unknown name is dropped only with `--again`.
                 if plan.is_again.get() || self.sources[owner].schemas.contains_key(table) {
                     let name = qualified(owner, table);
                     let statement = format!("DROP TABLE {name}");
@@ -166,7 +168,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Buffers a part until the last part of its transaction arrives.
+    /// Buffers one part of a source transaction that was split over several ledger operations,
+    /// until the last part arrives.
     pub(super) async fn put_aside(&mut self, owner: &str, part: Part) -> Result<(), Halt> {
         let waiting = self.source(owner).wait_with(owner, part.schemas)?;
         if part.changes.is_empty() {
@@ -283,13 +286,15 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Returns whether a fill is needed, because events alone cannot bring the stored state into line
-/// with `plan`. Fails if the two are incompatible.
+/// Returns whether the copies must be reloaded from a certified state, because events alone cannot
+/// bring them into line with the options in `plan`. Fails if those options are incompatible with
+/// the stored state.
 fn is_fill_due(plan: &Plan<'_>, kept: Option<&Kept>) -> Result<bool, Halt> {
     let rules = &plan.ledger.rules;
     let Some(kept) = kept else {
         // A complete history has to be built from the first event on. That is impossible on a
-        // successor ledger, which already has rows before its first event.
+        // ledger that took over another ledger's state (a successor), because it already has rows
+        // before its first event.
         let is_successor = rules.genesis().is_some_and(|it| it.successor_of.is_some());
         return Ok(!plan.has_history || is_successor);
     };

@@ -39,8 +39,9 @@ struct Followed {
 struct Current {
     /// The WAL position at which its commit record starts.
     lsn: u64,
-    /// The number of its changes read so far. The first `shared` changes are skipped because they
-    /// are already on the ledger, and `u64::MAX` skips the whole transaction.
+    /// The number of the transaction's changes that have been read so far. The first `shared`
+    /// changes are skipped, because they are already on the ledger. If `shared` is `u64::MAX`, the
+    /// whole transaction is skipped.
     count: u64,
     shared: u64,
 }
@@ -221,8 +222,8 @@ impl Follower<'_, '_> {
         Ok(())
     }
 
-    /// Marks a table as stale. The mark is written to the ledger with the current transaction, so
-    /// it survives a restart.
+    /// Records that a table must be compared with a snapshot again. This is written to the ledger
+    /// with the current transaction, so it survives a restart.
     async fn compare_later(&mut self, table: &str, mut schema: Schema) -> Result<(), Halt> {
         (schema.copied, self.is_stale) = (None, true);
         self.outbox.set_schema(table, schema).await
@@ -306,7 +307,8 @@ impl Follower<'_, '_> {
         Ok(())
     }
 
-    /// Deletes each row of the truncated tables, so that none of them can still be proved to exist.
+    /// Deletes each row of the truncated tables from the ledger individually, so that no proof can
+    /// still show one of them as present.
     async fn truncate(&mut self, numbers: &[u32]) -> Result<(), Halt> {
         let tables = numbers
             .iter()

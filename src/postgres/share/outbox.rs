@@ -29,7 +29,8 @@ use crate::tables::{Place, Position, Row, Schema, TABLES_MAX, space_of};
 /// and members must be able to execute that block well within the leader timeout.
 const UNDER_WAY_MAX: usize = 512;
 const UNDER_WAY_BYTES_MAX: usize = 256 << 10;
-/// The space reserved in each operation for the old and the new position with their keys.
+/// The bytes reserved in each operation for the replication position. The operation contains both
+/// the expected old position and the new one, each with its key.
 const POSITIONS_BYTES: usize = 1024;
 /// The encoding overhead of one change, in addition to its key and value.
 const CHANGE_BYTES: usize = 9;
@@ -61,7 +62,8 @@ pub(super) struct Outbox<'a> {
     pub(super) committed: SystemTime,
     /// The schemas that the ledger will have once all pending changes have executed.
     pub(super) schemas: BTreeMap<String, Schema>,
-    /// The encoded position that the last operation wrote. `is_open` says whether it was open.
+    /// The encoded position that the last operation wrote. `is_open` says whether that position was
+    /// in the middle of a source transaction or a copy.
     written: Option<Bytes>,
     is_open: bool,
     draft: BTreeMap<String, Option<Bytes>>,
@@ -83,8 +85,9 @@ impl<'a> Outbox<'a> {
         Ok(held.map(read))
     }
 
-    /// Takes over sharing for the database `source`. It replaces the position `before` with one
-    /// that has a new run number, which invalidates the pending operations of any earlier writer.
+    /// Takes over sharing for the database `source`. It replaces the ledger's position `before`
+    /// with one that has a new random `run` number. Any pending operations of an earlier `share`
+    /// process then fail, because they expect the old position.
     pub(super) async fn claim(
         plan: &'a Plan<'a>,
         (source, before): (&str, Option<(Position, Bytes)>),
@@ -153,7 +156,7 @@ impl<'a> Outbox<'a> {
         Ok(self.plan.ledger.list(prefix, State::Since(self.height)))
     }
 
-    /// Returns the latest value of a row, from the draft or else from the ledger.
+    /// Returns the latest value of a row, from the unsent changes or else from the ledger.
     pub(super) async fn row(&mut self, table: &str, key: &str) -> Result<Option<Bytes>, Halt> {
         let key = Place::Row(table, key).key(&self.plan.owner);
         if let Some(drafted) = self.draft.get(&key) {
@@ -163,7 +166,7 @@ impl<'a> Outbox<'a> {
         self.plan.ledger.get(key, State::Since(self.height)).await
     }
 
-    /// Returns the keys of `table` that are in the draft.
+    /// Returns the keys of `table` that have changes which have not been sent yet.
     pub(super) fn drafted(&self, table: &str) -> Vec<String> {
         let prefix = Place::Row(table, "").key(&self.plan.owner);
         let keys = self
@@ -292,8 +295,8 @@ impl<'a> Outbox<'a> {
         Ok(())
     }
 
-    /// Sends the draft and the new position as one operation, first waiting if too much is in
-    /// flight.
+    /// Sends the accumulated changes and the new position as one operation, first waiting if too
+    /// much is in flight.
     async fn send(&mut self) -> Result<(), Halt> {
         while self.under_way.len() >= UNDER_WAY_MAX || self.under_way_bytes > UNDER_WAY_BYTES_MAX {
             self.settle().await?;
@@ -333,7 +336,8 @@ impl<'a> Outbox<'a> {
     }
 }
 
-/// Creates the owner's space unless it already exists.
+/// Creates the space (the key prefix with its access rules) for the owner's tables, unless it
+/// already exists.
 async fn make_space(plan: &Plan<'_>) -> Result<(), Halt> {
     let rules = Rules {
         writers: [Who::Member(plan.owner.clone())].into(),

@@ -165,8 +165,8 @@ impl Source {
 
     /// Makes sure that the publication contains the chosen tables.
     ///
-    /// If a transaction `is_open` on the ledger, no table may be removed, because copies would then
-    /// show only part of that transaction.
+    /// `is_open` says that a source transaction is only partly on the ledger. No table may be
+    /// removed then, because other members' copies would then show only part of that transaction.
     pub(super) async fn publish(&mut self, choice: &Choice, is_open: bool) -> Result<(), Halt> {
         self.publication = self.publication_of(choice).into();
         let ask = "SELECT pubinsert AND pubupdate AND pubdelete AND pubtruncate \
@@ -255,7 +255,7 @@ impl Source {
         Ok(numbers)
     }
 
-    /// Returns the published tables. Fails if any of them has a flaw.
+    /// Returns the published tables. Fails if any of them cannot be shared.
     pub(super) async fn tables(&self) -> Result<Vec<Table>, Halt> {
         let tables = self.published().await?;
         demand_fit(&tables).map(|()| tables)

@@ -4,7 +4,8 @@
 //! member sends them to the others in its own batches instead, so they get ordered and executed:
 //! many reads of large values, malformed operations, and many versions of one key. The usual
 //! oracles check that the members still agree, recover and serve other clients. The oracle
-//! `amplification` checks that a block's results do not take much more memory than it paid for.
+//! `amplification` checks that a block's results do not take much more memory than its operations
+//! and its distinct results.
 
 use std::collections::BTreeSet;
 
@@ -24,9 +25,10 @@ use crate::sim::world::World;
 const EVERY_US: u64 = 1_000_000;
 /// The number of operations in a batch.
 const OPERATIONS: usize = 48;
-/// The size of the values that are read. It is over a thousand times the size of a read.
+/// The size of the values that are read. It is over a thousand times the size of the operation that
+/// reads one.
 const VALUE_BYTES: usize = 16 << 10;
-/// The operations expire after this many blocks, which every world's parameters allow.
+/// The operations expire after this many blocks, which every run's parameters allow.
 const EXPIRY_BLOCKS: u64 = 32;
 /// The keys that are read in turn, so that equal results are never adjacent.
 const KEYS: [&[u8]; 2] = [b"large-0", b"large-1"];
@@ -64,8 +66,8 @@ impl Abuser {
         }
     }
 
-    /// Returns a truncated operation, or random bytes after a first byte that selects the parser of
-    /// the ledger (0), of `kv` (1 to 5) or of `records` (from 0x10).
+    /// Returns a truncated operation, or random bytes. The first of the random bytes selects a
+    /// parser: the ledger's own (0), that of `kv` (1 to 5) or that of `records` (from 0x10).
     fn malformed(&mut self) -> Bytes {
         if self.rng.chance(300) {
             let whole = put(b"hot", b"value");
@@ -144,8 +146,9 @@ impl World {
 
     /// Checks that equal results of a block share their memory.
     ///
-    /// Each distinct result may be in memory once. The block's operations pay for as many bytes
-    /// again, because a value that is written twice is stored twice, and short results are free.
+    /// The limit is one copy of each distinct result, plus the total size of the block's
+    /// operations. The second term is needed because a value that is written twice is stored twice.
+    /// Short results are not counted.
     pub(crate) fn judge_results(&mut self, member: usize, block: &Execute, execution: &Execution) {
         if self.abuser.is_none() {
             return;

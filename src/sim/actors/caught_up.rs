@@ -1,4 +1,5 @@
-//! Lets a joining member announce that it has caught up, after which it can get a seat.
+//! Lets a joining member announce that it has caught up, after which it can be chosen for the
+//! committee.
 //!
 //! This mirrors `node::replica::caught_up`. A member makes one attempt at a time, and tries again a
 //! few blocks after an attempt was rejected or has expired.
@@ -12,12 +13,13 @@ use crate::membership::register::{Marks, Operation, Status};
 use crate::sim::event_queue::Happening;
 use crate::sim::world::World;
 
-/// The number of blocks after which an attempt expires, unless the ledger's limit is lower.
+/// The number of blocks after which a transaction that announces catching up expires, unless the
+/// ledger's limit is lower.
 const EXPIRY_BLOCKS: u64 = 512;
 /// The minimum number of blocks between two attempts.
 const REST_BLOCKS: u64 = 8;
 
-/// A member's latest attempt.
+/// A member's latest attempt to announce that it has caught up.
 #[derive(Debug)]
 pub(crate) struct Tried {
     at: Height,
@@ -85,7 +87,8 @@ impl World {
         self.later(1, Happening::Submit(index, life, submission));
     }
 
-    /// Ends a member's attempt if `group`, which was not admitted, contained it.
+    /// Handles the rejection of the signed transactions with the digest `group`. If they were the
+    /// member's announcement that it has caught up, the member may try again.
     pub(crate) fn refused(&mut self, index: usize, group: &Digest) {
         let tried = self.members[index].tried.as_mut();
         if let Some(tried) = tried.filter(|tried| tried.group == *group) {

@@ -1,9 +1,9 @@
 //! Simulates the hints that tell a lagging member to fetch a checkpoint instead of blocks.
 //!
 //! Members give such hints only if they still have the old blocks, so this module also decides what
-//! they retain. Byzantine members withhold hints and invent them. The oracle `hint` checks that a
-//! correct member follows a hint only if, since its last start, a correct member has named a
-//! checkpoint above its height.
+//! they retain. Byzantine members withhold hints and invent them. The oracle `hint` checks that
+//! false hints alone never convince a correct member. Before it follows a hint, some correct peer
+//! must have told its current process of a checkpoint above its height.
 
 use std::collections::BTreeMap;
 
@@ -14,18 +14,21 @@ use crate::sim::Options;
 use crate::sim::rng::Rng;
 use crate::sim::world::World;
 
-/// How many of a thousand worlds with checkpoints retain blocks below the newest one.
+/// How many of a thousand runs with checkpoints let members retain blocks below the newest
+/// checkpoint.
 const KEEPING: u64 = 500;
-/// How many of a thousand members in those worlds retain all blocks.
+/// In a run that retains old blocks, how many of a thousand members retain all of them.
 const KEEPERS: u64 = 250;
 /// The possible sizes of a log file. They are small because simulated blocks are.
 const FILE_BYTES: [u64; 3] = [1 << 10, 4 << 10, 16 << 10];
-/// The possible numbers of checkpoints whose blocks the other members retain.
+/// The possible numbers of checkpoints whose blocks a member retains, if it does not retain all
+/// blocks.
 const CHECKPOINTS: [usize; 3] = [2, 4, 8];
-/// After how many of a thousand blocks a Byzantine member sends an unsolicited hint.
+/// The probability, in thousandths, that a Byzantine member sends an unsolicited checkpoint hint
+/// after it applies a block.
 const WHISPERS: u64 = 100;
 
-/// The retention settings of a world.
+/// The retention settings of a simulation run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Keeping {
     seed: u64,
@@ -35,7 +38,7 @@ pub(crate) struct Keeping {
 
 impl Keeping {
     /// Returns `None` if members retain no blocks below the newest checkpoint. That is always so if
-    /// the options request a group of newcomers, which must find the blocks pruned.
+    /// the options set `joiners`, because those new members must find the old blocks pruned.
     pub(crate) fn draw(options: &Options) -> Option<Self> {
         let mut rng = Rng::new(options.seed, 19);
         let (is_keeping, file, kept) = (rng.chance(KEEPING), rng.index(3), rng.index(3));
@@ -81,8 +84,8 @@ impl Retention {
 /// The hints that members have received.
 pub(crate) struct Hints {
     rng: Rng,
-    /// For each member, its life and the highest hint that it received from a correct member in
-    /// that life.
+    /// For each member, its start count and the highest checkpoint that a correct peer has hinted
+    /// at since that start.
     heard: BTreeMap<usize, (u64, Height)>,
 }
 
@@ -167,7 +170,7 @@ impl World {
         }
     }
 
-    /// Returns a height that might deceive member `other`.
+    /// Returns a checkpoint height for a false hint that might deceive member `other`.
     fn forged_height(&mut self, other: usize) -> Height {
         let running = self.members[other].running.as_ref();
         let own = running.map_or(Height(0), |running| running.replica.ledger().height());
@@ -196,8 +199,9 @@ impl World {
         heard.1 = heard.1.max(height);
     }
 
-    /// Handles a replica's decision, after more than f hints, that a checkpoint is faster. The
-    /// member fetches one unless it retains all blocks or is still catching up from its last one.
+    /// Handles a replica's decision that fetching a checkpoint is faster than fetching blocks,
+    /// which it makes after hints from more than f members. The member then fetches a checkpoint,
+    /// unless it retains all blocks or is still catching up from the previous checkpoint.
     pub(crate) fn on_shorter(&mut self, index: usize) {
         let member = &self.members[index];
         let Some(running) = &member.running else {

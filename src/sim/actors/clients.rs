@@ -1,4 +1,5 @@
-//! Simulated clients, which generate the signed groups that members order.
+//! Simulated clients, which generate the transactions that members order, in *groups* that share
+//! one signature.
 //!
 //! Most groups are new. Others repeat an earlier group, reuse its sequence numbers for different
 //! operations, or have an expiry out of range. The clients record which member admitted each group,
@@ -16,36 +17,37 @@ use crate::crypto::{Digest, SecretKey, Verified};
 use crate::sim::oracles::ledger::Name;
 use crate::sim::rng::Rng;
 
-/// The number of earlier groups that a client remembers for resubmission.
+/// The number of earlier groups of transactions that a client remembers for resubmission.
 const PAST_MAX: usize = 8;
 /// A value of this size is too large to be inlined in a proposal, so its batch is sent separately.
 const LARGE_BYTES: u64 = INLINE_BYTES_MAX as u64;
 /// The number of distinct keys that operations use.
 const KEYS: u64 = 64;
 
-/// A signed group as a member receives it after verification.
+/// A signed group of transactions, as a member receives it after verification.
 pub(crate) type Submission = Verified<(SignedGroup, Group)>;
 
-/// One client's key, next sequence number and earlier groups.
+/// One client's key, its next sequence number, and the transactions that it submitted earlier.
 struct Client {
     secret: SecretKey,
     next: u64,
     past: Vec<Vec<Transaction>>,
 }
 
-/// A group that a member admitted.
+/// A signed group of transactions that a member admitted to its pool.
 #[derive(Clone, Debug)]
 pub(crate) struct Admitted {
     /// The transactions in the group.
     pub(crate) names: Vec<Name>,
-    /// The latest expiry among them.
+    /// The latest expiry height among the transactions.
     pub(crate) expiry: Height,
-    /// The member that admitted it. The promise holds only as long as that member stays in `life`.
+    /// The member that admitted the transactions. They are required to commit only if that member
+    /// has not restarted since, which `life` shows.
     pub(crate) member: usize,
     pub(crate) life: u64,
 }
 
-/// Returns a random one of the keys that clients write outside of spaces.
+/// Returns a random key from the small set that plain `kv` operations use.
 pub(crate) fn key(rng: &mut Rng) -> [u8; 2] {
     [b'k', u8::try_from(rng.below(KEYS)).expect("few keys")]
 }
@@ -65,7 +67,7 @@ pub(crate) fn signed(
     Verified::vouch((signed, group))
 }
 
-/// All clients of a world.
+/// All clients of a simulation run.
 pub(crate) struct Clients {
     clients: Vec<Client>,
     genesis: Genesis,
@@ -75,7 +77,7 @@ pub(crate) struct Clients {
     large: u64,
     /// The generator of `records` operations, or `None` if the application is `kv`.
     spaces: Option<Spaces>,
-    /// The transactions and the latest expiry of every submitted group.
+    /// For each submitted group of transactions, their identifiers and their latest expiry height.
     sent: BTreeMap<Digest, (Vec<Name>, Height)>,
     pub(crate) admitted: Vec<Admitted>,
     pub(crate) submitted: u64,
@@ -115,7 +117,7 @@ impl Clients {
         self.clients.extend(founders);
     }
 
-    /// Returns the next group to submit while the chain is at `height`.
+    /// Returns the next signed group of transactions to submit while the chain is at `height`.
     pub(crate) fn submit(&mut self, height: Height) -> Submission {
         self.submitted += 1;
         let who = self.rng.index(self.clients.len());
@@ -155,7 +157,7 @@ impl Clients {
         self.sign(who, transactions, height)
     }
 
-    /// Returns a new, valid group for a chain at `height`.
+    /// Returns a signed group of new, valid transactions for a chain at `height`.
     pub(crate) fn probe(&mut self, height: Height) -> Submission {
         let who = self.rng.index(self.clients.len());
         let transactions = self.fresh(who, height);
@@ -220,7 +222,8 @@ impl Clients {
         let client = &mut self.clients[who];
         let submission = signed(&self.chain, &client.secret, transactions.clone());
         if !client.past.contains(&transactions) {
-            // Keep the oldest group until it expires, so that very late repeats are tested.
+            // Keep the oldest group of transactions until it expires, so that very late
+            // resubmissions are tested.
             let is_over = |past: &Vec<Transaction>| past.iter().all(|t| t.expiry <= height);
             let index = usize::from(!client.past.first().is_some_and(is_over));
             if client.past.len() == PAST_MAX {
@@ -243,7 +246,7 @@ impl Clients {
         submission
     }
 
-    /// Records whether `member` admitted a group.
+    /// Records whether `member` admitted a group of transactions to its pool.
     pub(crate) fn told(&mut self, group: &Digest, is_admitted: bool, member: usize, life: u64) {
         if !is_admitted {
             self.denied += 1;

@@ -21,11 +21,12 @@ use crate::sim::event_queue::Happening;
 use crate::sim::villain::{Stage, Villain};
 use crate::sim::world::{Ground, World};
 
-/// The maximum number of outputs that may wait for a sync. More is a violation of `bound`.
+/// The maximum number of outputs that may wait for a log sync. The oracle `bound` reports a
+/// violation if there are more.
 const WAITING_MAX: usize = 20_000;
 
-/// A member recovered from its disk, with the height of its tables and the blocks replayed above
-/// it.
+/// A member that has recovered from its disk. `from` is the height of its stored state, and
+/// `applied` has the blocks that it replayed from the log above that height.
 pub(crate) struct Booted {
     pub(crate) running: Running,
     from: Height,
@@ -120,8 +121,8 @@ impl World {
             applied,
         } = self.ground.boot(member.id, keys, &mut member.disk, now);
         let height = running.replica.ledger().height();
-        // It may be the first member in this view, if it lost power before it reported the view
-        // change.
+        // The member may be the first that the oracles see in this view, because it may have lost
+        // power before it reported the view change.
         let view = running.replica.view().clone();
         let regency = running.replica.overview().regency.0;
         let is_whole = member.keys.resume(&view, &member.id);
@@ -138,7 +139,8 @@ impl World {
             self.oracle.breaks("keys", what);
         }
         self.known_view(index, &view);
-        // Likewise, it may have durably installed a regency that it never reported.
+        // The member may also have saved a new leader term, and lost power before it reported the
+        // change.
         self.on_regency(index, regency);
         self.oracle.started(index, from, &applied);
         if !self.oracle.is_faulty(index) {
@@ -168,7 +170,8 @@ impl World {
         }
     }
 
-    /// Handles a failed start. Detected damage is expected, but undetected damage is a violation.
+    /// Handles a member that cannot start from its disk. That is expected if it detected injected
+    /// damage, and is a violation if its log lost data for any other reason.
     fn unreadable(&mut self, index: usize, why: Unreadable) {
         match why {
             Unreadable::Damaged(_) => self.count("damage found"),
@@ -203,7 +206,8 @@ impl World {
         self.input(index, Input::Command(command));
     }
 
-    /// Gives one input to a running member, and carries out the outputs that need not wait.
+    /// Gives one input to a running member, and carries out the outputs that need not wait for a
+    /// log sync.
     pub(crate) fn input(&mut self, index: usize, input: Input<Consortium>) {
         if self.members[index].running.is_none() {
             return;
@@ -235,8 +239,8 @@ impl World {
         self.leave(index, leaving);
     }
 
-    /// Carries out a member's outputs. If the member is Byzantine, its [`Villain`] rewrites them
-    /// first.
+    /// Carries out a member's outputs. If the member is Byzantine, its strategy ([`Villain`])
+    /// rewrites them first.
     pub(crate) fn leave(&mut self, index: usize, leaving: Vec<Leaving>) {
         if self.members[index].villain.is_none() {
             return self.carry_out(index, leaving);
@@ -244,7 +248,8 @@ impl World {
         self.as_villain(index, |villain, stage| villain.twist(stage, leaving));
     }
 
-    /// Calls `act` on the member's [`Villain`], if it has one, and carries out the result.
+    /// Calls `act` on the member's Byzantine strategy, if it has one, and carries out the resulting
+    /// outputs.
     fn as_villain(
         &mut self,
         index: usize,

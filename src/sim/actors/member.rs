@@ -1,10 +1,11 @@
 //! The state of one simulated member: its replica, application, disk and keys.
 //!
-//! [`Running`] implements the driver contract of `machine` without threads.
+//! [`Running`] runs a replica by the rules that the `machine` module sets for drivers, but without
+//! threads.
 //!
 //! Invariants:
 //! - An output that follows a save waits until that save is durable, except for bulk messages.
-//! - A timer that was cancelled or armed again does not fire for its earlier arming.
+//! - If a timer is cancelled or set again, its earlier deadline does not fire.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,20 +26,20 @@ use crate::sim::event_queue::Happening;
 use crate::sim::faults::clock_skew::Clock;
 use crate::sim::villain::Villain;
 
-/// An output of a member that the world must carry out.
+/// An output of a member that the simulator must carry out.
 #[derive(Debug)]
 pub(crate) enum Leaving {
     /// Send a message.
     Send(To<MemberId>, Message),
     /// Report an event.
     Emit(Event),
-    /// Arm a timer. The number identifies this arming.
+    /// Set a timer. The number distinguishes this deadline from earlier ones of the same timer.
     Arm(Timer, Span, u64),
     /// Send raw bytes. Only Byzantine members do this.
     Bytes(To<MemberId>, Lane, Bytes),
     /// Carry out another output after a delay. Only Byzantine members do this.
     Later(Span, Box<Leaving>),
-    /// Wake the [`Villain`] with this number after a delay.
+    /// After a delay, call the member's Byzantine strategy ([`Villain`]) with this number.
     Wake(Span, u64),
 }
 
@@ -47,7 +48,8 @@ pub(crate) struct Running {
     pub(crate) replica: Consortium,
     pub(crate) app: Box<dyn Application>,
     outbox: Outbox<Consortium>,
-    /// Outputs behind the save barrier, each with the number of records that must be durable first.
+    /// Outputs that wait for a log sync, each with the number of records that must be durable
+    /// first.
     waiting: VecDeque<(usize, Leaving)>,
     timers: BTreeMap<Timer, u64>,
     armed: u64,
@@ -57,20 +59,20 @@ pub(crate) struct Running {
     pub(crate) hinted_at: Option<Height>,
 }
 
-/// A machine of the world, whether it is running or not.
+/// A simulated machine, whether it is running or not.
 pub(crate) struct Member {
     pub(crate) id: MemberId,
     pub(crate) identity: SecretKey,
     /// The consensus keys that have not been erased.
     pub(crate) keys: Keyring,
     pub(crate) disk: Disk,
-    /// The end of every view below this one is durable at this member.
+    /// The member has durably stored the end of every view below this one.
     pub(crate) ended: ViewId,
-    /// Whether it lost its disk and has not had a seat since.
+    /// Whether the member lost its disk and has not been on the committee since.
     pub(crate) is_wiped: bool,
-    /// Its latest attempt to announce that it has caught up.
+    /// The member's latest attempt to announce that it has caught up.
     pub(crate) tried: Option<Tried>,
-    /// Its latest contribution to a threshold key.
+    /// The member's latest contribution to the generation of a threshold key.
     pub(crate) part: Option<Part>,
     /// Its Byzantine behaviour, or `None` for a correct member.
     pub(crate) villain: Option<Box<dyn Villain>>,
@@ -80,15 +82,15 @@ pub(crate) struct Member {
     pub(crate) state_sync: Option<StateSync>,
     /// Blocks that were fetched together with a checkpoint and have not been applied yet.
     pub(crate) deferred: Option<PrefetchedBlocks>,
-    /// The snapshots that it has promised to retain for newcomers.
+    /// The snapshots that this member has promised not to prune while other members download them.
     pub(crate) leases: Leases,
-    /// The number of segment bytes that it has sent to newcomers.
+    /// The number of snapshot bytes that this member has sent to bootstrapping members.
     pub(crate) served: u64,
     /// The number of times that it has started. One run of its process is called a *life*, and
     /// events of an earlier life are discarded.
     pub(crate) life: u64,
-    /// How often it has lost its in-memory record of other members' votes, which happens at every
-    /// start and in every new view.
+    /// How often this member has lost its in-memory record of other members' votes, which happens
+    /// at every start and in every new view.
     pub(crate) forgot: u64,
     pub(crate) clock: Clock,
     /// The events buffered while it is paused, or `None` if it is not paused.
@@ -96,9 +98,9 @@ pub(crate) struct Member {
     /// The factor by which its syncs are slowed down.
     pub(crate) slow_disk: u64,
     pub(crate) fate: Fate,
-    /// The highest regency that it has entered.
+    /// The highest leader term that this member has entered.
     pub(crate) regency: u64,
-    /// The number of regencies that it has entered since the faults ended.
+    /// The number of leader changes that this member has seen since the faults ended.
     pub(crate) changes: u64,
 }
 
@@ -113,20 +115,20 @@ impl Member {
         self.state_sync.as_ref()?.gathers()
     }
 
-    /// Returns whether it runs in the calm phase.
+    /// Returns whether the member runs in the final phase, after the faults have ended.
     pub(crate) fn comes_back(&self) -> bool {
         self.villain.is_some() || matches!(self.fate, Fate::Healthy | Fate::Back)
     }
 }
 
-/// A member's role in the calm phase.
+/// A member's role in the final phase of a run, after the faults have ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
     /// The role is not decided yet, or the member stays down or disconnected.
     Open,
     /// It belongs to the quorum that stays healthy and must make progress.
     Healthy,
-    /// It runs, but the liveness oracle expects nothing from it.
+    /// The member runs, but the liveness check does not require it to make progress.
     Back,
     /// It found its disk damaged and never starts again.
     Ruined,
@@ -155,7 +157,8 @@ impl Running {
         is_due
     }
 
-    /// Gives one input to the replica, and appends the outputs that need not wait to `leaving`.
+    /// Gives one input to the replica, and appends the outputs that need not wait for a log sync to
+    /// `leaving`.
     pub(crate) fn handle(
         &mut self,
         now: Time,
@@ -209,14 +212,14 @@ impl Running {
         }
     }
 
-    /// Returns whether an output is waiting for which a real member would sync immediately. A
-    /// successful admission is not one, because it is not reported to the client.
+    /// Returns whether any waiting output would make a real member sync its log immediately. The
+    /// successful admission of a transaction does not, because it is not reported to the client.
     pub(crate) fn awaits_sync(&self) -> bool {
         let mut waiting = self.waiting.iter();
         waiting.any(|(_, what)| !matches!(what, Leaving::Emit(Event::Submitted(_, Ok(())))))
     }
 
-    /// Returns the number of outputs behind the save barrier.
+    /// Returns the number of outputs that are waiting for a log sync.
     pub(crate) fn waits(&self) -> usize {
         self.waiting.len()
     }

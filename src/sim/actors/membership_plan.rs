@@ -1,9 +1,9 @@
-//! Tracks the membership changes of a world, and decides which of them are safe to start.
+//! Tracks the membership changes of a simulation run, and decides which of them are safe to start.
 //!
-//! The protocol promises nothing if more than f seats are faulty, so the simulator must never
-//! create such a committee. Open changes can take effect in any order or not at all. The plan
-//! therefore enumerates every committee that could result, and counts the members in it that may be
-//! faulty (the *suspects*). A change stays open until its effect appears in the chain.
+//! The protocol promises nothing if more than f committee members are faulty, so the simulator must
+//! never create such a committee. Pending changes can take effect in any order or not at all. The
+//! plan therefore enumerates every committee that could result, and counts the members in it that
+//! may be faulty (the *suspects*). A change stays pending until its effect appears in the chain.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,14 +18,14 @@ use crate::sim::faults::Faults;
 use crate::sim::oracles::ledger::faulty_max;
 use crate::sim::rng::Rng;
 
-/// How many of a thousand worlds with all faults have membership changes, if the options do not
-/// say.
+/// How many of a thousand runs include membership changes. It applies if all faults are enabled and
+/// the options do not set the number of changes.
 const DRAWN: u64 = 150;
-/// The maximum number of changes in such a world.
+/// The maximum number of membership changes in a run, if the seed chooses the number.
 const ACTS_MAX: u64 = 12;
 /// The maximum number of machines that may become members.
 pub(crate) const NEWCOMERS_MAX: u64 = 3;
-/// The maximum number of changes that are open at the same time.
+/// The maximum number of membership changes that are pending at the same time.
 const OPEN_MAX: usize = 6;
 /// How long the operators keep pursuing a change.
 const PATIENCE_US: u64 = 90_000_000;
@@ -72,8 +72,8 @@ impl Act {
         }
     }
 
-    /// Returns the possible intermediate and final effects on a committee, as members removed and
-    /// added.
+    /// Returns every effect that this change can have on a committee, including none and a partial
+    /// one. Each is a pair of the members removed and the members added.
     fn ways(&self) -> Vec<(Set, Set)> {
         match self {
             Act::Join(who, _) => vec![(0, 0), (0, bit(*who))],
@@ -99,32 +99,33 @@ pub(crate) struct Open {
     pub(crate) act: Act,
     /// The time at which it started.
     since: u64,
-    /// The time at which the operators next work on it.
+    /// The time at which the operators next submit the operations for this change.
     pub(crate) again: u64,
 }
 
 impl Open {
-    /// Returns whether the operators are still pursuing it. It may take effect even after they give
-    /// up.
+    /// Returns whether the operators are still submitting operations for this change. It may take
+    /// effect even after they give up.
     pub(crate) fn is_pursued(&self, now: u64) -> bool {
         now < self.since + PATIENCE_US
     }
 }
 
-/// The membership changes of a world, and the membership that the chain currently shows.
+/// The membership changes of a simulation run, and the membership that the chain currently shows.
 #[derive(Debug)]
 pub(crate) struct MembershipPlan {
     pub(crate) rng: Rng,
     /// The number of changes that have yet to start.
     pub(crate) left: u64,
     pub(crate) open: Vec<Open>,
-    /// The register after the highest block that any correct member has applied.
+    /// The membership list as of the highest block that any correct member has applied.
     pub(crate) register: Arc<Register>,
     pub(crate) views: Views,
     pub(crate) height: Height,
     /// The committee of the previous view.
     before: Set,
-    /// With a group engine, the members listed in the current view and in the previous one.
+    /// All members of the current view and of the previous one. It is tracked only if the whole
+    /// membership, and not just the committee, votes on finality.
     listed: Option<[Set; 2]>,
     by_id: BTreeMap<MemberId, usize>,
 }
@@ -187,7 +188,7 @@ impl MembershipPlan {
         }
     }
 
-    /// Returns whether no view change is due or in progress.
+    /// Returns whether no view change is pending or in progress.
     pub(crate) fn is_settled(&self) -> bool {
         self.views.announced.is_none() && !self.register.is_changed()
     }
@@ -212,7 +213,7 @@ impl MembershipPlan {
         self.set(members.filter(|(_, m)| is(m.status)).map(|(id, _)| id))
     }
 
-    /// Returns all members in the register.
+    /// Returns all members that the ledger lists.
     pub(crate) fn known(&self) -> Set {
         self.having(|_| true)
     }
@@ -236,10 +237,11 @@ impl MembershipPlan {
         });
     }
 
-    /// Returns every committee that is voting now, or that could result from the open changes and
-    /// `more`.
+    /// Returns every committee that is voting now, or that could result from the pending changes
+    /// and the further change `more`.
     ///
-    /// The previous committee counts until the block that opened the current view is `certified`.
+    /// The previous committee is included until the `certified` height reaches the block that
+    /// started the current view.
     fn committees(&self, certified: Height, more: Option<&Act>) -> Vec<Set> {
         let footing = self.register.footing();
         let mut made = vec![self.set(footing.members.keys())];
@@ -267,7 +269,8 @@ impl MembershipPlan {
     /// further change `more` takes effect.
     pub(crate) fn bears(&self, suspects: Set, certified: Height, more: Option<&Act>) -> bool {
         let count = |set: Set| set.count_ones() as usize;
-        // A group engine also depends on the members without a seat.
+        // If the whole membership votes on finality, faulty members outside the committee count
+        // too.
         let unseated = self.listed.map_or(0, |[present, before]| {
             present | before | self.known() | self.busy() | more.map_or(0, Act::members)
         });

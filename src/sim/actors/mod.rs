@@ -1,4 +1,4 @@
-//! The participants of a simulated world: members, clients, operators and newcomers.
+//! The participants of a simulation run: members, clients, operators and bootstrapping members.
 
 pub(super) mod abuser;
 pub(super) mod caught_up;

@@ -1,5 +1,5 @@
-//! Adds late machines to a world with checkpoints: a group that starts together, and one at the
-//! end.
+//! Adds machines that start late to a run with checkpoints. Several start together, and one more
+//! starts at the end.
 //!
 //! Until a machine arrives, it receives no messages and no faults. The last one arrives when the
 //! ledger is idle, and the oracle `anchor` checks that it still obtains a recent certified block in
@@ -13,23 +13,25 @@ use crate::sim::faults::Faults;
 use crate::sim::rng::Rng;
 use crate::sim::world::World;
 
-/// The maximum size of the group.
+/// The maximum number of new machines that start together.
 pub(crate) const CROWD_MAX: u32 = 16;
-/// How many of a thousand worlds with checkpoints and all faults have a group, if the options do
-/// not say.
+/// How many of a thousand runs have new machines that start together. It applies if checkpoints and
+/// all faults are enabled and the options do not set `joiners`.
 const DRAWN: u64 = 250;
-/// The longest time between the first pruning and the group's arrival.
+/// The longest time from the first pruning of a log until the new machines start.
 const AFTER_US_MAX: u64 = 20_000_000;
-/// The longest time between the starts of the group's machines.
+/// The longest time between the starts of the new machines that arrive together.
 const APART_US_MAX: u64 = 200_000;
 /// How long the ledger is idle before the last machine arrives.
 const IDLE_US: u64 = 10_000_000;
-/// The time in which the last machine must obtain a recent block: enough for a few timeouts, plus
-/// many typical delays, because a single delay may be a hundred times the typical one.
+/// The time in which the last machine to start must obtain a recent certified block. It allows for
+/// a few timeouts plus many typical network delays, because a single delay may be a hundred times
+/// the typical one.
 const ANCHOR_US_MAX: u64 = 20_000_000;
 const ANCHOR_DELAYS_MAX: u64 = 400;
 
-/// Draws the size of the group, and whether a last machine arrives.
+/// Draws the number of new machines that start together, and whether one more starts at the end of
+/// the run.
 pub(crate) fn draw(options: &Options) -> (usize, bool) {
     let mut rng = Rng::new(options.seed, 16);
     let is_drawn = rng.chance(DRAWN) && options.faults == Faults::all();
@@ -46,11 +48,12 @@ pub(crate) fn draw(options: &Options) -> (usize, bool) {
 
 /// Which of the late machines have arrived.
 pub(crate) struct NewcomerGroup {
-    /// The number of machines in the world so far. Machines with higher indices have not arrived.
+    /// The number of machines in the simulation so far. Machines with higher indices have not
+    /// arrived.
     pub(crate) present: usize,
-    /// The number of machines in the group that have yet to arrive.
+    /// The number of machines that will start together and have not started yet.
     to_come: usize,
-    /// Whether the group's arrival has been scheduled.
+    /// Whether the start of the machines that arrive together has been scheduled.
     is_called: bool,
     /// The last machine's index and time of arrival, and the certified height at that time.
     late: Option<(usize, u64, Height)>,
@@ -72,7 +75,8 @@ impl NewcomerGroup {
 }
 
 impl World {
-    /// Schedules the group's arrival after the first pruning, so that it has to fetch a snapshot.
+    /// Schedules the start of the new machines. It is called after a log has been pruned, so that
+    /// they have to fetch a snapshot.
     pub(crate) fn call_newcomers(&mut self) {
         if self.newcomer_group.to_come > 0 && !self.newcomer_group.is_called {
             self.newcomer_group.is_called = true;
@@ -81,7 +85,7 @@ impl World {
         }
     }
 
-    /// Starts all machines of the group.
+    /// Starts all the new machines that arrive together.
     pub(crate) fn come(&mut self) {
         let first = self.newcomer_group.present;
         let count = std::mem::take(&mut self.newcomer_group.to_come);
@@ -116,13 +120,15 @@ impl World {
         }
     }
 
-    /// Returns the certified height at the arrival of machine `index`, if it is the last machine.
+    /// If machine `index` is the one that starts at the end of the run, returns the height that was
+    /// certified when it started.
     pub(crate) fn idle_since(&self, index: usize) -> Option<Height> {
         let late = self.newcomer_group.late.filter(|(late, ..)| *late == index);
         late.map(|(_, _, certified)| certified)
     }
 
-    /// Checks that the block that the last machine accepted as recent is not below `least`.
+    /// The last machine to start has accepted the block at `height` as recent. Checks that this
+    /// height is not below `least`.
     pub(crate) fn judge_idle_anchor(&mut self, index: usize, height: Height, least: Height) {
         if height < least {
             let what =

@@ -1,7 +1,7 @@
 //! Simulated operators, who carry out membership changes by voting and submitting operations.
 //!
 //! They start a change only if `membership_plan` confirms that no resulting committee has more than
-//! f faulty seats. They submit its operations again until it takes effect or they give up.
+//! f faulty members. They submit its operations again until it takes effect or they give up.
 
 use super::clients;
 use super::member::Fate;
@@ -17,7 +17,7 @@ use crate::sim::world::World;
 
 /// How often the operators check the ledger.
 const LOOK_US: u64 = 1_000_000;
-/// How long they wait for an operation to take effect before they submit it again.
+/// How long the operators wait for an operation to take effect before they submit it again.
 const AGAIN_US: u64 = 6_000_000;
 /// The longest pause between two changes.
 const PAUSE_US_MAX: u64 = 20_000_000;
@@ -32,8 +32,8 @@ impl World {
         lapsed.fold(0, |set, index| set | bit(index))
     }
 
-    /// Returns whether the ledger could also tolerate the members in `more` being faulty, during
-    /// `act`.
+    /// Returns whether the ledger would still be safe if the members in `more` were also faulty
+    /// while the membership change `act` takes effect.
     pub(crate) fn bears(&self, more: Set, act: Option<&Act>) -> bool {
         let suspects = self.suspects() | more;
         match self.has_membership_plan {
@@ -62,7 +62,8 @@ impl World {
         true
     }
 
-    /// Lets the operators close, start and pursue changes, and schedules their next turn.
+    /// Runs one turn of the operators, and schedules the next. They remove completed membership
+    /// changes, start new ones, and resubmit the operations of pending ones.
     pub(crate) fn look_round(&mut self) {
         if self.is_calm {
             return;
@@ -138,7 +139,8 @@ impl World {
         }
     }
 
-    /// Starts the same change for f members of the committee, and for at least one.
+    /// Starts the same kind of membership change for f members of the committee, or for one if f
+    /// is 0.
     fn begin_with_f(&mut self, rng: &mut Rng, act: fn(usize) -> Act) {
         let seats = self.membership_plan.seats();
         let count = faulty_max(seats.count_ones() as usize).max(1);
@@ -302,7 +304,8 @@ impl World {
         }
     }
 
-    /// Returns the proof of a machine's admission key, or `None` if its current key has had a seat.
+    /// Returns the proof of the key with which a machine applies to join. Returns `None` if its
+    /// current key has already been used on a committee.
     fn admission(&mut self, index: usize, rng: &mut Rng) -> Option<KeyProof> {
         let chain = self.ground.genesis.chain();
         let setting = &self.ground.setting;

@@ -1,4 +1,5 @@
-//! Assigns an overlay to each machine, and gives it the information that a real host would.
+//! Assigns a gossip protocol (overlay) to each machine, and configures it as a real member's
+//! process would.
 //!
 //! Every machine that is not a founder is configured as an observer at all others, even after it
 //! has become a member. Datagrams are simulated as ordinary frames.
@@ -34,8 +35,8 @@ impl Ground {
         assert!(out.is_empty(), "a machine has no outputs before it starts");
     }
 
-    /// Creates the overlay of a machine that is about to fetch a checkpoint, with the same
-    /// information.
+    /// Creates the overlay of a machine that is about to fetch a checkpoint, and configures it as
+    /// `introduce` does for a replica.
     pub(crate) fn newcomer_overlay(&self, index: usize, now: Time) -> Option<NewcomerOverlay> {
         let identity = self.setting.identity(index);
         let (me, mut out) = (MemberId::of(&identity.public()), Outbox::new());

@@ -1,4 +1,4 @@
-//! Lets a newcomer fetch the blocks above its snapshot while it downloads the snapshot.
+//! Lets a bootstrapping member fetch the blocks above its snapshot while it downloads the snapshot.
 //!
 //! The blocks are stored in a [`PrefetchedBlocks`] queue, as in `node::sync`. When the replica
 //! later requests them, they are delivered again as frames from their original senders. The oracle
@@ -13,7 +13,7 @@ use crate::consortium::{Message, PREFETCHED_BYTES_MAX, PrefetchedBlocks, Wanted}
 use crate::machine::To;
 use crate::sim::world::World;
 
-/// A newcomer's state for prefetching.
+/// A bootstrapping member's state for prefetching.
 #[derive(Default)]
 pub(crate) struct Beside {
     /// The members that it is connected to.
@@ -22,7 +22,7 @@ pub(crate) struct Beside {
 }
 
 impl World {
-    /// Requests the next blocks above the snapshot that a newcomer is downloading.
+    /// Requests the next blocks above the snapshot that a bootstrapping member is downloading.
     pub(crate) fn defer(&mut self, index: usize) {
         let member = &mut self.members[index];
         let now = member.clock.read(self.now);
@@ -46,7 +46,8 @@ impl World {
         }
     }
 
-    /// Offers the queue a message that arrived before the newcomer's replica exists.
+    /// Passes a message to the queue of prefetched blocks. It arrived while the member was still
+    /// downloading its snapshot.
     pub(crate) fn keep_deferred(&mut self, index: usize, from: MemberId, message: &Message) {
         let member = &mut self.members[index];
         let now = member.clock.read(self.now);
@@ -74,8 +75,8 @@ impl World {
         }
     }
 
-    /// Responds to a newcomer's request for blocks. Byzantine members send altered blocks to half
-    /// of the newcomers.
+    /// Responds to a bootstrapping member's request for blocks. Byzantine members send altered
+    /// blocks to half of those that ask.
     pub(crate) fn answer_above(&mut self, index: usize, who: MemberId, wanted: &Wanted) {
         let mut answers: Vec<Message> = self.serve(index, who, wanted).collect();
         let is_liar = self.oracle.is_faulty(index) && usize::from(who.0.0[0]) % 2 == index % 2;
@@ -93,8 +94,8 @@ impl World {
         self.leave(index, leaving.collect());
     }
 
-    /// Answers a replica's request from the queue as far as possible, and returns the part still to
-    /// send.
+    /// Answers a replica's request for blocks or batches from the prefetched ones. Returns the part
+    /// of the request that must still be sent to a peer.
     pub(crate) fn recall(&mut self, index: usize, asked: Message) -> Option<Message> {
         let Some(deferred) = &mut self.members[index].deferred else {
             return Some(asked);

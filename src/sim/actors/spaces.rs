@@ -1,7 +1,8 @@
-//! Generates the operations of worlds that run `records`: writes to spaces, client names and votes.
+//! Generates the operations for simulation runs that use `records`: writes to spaces (key prefixes
+//! with an owner), registrations of client names, and votes.
 //!
-//! It uses very few prefixes, names and motions, so that operations collide. Keys are overwritten,
-//! names move between clients, and ballots both pass and fail.
+//! It uses very few prefixes, names and proposals, so that operations collide. Keys are
+//! overwritten, names move between clients, and ballots both pass and fail.
 
 use bytes::Bytes;
 
@@ -14,7 +15,7 @@ use crate::crypto::{Digest, SecretKey};
 use crate::membership::register::{self, Act, Consent};
 use crate::sim::rng::Rng;
 
-/// The number of spaces.
+/// The number of spaces (key prefixes with an owner) that the generator creates.
 const SPACES: u8 = 4;
 /// The number of keys in each space.
 const KEYS: u64 = 6;
@@ -26,7 +27,7 @@ pub(crate) struct Spaces {
     chain: Digest,
     /// The founders' names.
     members: Vec<String>,
-    /// The client keys that members may list.
+    /// The client keys that members may register under a name.
     clients: Vec<SecretKey>,
     /// The number of spaces requested so far. Only these are written to, because a prefix that
     /// already has entries cannot become a space.

@@ -2,9 +2,9 @@
 //! snapshot.
 //!
 //! This module drives the real [`Bootstrap`] machine, and serves its requests from the simulated
-//! disks. Its oracles check that a newcomer accepts only the chain's own blocks and snapshots,
-//! never bans a correct server, and keeps a bounded amount of state. `villain::sync_liars` supplies
-//! the lies, and `faults::newcomer_crashes` the crashes.
+//! disks. Its oracles check that a bootstrapping member accepts only the chain's own blocks and
+//! snapshots, never bans a correct server, and keeps a bounded amount of state.
+//! `villain::sync_liars` supplies the lies, and `faults::newcomer_crashes` the crashes.
 
 use std::collections::BTreeMap;
 
@@ -48,11 +48,13 @@ pub(crate) struct StateSync {
     pub(crate) overlay: Option<NewcomerOverlay>,
     timers: BTreeMap<StateSyncTimer, u64>,
     armed: u64,
-    /// The step to which the outputs being carried out belong.
+    /// The bootstrap phase that produced the outputs that are now being carried out. Injected
+    /// crashes target one phase.
     step: newcomer_crashes::Step,
     newcomer_crash: Option<NewcomerCrash>,
     regained: Regained,
-    /// The lowest height that it may accept as recent, if it arrived at an idle ledger.
+    /// If the member started while the ledger was idle, the lowest height that it may accept as a
+    /// recent block.
     least: Option<Height>,
     pub(crate) beside: Beside,
 }
@@ -78,10 +80,11 @@ impl StateSync {
     }
 }
 
-/// The data that a member can serve to newcomers.
+/// The data that a member can serve to bootstrapping members.
 struct Stock<'a> {
     disk: &'a Disk,
-    /// Its own download, whose segments it can already pass on.
+    /// The snapshot that the member is itself downloading. It can already serve the segments that
+    /// it has.
     gathering: Option<&'a Assembler>,
     genesis: Digest,
 }
@@ -144,14 +147,16 @@ impl snapshot_source::SnapshotSource for Stock<'_> {
 }
 
 impl World {
-    /// Takes the snapshot that is due at a member, and schedules the moment when it is durable.
+    /// Takes the snapshot that a member's replica has requested, and schedules the moment when it
+    /// becomes durable.
     pub(crate) fn take_snapshot(&mut self, index: usize, base: Base) {
         let member = &mut self.members[index];
         let Some(running) = &member.running else {
             return;
         };
         if running.replica.ledger().height() != base.parts.tip.height {
-            return; // The event waited for a sync, and the state has moved on.
+            // The request was delayed by a log sync, and the member has applied more blocks since.
+            return;
         }
         let snapshot = Snapshot::cut(base, running.replica.ledger(), &*running.app);
         let (taken, life) = (snapshot.taken, member.life);
@@ -160,11 +165,11 @@ impl World {
         self.later(after, Happening::Taken(index, life, taken));
     }
 
-    /// Prunes below the checkpoint that `certificate` covers, unless a newcomer has a lease on
-    /// older data.
+    /// Prunes the blocks below the checkpoint that `certificate` covers, unless the member has
+    /// promised to retain older data for a bootstrapping member.
     pub(crate) fn prune(&mut self, index: usize, certificate: &Certificate) {
         let member = &mut self.members[index];
-        // Newcomers fetch the checkpoint that the latest certified header names.
+        // Bootstrapping members fetch the checkpoint that the latest certified header names.
         let newest = member.disk.block(certificate.ballot.height);
         let named = newest.map_or(Height(0), |newest| newest.header.checkpoint.height);
         let Some(block) = member.disk.block(named) else {
@@ -189,7 +194,8 @@ impl World {
         }
     }
 
-    /// Records a certified checkpoint, which may overtake the one that newcomers are downloading.
+    /// Records a newly certified checkpoint, and counts the members that are still downloading an
+    /// older one.
     fn new_checkpoint(&mut self, height: Height) {
         if height <= self.counts.checkpoint {
             return;
@@ -200,7 +206,7 @@ impl World {
         (0..overtaken).for_each(|_| self.count("checkpoints under way overtaken"));
     }
 
-    /// Responds to a newcomer's request from a member's disk.
+    /// Responds to a bootstrapping member's request, using the disk of member `index`.
     pub(crate) fn answer_newcomer(&mut self, index: usize, who: MemberId, ask: &Ask) {
         if let Some(wanted) = serve::above(ask) {
             return self.answer_above(index, who, &wanted);
@@ -225,7 +231,8 @@ impl World {
         self.answer(index, who, answers);
     }
 
-    /// Sends a newcomer the member's signed anchor, together with its header.
+    /// Sends a bootstrapping member this member's signed statement of its latest certified block,
+    /// together with that block's header.
     pub(crate) fn anchor(&mut self, index: usize, who: MemberId, standing: Standing) {
         let genesis = self.ground.genesis.header();
         let disk = &self.members[index].disk;
@@ -440,7 +447,7 @@ impl World {
         }
     }
 
-    /// Checks that a newcomer does not request or save again what it found on its disk.
+    /// Checks that a bootstrapping member does not request or save again what it found on its disk.
     fn judge_again(&mut self, index: usize, output: &Output<Bootstrap>) {
         let Some(state_sync) = &mut self.members[index].state_sync else {
             return;

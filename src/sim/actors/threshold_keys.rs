@@ -1,4 +1,5 @@
-//! Supports worlds whose committee is a random sample, in which members generate a threshold key.
+//! Supports simulation runs whose committee is a random sample, in which members generate a
+//! threshold key.
 //!
 //! As in `node`, each member submits its contributions to the key as transactions. The number of
 //! faulty members is limited so that every possible sample tolerates them.
@@ -15,15 +16,16 @@ use crate::sim::world::World;
 
 /// With this many members or more, the committee is a sample.
 const EVERYONE_BELOW: u32 = 5;
-/// The size of a sample. The rules assume that a tenth of fewer than ten members is faulty, and
-/// four seats tolerate that one member.
+/// The size of a sampled committee. The sampling rules assume that a tenth of the members is
+/// faulty. With fewer than ten members that is at most one, which a committee of four tolerates.
 const SEATS: usize = 4;
-/// The number of blocks after which a contribution expires.
+/// The number of blocks after which a transaction that contributes to the threshold key expires.
 const EXPIRY_BLOCKS: u64 = 64;
 /// The minimum number of blocks between two submissions of the same contribution.
 const REST_BLOCKS: u64 = 4;
 
-/// A member's latest contribution, with the height at which it was submitted.
+/// A member's latest contribution to a threshold key, identified by the request for keys and the
+/// stage, with the height at which it was submitted.
 pub(crate) type Part = (Call, Stage, Height);
 
 /// Adapts `rules` so that the committee is a sample.

@@ -19,8 +19,9 @@ impl World {
         running.map_or(&self.ground.view, |running| running.replica.view())
     }
 
-    /// Generates a member's key for `call`, or reuses it. A member sends none until its admission
-    /// key is in effect.
+    /// Generates a member's consensus key for the next view, as `call` requests, or reuses the key
+    /// if the request is repeated. A new member sends no key until the ledger lists the key with
+    /// which it applied to join.
     pub(crate) fn make_key(&mut self, index: usize, call: Call) {
         let chain = self.ground.genesis.chain();
         let member = &mut self.members[index];

@@ -1,8 +1,8 @@
 //! The consensus keys of one simulated member, which a real member stores in files.
 //!
 //! A member generates a new key for each view, and erases it when the view ends. The key with which
-//! it applied for admission is the exception: that one is retained until it first gets a seat. A
-//! repeated call for a key returns the same key.
+//! it applied for admission is the exception: that one is retained until the member first joins a
+//! committee. A repeated request for the next view's key returns the same key.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,11 @@ use crate::committee::{MemberId, View};
 use crate::crypto::{PublicKey, SecretKey};
 use crate::membership::register::Register;
 
-/// The key that currently votes, or that is waiting for its first seat.
+/// The key that currently votes, or with which the member is waiting to join its first committee.
 #[derive(Debug)]
 struct Present {
     secret: SecretKey,
-    /// Whether it has had a seat, and so may have voted.
+    /// Whether the key has been used on a committee, and so may have voted.
     is_bound: bool,
 }
 
@@ -23,7 +23,7 @@ struct Present {
 #[derive(Debug, Default)]
 pub(crate) struct Keyring {
     present: Option<Present>,
-    /// The key for the next view, with the call that requested it.
+    /// The key for the next view, with the request that it was generated for.
     next: Option<(Call, SecretKey)>,
     /// The keys generated since the process started. No earlier process can have signed with them.
     made: BTreeSet<PublicKey>,
@@ -53,7 +53,8 @@ impl Keyring {
         &self.erased
     }
 
-    /// Returns the key of `me` in `view`, or `None` if it has no seat or has lost the key.
+    /// Returns the key of `me` in `view`, or `None` if that member is not on the committee or has
+    /// lost the key.
     pub(crate) fn secret(&self, view: &View, me: &MemberId) -> Option<&SecretKey> {
         let key = wanted(view, me)?;
         self.held().find(|secret| secret.public() == key)
@@ -64,8 +65,8 @@ impl Keyring {
         self.held().map(SecretKey::public).collect()
     }
 
-    /// Returns whether all keys are erased, except that of the seat in `view` and one for a later
-    /// view.
+    /// Returns whether all keys are erased, except the member's committee key in `view` and a key
+    /// for a later view.
     pub(crate) fn is_clean(&self, view: &View, me: &MemberId) -> bool {
         let key = wanted(view, me);
         let is_seat = |present: &Present| Some(present.secret.public()) == key;
@@ -78,8 +79,8 @@ impl Keyring {
         self.made.clear();
     }
 
-    /// Returns the key for an admission, calling `make` if there is none yet. Returns `None` if the
-    /// current key has already had a seat.
+    /// Returns the key with which the member applies to join, calling `make` if there is none yet.
+    /// Returns `None` if the current key has already been used on a committee.
     pub(crate) fn admission(&mut self, make: impl FnOnce() -> SecretKey) -> Option<SecretKey> {
         let present = self.present.get_or_insert_with(|| Present {
             secret: make(),
@@ -88,19 +89,21 @@ impl Keyring {
         (!present.is_bound).then(|| present.secret.clone())
     }
 
-    /// Returns the key that was generated for `call`, if any.
+    /// Returns the key for the next view that was generated for the request `call`, if any.
     pub(crate) fn called(&self, call: &Call) -> Option<&SecretKey> {
         let next = self.next.as_ref().filter(|(held, _)| held == call);
         next.map(|(_, secret)| secret)
     }
 
-    /// Returns whether an admission key is still waiting for its first seat.
+    /// Returns whether the member has a key with which it applied to join, and has not used that
+    /// key on a committee yet.
     pub(crate) fn is_waiting(&self) -> bool {
         self.present.as_ref().is_some_and(|key| !key.is_bound)
     }
 
-    /// Returns whether the member may answer a call for a key. While it has an unused admission
-    /// key, it may do so only once `register` lists that key and shows the member as ready.
+    /// Returns whether the member may respond to a request for the next view's key. A member that
+    /// has not yet used the key with which it applied may respond only once `register` lists that
+    /// key and shows the member as ready.
     pub(crate) fn may_answer(&self, register: &Register, me: &MemberId) -> bool {
         let waits = self.present.as_ref().filter(|key| !key.is_bound);
         waits.is_none_or(|waits| {
@@ -110,7 +113,8 @@ impl Keyring {
         })
     }
 
-    /// Returns the key for `call`, calling `make` if this call is new.
+    /// Returns the next view's key for the request `call`. It calls `make` unless the request is a
+    /// repeat.
     pub(crate) fn answer(&mut self, call: Call, make: impl FnOnce() -> SecretKey) -> SecretKey {
         if let Some((_, secret)) = self.next.as_ref().filter(|(held, _)| *held == call) {
             return secret.clone();
@@ -122,8 +126,8 @@ impl Keyring {
         secret
     }
 
-    /// Enters `view`, and erases the keys that it makes obsolete. Returns the key of the member's
-    /// seat, and whether this process generated it.
+    /// Enters `view`, and erases the keys that it makes obsolete. Returns the member's committee
+    /// key, and whether this process generated it.
     pub(crate) fn enter(&mut self, view: &View, me: &MemberId) -> (Option<SecretKey>, bool) {
         if !self.take_next(view, me) {
             self.drop_next();
@@ -135,14 +139,15 @@ impl Keyring {
         (secret.clone(), secret.as_ref().is_some_and(is_fresh))
     }
 
-    /// Completes an interrupted view change after a start in `view`. Returns `false` if the key of
-    /// the member's seat is lost and no admission key is waiting to replace it.
+    /// Completes an interrupted view change after a start in `view`. Returns `false` if the
+    /// member's committee key is lost and the member has no new key with which to rejoin.
     pub(crate) fn resume(&mut self, view: &View, me: &MemberId) -> bool {
         let has_lost = wanted(view, me).is_some() && self.secret(view, me).is_none();
         let is_missing = has_lost && !self.is_waiting();
         if !self.take_next(view, me) {
             self.erase_used(view, me);
-            // The member may have skipped that key's view by starting from a later snapshot.
+            // The member may have started from a later snapshot, and so skipped the view for which
+            // it generated its next key.
             let is_past = |(call, _): &(Call, SecretKey)| call.next <= view.id();
             if self.next.as_ref().is_some_and(is_past) {
                 self.drop_next();
@@ -159,7 +164,7 @@ impl Keyring {
         }
     }
 
-    /// Makes the next key the current one, if it has the member's seat in `view`.
+    /// Makes the next key the current one, if `view` lists it as the member's committee key.
     fn take_next(&mut self, view: &View, me: &MemberId) -> bool {
         let key = wanted(view, me);
         let next = self.next.take_if(|(_, next)| Some(next.public()) == key);
@@ -172,7 +177,7 @@ impl Keyring {
         true
     }
 
-    /// Erases the current key if it had a seat and has none in `view`.
+    /// Erases the current key if it was used on an earlier committee and `view` no longer lists it.
     fn erase_used(&mut self, view: &View, me: &MemberId) {
         let key = wanted(view, me);
         let used = self
@@ -200,7 +205,7 @@ impl Keyring {
     }
 }
 
-/// Returns the public key of the seat of `me` in `view`.
+/// Returns the public key of member `me` on the committee of `view`.
 fn wanted(view: &View, me: &MemberId) -> Option<PublicKey> {
     view.seat_of(me).and_then(|seat| view.key(seat))
 }

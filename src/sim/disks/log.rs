@@ -1,7 +1,7 @@
 //! The simulated log of one member, and its recovery after a restart.
 //!
-//! Most worlds model the log as a list of records, of which a prefix is durable. Worlds with real
-//! keys also write the records through the real log (see `real_log`).
+//! Most simulations model the log as a list of records, of which a prefix is durable. Simulations
+//! with real keys also write the records through the real log (see `real_log`).
 //!
 //! Invariants:
 //! - A record is durable only after a sync that covers it has completed.
@@ -28,16 +28,17 @@ use crate::sim::actors::checkpoint_hints::Retention;
 use crate::sim::rng::Rng;
 use crate::storage::simulated::Crash;
 
-/// How many of a thousand power losses destroy the tables.
+/// How many of a thousand power losses destroy the member's stored state, so that it has to replay
+/// its log.
 const TABLES_LOST: u64 = 20;
 
-/// A member's log, tables and snapshots.
+/// A member's log, stored state and snapshots.
 #[derive(Default)]
 pub(crate) struct Disk {
     records: Vec<Record>,
     /// The number of records that are durable.
     durable: usize,
-    /// The real log, if this world uses it.
+    /// The real log, if this run uses it.
     stored: Option<RealLog>,
     tables: Option<Tables>,
     /// The index of a record that a flipped bit has damaged.
@@ -50,17 +51,17 @@ pub(crate) struct Disk {
     snapshot_store: SnapshotStore,
     /// What is retained below the newest checkpoint, or `None` if everything there is pruned.
     retention: Option<Retention>,
-    /// The size of the log up to each durable record. It is tracked only with a `retention`.
+    /// The size of the log up to each durable record. It is tracked only if `retention` is set.
     offsets: Vec<u64>,
 }
 
-/// The state that a real member stores in tables, so that a start need not replay the whole log.
-/// Here it is written at each start. A power loss sometimes destroys it, which forces a full
-/// replay.
+/// The state that a real member stores in its local database, so that a start need not replay the
+/// whole log. Here it is written at each start. A power loss sometimes destroys it, which forces a
+/// full replay.
 struct Tables {
     ledger: Ledger,
     rows: Vec<(Bytes, Bytes)>,
-    /// The number of records that the tables cover.
+    /// The number of log records that this state already includes.
     folded: usize,
     /// The stored batches that no block has included yet.
     open: Vec<Verified<CheckedBatch>>,
@@ -76,7 +77,7 @@ impl Tables {
         }
     }
 
-    /// Returns the tables that `snapshot` restores.
+    /// Returns the stored state that `snapshot` restores.
     fn of(root: &Root<'_>, snapshot: &Snapshot) -> Self {
         let (ledger, app) = snapshot.restore(root);
         Self {
@@ -243,7 +244,8 @@ impl Disk {
         self.take(self.records.len());
     }
 
-    /// Discards the tables, as if a power loss had left them incomplete.
+    /// Discards the stored state, as if a power loss had left it incomplete. The next start
+    /// rebuilds it from the log.
     pub(crate) fn lose_tables(&mut self) {
         self.tables = None;
     }
@@ -323,8 +325,8 @@ impl Disk {
         let from = ledger.height();
         let mut applied = Vec::new();
         let mut log_replay = LogReplay::default();
-        // The steps supply the certificates of views below the snapshot, and the log supplies the
-        // rest.
+        // The certificates of views below the snapshot come from the stored reconfiguration blocks,
+        // and the rest come from the log.
         let steps = self.snapshot_store.steps();
         let below = steps.filter(|step| step.header.height <= base);
         below.for_each(|step| log_replay.take(&Record::Certificate(step.certificate.clone())));
@@ -402,7 +404,8 @@ impl Disk {
         applied
     }
 
-    /// Returns the height, header digest and sealed flag of each block from `certified` on.
+    /// Returns the height and header digest of each block from `certified` on, and whether the
+    /// committee signs that block's header.
     fn recent(&self, certified: Height, parameters: &Parameters) -> Vec<(Height, Digest, bool)> {
         let blocks = self.blocks.range(certified..);
         let blocks = blocks.filter_map(|(_, index)| match &self.records[*index] {
@@ -433,8 +436,8 @@ impl Disk {
         Some(block.clone())
     }
 
-    /// Returns the number of the file that would contain block `height` if log files had
-    /// `file_bytes`.
+    /// Returns the number of the log file that would contain block `height` if each file had a size
+    /// of `file_bytes`.
     fn file_of(&self, height: Height, file_bytes: u64) -> Option<u64> {
         let offset = self.offsets.get(*self.blocks.get(&height)?)?;
         Some(offset / file_bytes)
@@ -483,9 +486,9 @@ impl Archive for Disk {
 pub(crate) struct Recovered {
     pub(crate) restored: Restored,
     pub(crate) app: Box<dyn Application>,
-    /// The height of the tables.
+    /// The height of the stored state from which recovery started.
     pub(crate) from: Height,
-    /// The blocks that were replayed above that height.
+    /// The blocks that were replayed from the log, above the height `from`.
     pub(crate) applied: Vec<Applied>,
 }
 
@@ -496,12 +499,12 @@ pub(crate) struct Root<'a> {
     pub(crate) me: MemberId,
     /// The member's consensus keys that have not been erased.
     pub(crate) keys: &'a Keyring,
-    /// The world's signature scheme.
+    /// The simulation's signature scheme.
     pub(crate) verifier: Verifier,
 }
 
 impl Root<'_> {
-    /// Returns the member's key in `view`, if it has a seat and has not erased the key.
+    /// Returns the member's key in `view`, if it is on the committee and has not erased the key.
     fn secret(&self, view: &View) -> Option<SecretKey> {
         self.keys.secret(view, &self.me).cloned()
     }

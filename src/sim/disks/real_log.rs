@@ -13,7 +13,7 @@ use crate::sim::rng::Rng;
 use crate::storage::simulated::{Crash, Faults, SimulatedDisk};
 use crate::storage::{Log, LogError, Medium, Options, StoreId};
 
-/// The size of a log file. It is small so that a world uses several files.
+/// The size of a log file. It is small so that a simulation run uses several files.
 const FILE_BYTES: u32 = 512 << 10;
 /// The approximate number of disk operations in one sync. Power may fail before or after any of
 /// them.

@@ -1,7 +1,8 @@
-//! Stores the segments that a newcomer fetches in the real pack files, on a simulated disk.
+//! Stores the segments that a bootstrapping member fetches in the real pack files, on a simulated
+//! disk.
 //!
-//! It syncs at the same points as `node::sync::state_sync`. A synced segment must be read back
-//! unchanged, even if a power loss tore the data next to it.
+//! This module syncs at the same points as `node::sync::state_sync`. A synced segment must be read
+//! back unchanged, even if a power loss tore the data next to it.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +22,7 @@ const SYNC_BYTES: usize = 6 << 10;
 /// The message for operations that cannot fail, because no faults are injected into them.
 const WORKS: &str = "no failure is planned on this disk";
 
-/// The pack files of one newcomer.
+/// The pack files of one bootstrapping member.
 #[derive(Default)]
 pub(crate) struct RealPacks {
     disk: SimulatedDisk,

@@ -1,8 +1,8 @@
 //! The snapshots and the chain of views of a simulated member, like `node::store::snapshot_store`.
 //!
 //! Data that the real store writes atomically is durable here as soon as it is written, but fetched
-//! segments are durable only after a sync. Pruning only raises a floor: the simulated log keeps the
-//! blocks below it and stops serving them.
+//! segments are durable only after a sync. Pruning deletes nothing from the simulated log. It only
+//! raises the height up to which blocks are no longer served.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,7 +24,7 @@ use crate::crypto::Digest;
 use crate::sim::rng::Rng;
 use crate::storage::simulated::Crash;
 
-/// The maximum number of snapshots. The base snapshot is never the one that is evicted.
+/// The maximum number of snapshots. The snapshot from which recovery starts is never evicted.
 const SNAPSHOTS_MAX: usize = 3;
 
 /// A complete snapshot.
@@ -131,11 +131,13 @@ pub(crate) struct SnapshotStore {
     kept: Vec<Height>,
     /// After a bootstrap, the height of the recent block that the member has yet to reach.
     awaited: Option<Height>,
-    /// The fetched snapshots, each with the length of the log at the time. A rollback needs them.
+    /// The fetched snapshots, each with the length of the log when it was fetched. They are needed
+    /// to reconstruct an older copy of the disk.
     origins: Vec<(usize, Snapshot)>,
-    /// The step that opened each view.
+    /// The certified reconfiguration block that started each view.
     steps: BTreeMap<ViewId, Step>,
-    /// While the member needs a checkpoint, the height of its own ledger.
+    /// The height of the member's own ledger while it needs to fetch a checkpoint, and otherwise
+    /// `None`.
     wanted: Option<Height>,
     target: Option<Box<Target>>,
     pages: Vec<Page>,
@@ -180,7 +182,7 @@ impl SnapshotStore {
         self.steps.values()
     }
 
-    /// Records a certified block as a step if it is a reconfiguration.
+    /// Adds a certified block to the chain of views if it is a reconfiguration.
     pub(crate) fn step_of(&mut self, block: &Block, certificate: &Certificate) {
         if let Body::Reconfiguration(body) = &block.body {
             let step = Step {
@@ -192,7 +194,7 @@ impl SnapshotStore {
         }
     }
 
-    /// Returns the block at `height` if it is a step.
+    /// Returns the block at `height` if it is one of the stored reconfiguration blocks.
     pub(crate) fn block(&self, height: Height) -> Option<Block> {
         let step = self
             .steps
@@ -204,7 +206,7 @@ impl SnapshotStore {
         })
     }
 
-    /// Returns the certificate of the step at exactly `height`.
+    /// Returns the certificate of the reconfiguration block at exactly `height`.
     pub(crate) fn certificate(&self, height: Height) -> Option<Certificate> {
         let step = self
             .steps
@@ -234,8 +236,8 @@ impl SnapshotStore {
         true
     }
 
-    /// Makes the snapshot at `height` the base. The blocks above the oldest of the last `kept`
-    /// checkpoints are retained, or all blocks if `kept` is `None`.
+    /// Makes the snapshot at `height` the starting point for recovery. Retains the blocks of the
+    /// last `kept` checkpoints, or all blocks if `kept` is `None`.
     pub(crate) fn prune(&mut self, height: Height, kept: Option<usize>) {
         if height > self.base && self.snapshots.contains_key(&height) {
             self.base = height;
@@ -352,7 +354,8 @@ impl SnapshotStore {
         self.packed.at_risk(leaves.filter(|digest| !own(digest)))
     }
 
-    /// Makes the fetched snapshot the base. `records` is the current length of the log.
+    /// Makes the fetched snapshot the starting point for recovery. `records` is the current length
+    /// of the log.
     pub(crate) fn assemble(&mut self, target: &Target, manifest: &Manifest, records: usize) {
         let segments = manifest.leaves().iter().map(|leaf| {
             let segment = self.find(&leaf.digest);
@@ -366,7 +369,8 @@ impl SnapshotStore {
         };
         self.packed = RealPacks::default();
         self.base = snapshot.taken.height;
-        // The member never had some of the blocks below it.
+        // The member skipped some of the blocks below the fetched snapshot, so it serves none of
+        // them.
         self.floor = self.base;
         self.kept = vec![self.base];
         self.snapshots.clear();

@@ -1,10 +1,10 @@
 //! Isolates the only member that has locked or decided a block, while the others replace the
 //! leader.
 //!
-//! This is the situation that a regency change must get right, and random faults rarely produce it.
+//! This is the situation that a leader change must get right, and random faults rarely produce it.
 //! The pattern comes from the shortest counterexamples that the model checker found for faulty
-//! ordering rules. An ambush lasts for one regency, and a series covers several consecutive
-//! regencies.
+//! ordering rules. One such isolation is called an *ambush*. It lasts for one leader term, and a
+//! series of ambushes covers several consecutive terms.
 
 use crate::committee::{Ballot, Height, Kind};
 use crate::consortium::Heard;
@@ -13,24 +13,24 @@ use crate::sim::event_queue::Happening;
 use crate::sim::rng::Rng;
 use crate::sim::world::World;
 
-/// How many of a thousand ambushes also withhold all votes from a second member, if no member is
-/// isolated yet.
+/// The probability, in thousandths, that a second member receives no votes while the victim alone
+/// locks or decides. It applies only if no member is isolated yet.
 const DEAF: u64 = 300;
-/// The maximum number of regencies in a series.
+/// The maximum number of consecutive leader terms in which a member is isolated.
 const SERIES_MAX: u64 = 4;
-/// After a series, the isolated member stays away for this many initial timeouts, so that the
-/// others order blocks without it.
+/// After the last targeted leader change, the isolated member stays away for this multiple of the
+/// initial leader timeout, so that the others order blocks without it.
 const ABSENCE_MIN: u64 = 2;
 const ABSENCE_MAX: u64 = 8;
 /// The longest isolation. It is limited because the others may be too few to replace a leader.
 const ABSENCE_US_MAX: u64 = 100_000_000;
 
-/// How the network drops votes in one regency.
+/// How the network drops votes in one leader term.
 #[derive(Clone, Copy, Debug)]
 struct Ambush {
     regency: u64,
-    /// Votes of this kind reach only the victim, so it alone locks or decides. If the victim is
-    /// already isolated, they reach no member.
+    /// Votes of this kind reach only the victim, so that only this member locks or decides. If the
+    /// victim is already isolated, these votes reach no member.
     kind: Kind,
     victim: usize,
     /// 1 to affect every height, or 2 to affect every second height and let the others be decided.
@@ -52,12 +52,12 @@ impl Ambush {
     }
 }
 
-/// The state of the ambushes in a world.
+/// The state of the targeted isolations (ambushes) in a simulation run.
 #[derive(Debug)]
 pub(crate) struct Ambushes {
     rng: Rng,
     laid: Option<Ambush>,
-    /// The number of regencies that remain in the series.
+    /// The number of leader terms in which a member will still be isolated.
     left: u64,
 }
 
@@ -73,7 +73,8 @@ impl Ambushes {
 }
 
 impl World {
-    /// Starts a series in the current regency, unless one is running.
+    /// Starts a series of targeted isolations (ambushes) in the current leader term, unless one is
+    /// running.
     pub(crate) fn begin_ambushes(&mut self) {
         if self.ambushes.laid.is_some() {
             return;
@@ -82,7 +83,8 @@ impl World {
         self.lay_ambush();
     }
 
-    /// Ends the previous regency's ambush and prepares the next one of the series.
+    /// Ends the previous leader term's ambush, and chooses the member to isolate in the next term
+    /// of the series.
     pub(crate) fn next_ambush(&mut self) {
         if self.ambushes.laid.take().is_some() {
             self.ambushes.left -= 1;
@@ -117,7 +119,7 @@ impl World {
     /// Returns whether an ambush drops this message.
     pub(crate) fn is_ambushed(&self, from: usize, to: usize, heard: &Heard) -> bool {
         if self.net.is_outcast(from) || self.net.is_outcast(to) {
-            return true; // It was already in transit.
+            return true; // The message was already in transit when the member was isolated.
         }
         let Heard::Order(order) = heard else {
             return false;
@@ -163,7 +165,7 @@ impl World {
         }
     }
 
-    /// Ends the series and reconnects the isolated member.
+    /// Ends the series of ambushes and reconnects the isolated member.
     pub(crate) fn end_ambushes(&mut self) {
         self.ambushes.laid = None;
         self.cast_out(None);

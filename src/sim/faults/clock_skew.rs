@@ -8,12 +8,12 @@ use crate::machine::{Span, Time};
 
 const MILLION: i64 = 1_000_000;
 
-/// Converts the world's time into a member's time.
+/// Converts the simulation's true time into the time that a member sees.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Clock {
-    /// The offset from the world's time.
+    /// The offset from the simulation's true time.
     ahead_us: i64,
-    /// How much faster than the world's time it runs, in parts per million.
+    /// How much faster than the true time this clock runs, in parts per million.
     drift: i64,
     /// How far the wall clock has jumped since the member started.
     jumped_us: i64,
@@ -22,7 +22,7 @@ pub(crate) struct Clock {
 impl Clock {
     /// Returns a clock that is `ahead_us` ahead at the time `beginning`, and drifts from there.
     pub(crate) fn new(ahead_us: i64, drift: i64, beginning: u64) -> Self {
-        // `read` applies the drift since the Unix epoch, so subtract the part before the world
+        // `read` applies the drift since the Unix epoch, so subtract the part before the simulation
         // began.
         let gained = gain(signed(beginning), drift);
         let ahead_us = ahead_us - gained;
@@ -38,19 +38,19 @@ impl Clock {
         self.ahead_us += std::mem::take(&mut self.jumped_us);
     }
 
-    /// Returns the wall clock's reading at the world's time `now`.
+    /// Returns the wall clock's reading at the true time `now`.
     pub(crate) fn wall(&self, now: u64) -> Time {
         Time(self.read(now).0.saturating_add_signed(self.jumped_us))
     }
 
-    /// Returns the monotonic clock's reading at the world's time `now`.
+    /// Returns the monotonic clock's reading at the true time `now`.
     pub(crate) fn read(&self, now: u64) -> Time {
         let now = signed(now);
         let shown = now + gain(now, self.drift) + self.ahead_us;
         Time(u64::try_from(shown).unwrap_or_default())
     }
 
-    /// Returns how long `span` on this clock takes in the world's time.
+    /// Returns how much true time passes while this clock advances by `span`.
     pub(crate) fn lasts(&self, span: Span) -> u64 {
         let span = signed(span.0);
         let shorter = span.saturating_mul(self.drift) / MILLION;

@@ -1,7 +1,7 @@
 //! The kinds of fault that the simulator can inject.
 //!
 //! Each kind has its own random stream. Disabling one kind therefore leaves the random choices of
-//! the others unchanged, which is what makes a failing world shrinkable.
+//! the others unchanged, so a failing run can be reduced by disabling one kind at a time.
 
 pub(super) mod ambush;
 pub(super) mod clock_skew;
@@ -85,7 +85,7 @@ faults! {
     /// The only member that has locked or decided a block is isolated while the others replace the
     /// leader.
     Ambush = "ambush",
-    /// A newcomer crashes or shuts down at random steps of its bootstrap.
+    /// A member crashes or shuts down at random points while it bootstraps from a snapshot.
     Doom = "doom",
 }
 

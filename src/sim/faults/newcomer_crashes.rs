@@ -1,4 +1,5 @@
-//! Crashes newcomers during their bootstrap, and checks that they resume without repeating work.
+//! Crashes members while they bootstrap from a snapshot, and checks that they resume without
+//! repeating work.
 //!
 //! A crash can happen between any two outputs of the bootstrap machine. After the restart,
 //! [`Regained`] records what the disk still contained. Requesting or saving any of that again
@@ -15,22 +16,21 @@ use crate::sim::event_queue::Happening;
 use crate::sim::rng::Rng;
 use crate::sim::world::World;
 
-/// How many of a thousand bootstrap attempts are interrupted. Each world chooses one of these
-/// rates.
+/// How many of a thousand bootstrap attempts are interrupted. Each run chooses one of these rates.
 const DOOMED: [u64; 4] = [0, 300, 600, 900];
 /// How many of a thousand interruptions are clean shutdowns. These preserve unsynced writes, which
 /// a later power loss may still destroy.
 const ORDERLY: u64 = 300;
-/// The longest time for which an interrupted newcomer stays down.
+/// The longest time for which a member stays down after its bootstrap is interrupted.
 const DOWN_US_MAX: u64 = 3_000_000;
 /// How long after its start a member is assumed to be replaying blocks.
 const REPLAY_US_MAX: u64 = 500_000;
-/// The maximum number of outputs of a step before the crash. Fetching segments produces more
-/// outputs than the other steps.
+/// The maximum number of outputs that a bootstrap phase produces before the injected crash. The
+/// phase that fetches segments has a higher limit, because it produces more outputs.
 const OUTPUTS_MAX: u64 = 8;
 const SEGMENT_OUTPUTS_MAX: u64 = 60;
 
-/// A step of a bootstrap.
+/// A phase of bootstrapping from a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Following the chain of views.
@@ -63,7 +63,7 @@ impl Step {
         Self::Replay,
     ];
 
-    /// Returns the counter under which a crash at this step is reported.
+    /// Returns the counter under which a crash in this phase is reported.
     fn name(self) -> &'static str {
         match self {
             Self::Walk => "newcomers down at the walk",
@@ -78,7 +78,7 @@ impl Step {
     }
 }
 
-/// A planned crash, which happens after `left` more outputs of `step`.
+/// A planned crash, which happens after `left` more outputs in the bootstrap phase `step`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NewcomerCrash {
     pub(crate) step: Step,
@@ -86,7 +86,8 @@ pub(crate) struct NewcomerCrash {
 }
 
 impl NewcomerCrash {
-    /// Counts an output of `step`, and returns whether the crash happens before it is carried out.
+    /// Counts an output of the bootstrap phase `step`, and returns whether the crash happens before
+    /// that output is carried out.
     pub(crate) fn strikes(&mut self, step: Step) -> bool {
         if step != self.step {
             return false;
@@ -97,7 +98,7 @@ impl NewcomerCrash {
     }
 }
 
-/// Plans the crashes of a world's newcomers.
+/// Plans the crashes of bootstrapping members in one simulation run.
 pub(crate) struct NewcomerCrashes {
     rng: Rng,
     per_mille: u64,
@@ -131,7 +132,7 @@ impl World {
         is_on.then(|| self.newcomer_crashes.draw()).flatten()
     }
 
-    /// Crashes or shuts down a newcomer at `step`, and starts it again later.
+    /// Crashes or shuts down a bootstrapping member in the phase `step`, and starts it again later.
     pub(crate) fn meet_newcomer_crash(&mut self, index: usize, step: Step) {
         self.count(Fault::Doom.name());
         self.count(step.name());
@@ -176,11 +177,12 @@ impl World {
     }
 }
 
-/// What a newcomer found on its disk when its bootstrap attempt started.
+/// What a bootstrapping member found on its disk when its bootstrap attempt started.
 #[derive(Default)]
 pub(crate) struct Regained {
     view: ViewId,
-    /// The manifest that it was downloading, until it learns that no member has it any more.
+    /// The manifest that the member was downloading. It is cleared when the member learns that no
+    /// peer still has it.
     target: Option<Digest>,
     pages: BTreeSet<u32>,
     segments: BTreeSet<Digest>,
@@ -199,15 +201,18 @@ impl Regained {
         }
     }
 
-    /// Notes that the snapshot is no longer available, so the newcomer may choose another.
+    /// Notes that the snapshot is no longer available, so the bootstrapping member may choose
+    /// another.
     pub(crate) fn gone(&mut self) {
         self.target = None;
     }
 
-    /// Describes what `ask` requests although the disk has it, if anything.
+    /// If `ask` requests data that is already on the member's disk, returns a description of that
+    /// data.
     pub(crate) fn judge_ask(&mut self, ask: &Ask, gathering: Option<&Assembler>) -> Option<String> {
         match ask {
-            // Later requests may go back, to find where another member's chain of views diverges.
+            // Only the first request is checked. Later ones may ask for earlier views, to find
+            // where another member's chain of views diverges.
             Ask::Steps(view, _) => {
                 let is_first = !std::mem::replace(&mut self.has_walked, true);
                 (is_first && *view < self.view).then(|| format!("the steps after view {view}"))
@@ -231,7 +236,8 @@ impl Regained {
         }
     }
 
-    /// Describes what `record` saves although the disk has it, if anything.
+    /// If `record` saves data that is already on the member's disk, returns a description of that
+    /// data.
     pub(crate) fn judge_record(&self, record: &Record) -> Option<String> {
         match record {
             Record::Step(bytes) => {

@@ -1,7 +1,8 @@
 //! Restarts a member from an older copy of its own disk.
 //!
 //! A rolled-back member counts as one of the f faulty members. `fsm::rollback_check` usually
-//! detects this before the member signs again, and `oracles::promises` describes when it cannot.
+//! detects the rollback before the member signs again, and `oracles::promises` describes the cases
+//! that it misses.
 
 use crate::sim::event_queue::Happening;
 use crate::sim::rng::Rng;

@@ -1,4 +1,4 @@
-//! Injects faults at random times, and ends them when the calm phase begins.
+//! Injects faults at random times, and ends them when the final, calm phase of the run begins.
 //!
 //! Each kind of fault has its own schedule and random stream. Every fault is temporary, except that
 //! the calm phase may leave the members outside a healthy quorum down or disconnected. Faults that
@@ -45,7 +45,7 @@ const JUMP_US_MAX: u64 = 600_000_000;
 /// The schedule of one kind of fault.
 pub(crate) struct FaultSchedule {
     rng: Rng,
-    /// The mean time between two faults, or `None` if this world never has them.
+    /// The mean time between two faults, or `None` if this run never has them.
     every_us: Option<u64>,
 }
 
@@ -98,7 +98,7 @@ impl World {
         }
         let (fault, fault_schedule) = &mut self.fault_schedules[index];
         let fault = *fault;
-        // The generator is copied out and back, because `strike` borrows the whole world.
+        // The generator is copied out and back, because `strike` borrows the whole `World`.
         let mut rng = fault_schedule.rng.clone();
         self.count(fault.name());
         self.strike(fault, &mut rng);
@@ -177,7 +177,7 @@ impl World {
     }
 
     /// Cuts or restores the links between the two sides. If `one_way` is set, only the direction
-    /// from `true` to `false` is cut.
+    /// from the members marked `true` in `side` to the others is cut.
     pub(crate) fn cut(&mut self, side: &[bool], one_way: bool, is_cut: bool) {
         for (from, to) in between(side) {
             self.cut_link(from, to, is_cut);
@@ -198,7 +198,7 @@ impl World {
         self.later(after, Happening::Link(to, from, !is_cut));
     }
 
-    /// Returns the leader of the highest regency that any running member knows.
+    /// Returns the leader of the highest term that any running member knows.
     pub(crate) fn leader(&self) -> Option<usize> {
         let known = self.members.iter().filter_map(|member| {
             let at = member.running.as_ref()?.replica.overview();
@@ -293,7 +293,7 @@ impl World {
     /// Ends the faults and starts the calm phase.
     ///
     /// At least a quorum becomes permanently healthy: its links and clocks are repaired, and its
-    /// members are started. In half of the worlds this applies to all members. In the others, the
+    /// members are started. In half of the runs this applies to all members. In the others, the
     /// remaining members stay down or disconnected.
     pub(crate) fn calm(&mut self) {
         self.is_calm = true;
@@ -320,12 +320,13 @@ impl World {
         self.mend(is_cut_off);
     }
 
-    /// Restores all links. If `is_cut_off` is set, it cuts those between returning members and the
-    /// rest.
+    /// Restores all links. If `is_cut_off` is set, it instead cuts the links between the members
+    /// that run in the final phase and all other members.
     fn mend(&mut self, is_cut_off: bool) {
         let count = self.members.len();
         let mut healthy: Vec<bool> = self.members.iter().map(Member::comes_back).collect();
-        healthy[self.newcomer_group.present..].fill(true); // Late newcomers join the healthy side.
+        // Machines that start later join the healthy side.
+        healthy[self.newcomer_group.present..].fill(true);
         for (from, to) in (0..count).flat_map(|from| (from + 1..count).map(move |to| (from, to))) {
             if is_cut_off && healthy[from] != healthy[to] {
                 self.cut_link(from, to, true);
@@ -336,8 +337,8 @@ impl World {
         }
     }
 
-    /// Chooses the healthy members: a quorum, or all that have lost nothing if `is_everybody` is
-    /// set.
+    /// Chooses the members that stay healthy after the faults end. These are a quorum, or all
+    /// correct members with an intact disk if `is_everybody` is set.
     fn choose_healthy(&mut self, is_everybody: bool, rng: &mut Rng) {
         if self.has_membership_plan {
             return self.choose_bearable(is_everybody, rng);
@@ -369,8 +370,8 @@ impl World {
 }
 
 impl World {
-    /// Chooses the healthy members if the membership changes. A member is left out only if every
-    /// possible committee tolerates that.
+    /// Chooses the members that stay healthy after the faults end, in a run with membership
+    /// changes. A member is left out only if every possible committee tolerates its absence.
     fn choose_bearable(&mut self, is_everybody: bool, rng: &mut Rng) {
         let first = rng.index(self.newcomer_group.present);
         let mut dead = 0;

@@ -79,7 +79,7 @@ impl World {
         2 * (setting.pace().least.0.max(slowest * 3) * 2 + usual) + setting.resend_us * RESENDS
     }
 
-    /// Submits a new group to `member`, and returns how long it took to commit.
+    /// Submits new transactions to `member`, and returns how long they took to commit.
     fn commit_at(&mut self, member: usize) -> u64 {
         let probe = self.clients.probe(self.oracle.height());
         let names = probe.1.transactions.iter();

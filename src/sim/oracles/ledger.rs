@@ -16,19 +16,21 @@ use crate::crypto::{Digest, PublicKey, Verifier};
 /// The number of violations that are recorded. Later ones usually follow from the first.
 const VIOLATIONS_MAX: usize = 16;
 
-/// How often a transaction may appear in the chain for each group that contains it. Members that
-/// receive it at the same time may each admit it before they hear from each other.
+/// How often a transaction may appear in the chain, for each signed group in which a client
+/// submitted it. Several members may receive it at the same time, and each may admit it before it
+/// hears from the others.
 const COPIES_MAX: usize = 4;
 
-/// The signatures of a certificate are verified again at one height in this many, to save time.
+/// To save time, the oracle verifies a certificate's signatures only if its height is a multiple of
+/// this number.
 const SAMPLE: u64 = 4;
 
-/// Returns the size of a quorum among `n` seats.
+/// Returns the size of a quorum in a committee of `n` members.
 pub(crate) fn quorum(n: usize) -> usize {
     (n + faulty_max(n)) / 2 + 1
 }
 
-/// Returns how many of `n` seats may be faulty.
+/// Returns how many members of a committee of `n` may be faulty.
 pub(crate) fn faulty_max(n: usize) -> usize {
     (n - 1) / 3
 }
@@ -50,7 +52,7 @@ struct Canonical {
     names: Vec<Name>,
 }
 
-/// A committee that an assemble block announced, with the member list at that time.
+/// The next committee as a block announced it, with the member list at that time.
 #[derive(Debug)]
 struct Named {
     at: (Height, Digest),
@@ -58,7 +60,7 @@ struct Named {
     listed: Vec<Listed>,
 }
 
-/// The reference state of a world, and the violations found so far.
+/// The reference state of a simulation run, and the violations found so far.
 pub(crate) struct Oracle {
     /// Every view that a member has entered.
     views: BTreeMap<ViewId, View>,
@@ -74,17 +76,19 @@ pub(crate) struct Oracle {
     chain: Vec<Canonical>,
     /// Every transaction that was ever executed.
     executed: BTreeMap<Name, Executed>,
-    /// The transactions that received any verdict in a block, with its height.
+    /// The transactions that a block executed or rejected, each with that block's height.
     answered: BTreeMap<Name, Height>,
-    /// The transactions for which a member answered from its memory of earlier results.
+    /// The resubmitted transactions that a member answered from its cache of earlier results,
+    /// without ordering them again.
     recalled: BTreeSet<Name>,
     /// The expiry of each submitted transaction. Simulated clients never change it.
     expiries: BTreeMap<Name, Height>,
-    /// The groups that contain each transaction. `places` counts its appearances in the chain.
+    /// The signed groups in which each transaction was submitted. `places` counts how often each
+    /// transaction appears in the chain.
     groups: BTreeMap<Name, BTreeSet<Digest>>,
     places: BTreeMap<Name, usize>,
-    /// Groups with a transaction that got the verdict `Busy`. They are retried as a whole, so their
-    /// transactions may appear any number of times.
+    /// Signed groups that contain a transaction that got the verdict `Busy`. They are retried as a
+    /// whole, so their transactions may appear any number of times.
     tried_again: BTreeSet<Digest>,
     receipts: u64,
     /// The height that each member has applied since its last start.
@@ -143,7 +147,7 @@ impl Oracle {
         self.views.values().next_back()
     }
 
-    /// Checks that a reconfiguration seats the latest committee announced in `view`, with the
+    /// Checks that a reconfiguration installs the latest committee announced in `view`, with the
     /// member list of that time.
     pub(crate) fn judge_answer(&self, view: ViewId, body: &Reconfiguration) -> Result<(), String> {
         let named = self.named.get(&view).ok_or("no committee was announced")?;
@@ -181,7 +185,7 @@ impl Oracle {
         }
     }
 
-    /// Records a submitted group.
+    /// Records a submitted group of transactions.
     pub(crate) fn submitted(&mut self, group: &Group) {
         let expiries = { group.transactions.iter() }
             .map(|transaction| ((group.client, transaction.sequence), transaction.expiry));
@@ -192,8 +196,8 @@ impl Oracle {
         }
     }
 
-    /// Checks the answers that a member gives from memory. They must be those that a repeat in a
-    /// block would get.
+    /// Checks the responses that a member gives to resubmitted transactions from its cache of
+    /// results. They must equal the responses that ordering the transactions again would produce.
     pub(crate) fn recalled(&mut self, member: usize, answers: &[Answer]) {
         for answer in answers.iter().filter(|_| !self.faulty[member]) {
             let name = (answer.client, answer.sequence);
@@ -248,7 +252,8 @@ impl Oracle {
         self.kept[member] = Height(0);
     }
 
-    /// Counts a wiped member as correct again, because it has a seat with a new key.
+    /// Counts a member that lost its disk as correct again, because it has rejoined the committee
+    /// with a new key.
     pub(crate) fn forgive(&mut self, member: usize) {
         self.rolled.remove(&member);
     }
@@ -275,8 +280,9 @@ impl Oracle {
         }
     }
 
-    /// Records that a member started with its tables at height `from` and replayed `blocks`. Some
-    /// of these may be new to the reference chain, if the member crashed before it reported them.
+    /// Records that a member started with its stored state at height `from` and replayed `blocks`.
+    /// Some of these may be new to the reference chain, if the member crashed before it reported
+    /// them.
     pub(crate) fn started(&mut self, member: usize, from: Height, blocks: &[Applied]) {
         if self.faulty[member] {
             return;
@@ -489,7 +495,8 @@ impl Oracle {
     }
 }
 
-/// Returns whether a repeat got the first answer. Long results are compared by their digest.
+/// Returns whether a repeated transaction got the same result as its first execution. Long results
+/// are compared by their digest.
 fn is_same(first: &Executed, repeat: &Executed) -> bool {
     first.sequence == repeat.sequence
         && first.height == repeat.height

@@ -1,4 +1,4 @@
-//! The oracles, which check the properties that must hold in every simulated world.
+//! The oracles, which check the properties that must hold in every simulation run.
 
 pub(super) mod leader_loss;
 pub(super) mod ledger;

@@ -1,11 +1,11 @@
 //! Checks that a correct member never contradicts its own votes, even across restarts.
 //!
 //! A member whose disk was rolled back counts as one of the f faulty members. It normally detects
-//! the rollback before it signs again, because it asks the other seats which of its votes they have
-//! (see `fsm::rollback_check`). That check is not a guarantee: the member continues as soon as a
-//! quorum has responded, and the others remember its votes only in memory. A contradiction, or an
-//! accusation that proves one, is therefore excused exactly for a rolled-back member whose earlier
-//! vote the responders may never have received or may have forgotten.
+//! the rollback before it signs again, because it asks the other committee members which of its
+//! votes they have (see `fsm::rollback_check`). That check is not a guarantee: the member continues
+//! as soon as a quorum has responded, and the others remember its votes only in memory. The oracle
+//! therefore excuses a contradiction, or an accusation that proves one, in exactly one case: the
+//! member was rolled back, and the responders may have missed or forgotten its earlier vote.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -32,7 +32,7 @@ struct Promise {
     digest: Digest,
     /// The signer as it was when it sent the vote.
     signer: Speaker,
-    /// The correct seats that received the vote before the signer restarted.
+    /// The correct committee members that received the vote before the signer restarted.
     witnesses: Set,
 }
 
@@ -43,16 +43,18 @@ struct Speaker {
     /// The size of its committee.
     seats: usize,
     is_rolled_back: bool,
-    /// How often the other members together have lost their memory of its votes.
+    /// How often the other members, in total, have lost their in-memory record of this member's
+    /// votes.
     others_forgot: u64,
 }
 
 impl Promise {
-    /// Returns whether the signer, as it is `now`, can have passed the rollback check without
-    /// learning of this vote.
+    /// Returns whether the signer may have been rolled back and then passed the rollback check
+    /// without learning of this vote. `now` describes the signer at present.
     fn may_be_forgotten(&self, now: &Speaker) -> bool {
         let seats = self.signer.seats;
-        // The signer counts towards the quorum of its own check.
+        // The signer counts as unaware of the vote too, because it is part of the quorum in its own
+        // rollback check.
         let unaware = seats - self.witnesses.count_ones() as usize;
         let have_others_forgotten = now.others_forgot > self.signer.others_forgot;
         now.is_rolled_back && (have_others_forgotten || unaware >= quorum(seats))
@@ -79,7 +81,7 @@ impl World {
             return;
         };
         if self.seat_of(member) != Some(vote.seat) {
-            return; // It forwards another member's vote.
+            return; // The member is only forwarding another member's vote.
         }
         let (signer, ballot) = (self.speaker(member), vote.ballot);
         match self.promises.signed.entry(place(vote, member)) {
@@ -122,7 +124,8 @@ impl World {
         }
     }
 
-    /// Returns whether a rollback of `member` that it could not detect explains `evidence`.
+    /// Returns whether the misbehaviour in `evidence` can be explained by a rollback of the disk of
+    /// `member` that this member could not detect.
     pub(crate) fn rollback_explains(&self, member: usize, evidence: &Evidence) -> bool {
         let now = self.speaker(member);
         match evidence {

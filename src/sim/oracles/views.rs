@@ -2,7 +2,7 @@
 //!
 //! Each view must be opened by a block that the previous view certified, and enough of its keys
 //! must be new. A member must erase the key of a view that has ended and must never sign in it
-//! again, as in SmartChain (Bessani et al., 2020). These oracles count seats and keys themselves,
+//! again, as in SmartChain (Bessani et al., 2020). These oracles count signers and keys themselves,
 //! and rely on the code under test only to verify signatures.
 
 use std::collections::BTreeSet;
@@ -67,8 +67,8 @@ impl World {
         self.judge_keys(view, before, &body)
     }
 
-    /// Checks that every seat has a proved key, that all but f keys are new, and that at most f
-    /// members of the previous view carry their key over.
+    /// Checks that every committee member has a key with a valid proof, and that all but f of the
+    /// keys are new. At most f members of the previous committee may continue without a new key.
     fn judge_keys(&self, view: &View, before: &View, body: &Reconfiguration) -> Result<(), String> {
         let seats = body.seats.len();
         let identity = |member: &MemberId| -> Option<(PublicKey, KeyProof)> {
@@ -108,7 +108,7 @@ impl World {
         }
     }
 
-    /// Checks that any two quorums of `view` share a correct seat.
+    /// Checks that any two quorums of `view` share a correct member.
     pub(crate) fn judge_quorums(&mut self, view: &View) {
         let members = view.seats().iter().map(|seat| &seat.member);
         let seats = members.filter_map(|member| self.membership_plan.index(member));
@@ -162,7 +162,7 @@ impl World {
             );
         };
         if known.member(seat) != Some(member.id) {
-            return; // It forwards another member's vote.
+            return; // The member is only forwarding another member's vote.
         }
         if member.ended > view {
             let what = format!("member {index} signed in view {view} after storing its end");

@@ -113,7 +113,7 @@ pub(super) struct Surroundings {
     /// Future events, by nanoseconds since the members started.
     pub(super) queue: Queue<Happening>,
     pub(super) tally: Tally,
-    /// The highest regency that any member has installed.
+    /// The highest leader term that any member has installed.
     pub(super) regency: u64,
 }
 
@@ -131,7 +131,7 @@ pub(super) enum Happening {
     Task(usize, Task),
     /// A member's processor becomes free to run its waiting tasks.
     Turn(usize),
-    /// A group's clients learn that it is durable.
+    /// The clients whose transactions share a signature learn that these are durable.
     Answer(Box<Request>),
 }
 
@@ -141,7 +141,7 @@ pub(super) struct Tally {
     pub(super) counts: Counts,
     /// The processor time of each member.
     pub(super) busy_ns: Vec<u64>,
-    /// The latency of each group that was answered.
+    /// The latency of each signed group of transactions that was answered.
     pub(super) latencies_ns: Vec<u64>,
     /// The number of applied blocks, summed over all members.
     pub(super) applied: u64,

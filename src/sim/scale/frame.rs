@@ -14,7 +14,8 @@ pub(super) struct Frame {
     pub(super) heard: Heard,
     pub(super) bytes: usize,
     pub(super) purpose: Purpose,
-    /// Identifies its signatures, except those that the overlay checks itself.
+    /// Identifies the signatures in the frame, except those that the gossip overlay verifies
+    /// itself.
     pub(super) signatures: Vec<Digest>,
 }
 

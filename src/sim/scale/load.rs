@@ -36,13 +36,13 @@ impl Load {
         }
     }
 
-    /// Returns the number of groups in flight at any time.
+    /// Returns the number of signed groups of transactions that are in flight at any time.
     pub(super) fn groups(self) -> usize {
         self.clients / self.batch_signature
     }
 }
 
-/// A group that is waiting for its response.
+/// A signed group of transactions that is waiting for its response.
 pub(super) struct Request {
     /// The index of the key that signed it.
     pub(super) signer: usize,
@@ -68,7 +68,8 @@ impl Clients {
         }
     }
 
-    /// Returns the next group of key number `signer`, modulo the number of keys.
+    /// Returns the next group of transactions that key number `signer` signs. The number is taken
+    /// modulo the number of keys.
     pub(super) fn request(&mut self, signer: usize, sent_ns: u64, ground: &Ground) -> Request {
         let signer = signer % KEYS_MAX;
         let (secret, next) = &mut self.signers[signer];
@@ -81,8 +82,8 @@ impl Clients {
         });
         Request {
             signer,
-            // The leader is used last, so that a single client talks to a follower, as most clients
-            // do.
+            // Keys are assigned to the followers first and to the leader last, so that a single
+            // client talks to a follower, as most real clients do.
             member: ground.view.leader(Regency(signer as u64 + 1)).index(),
             sent_ns,
             submission: signed(ground.view.chain(), secret, transactions.collect()),

@@ -29,7 +29,7 @@ const WARM_UP_DIVISOR: u64 = 5;
 /// The parameters of one measurement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Experiment {
-    /// The number of members, all of which have a seat.
+    /// The number of members, all of which are on the committee.
     pub(crate) members: usize,
     pub(crate) load: Load,
     pub(crate) costs: Costs,
@@ -66,7 +66,8 @@ impl Experiment {
             committed_per_second: committed as f64 * 1e9 / length_ns,
             p50_ms: tally.latencies_ns[groups / 2] as f64 / 1e6,
             tx_per_block: committed as f64 / blocks,
-            // A turn is charged when it starts, so the last one may extend beyond the end.
+            // A member's processor time is counted when its tasks start, so the total can exceed
+            // the measured period.
             busiest_percent: (busiest_ns as f64 * 100.0 / length_ns).min(100.0),
             refusals: tally.refusals,
             leader_changes: cluster.around.regency,
@@ -123,8 +124,8 @@ pub(crate) struct Figures {
     pub(crate) per_block: Counts,
 }
 
-/// The error for a ledger that stops ordering, because the costs exceed its timeouts or because of
-/// a bug.
+/// The error for a ledger that stops ordering, because the simulated CPU, disk and network delays
+/// exceed its timeouts or because of a bug.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "clients waited for {ROUND_SECONDS_MAX} simulated seconds (changes of leader: {leader_changes})"

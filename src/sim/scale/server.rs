@@ -1,8 +1,8 @@
 //! One member of a scale experiment, on its own machine with one processor and one disk.
 //!
 //! It follows the driver in `node::replica::driver`. The member does one thing at a time, and an
-//! output is sent only after the work before it has been charged. One sync covers everything that a
-//! turn saved.
+//! output is sent only after the work before it has been added to its processor time. One sync
+//! covers everything that the waiting tasks saved.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -33,11 +33,13 @@ pub(super) enum Task {
     Frame(Rc<Frame>),
     Request(Box<Request>),
     Command(Box<Command>),
-    /// A timer expired. The number identifies the arming, so that a stale expiry is ignored.
+    /// A timer expired. The number says which setting of the timer this is, so that the expiry is
+    /// ignored if the timer has been set again since.
     Timer(Timer, u64),
     /// A sync completed, which made this many records durable.
     Synced(usize),
-    /// The delay for records that nothing waits for may have ended.
+    /// The sync of records that no output waits for was postponed, and that delay may now have
+    /// ended.
     Lingered,
 }
 
@@ -49,9 +51,10 @@ pub(super) struct Server {
     disk: Disk,
     /// The time until which its processor is busy.
     clock_ns: u64,
-    /// The waiting tasks. If there are any, a turn has been scheduled.
+    /// The waiting tasks. If there are any, an event that runs them has been scheduled.
     inbox: Vec<Task>,
-    /// The signatures that it has created or verified. The set is never iterated.
+    /// The signatures that it has created or verified. The set is never iterated, so its order
+    /// cannot affect the results.
     known: HashSet<Digest>,
     /// The latest message that its overlay signed.
     envelope: Bytes,
@@ -78,7 +81,7 @@ impl Server {
         }
     }
 
-    /// Queues a task for the member's next turn.
+    /// Queues a task until the member's processor is free.
     pub(super) fn enqueue(&mut self, now_ns: u64, task: Task, around: &mut Surroundings) {
         if self.inbox.is_empty() {
             self.clock_ns = self.clock_ns.max(now_ns);
@@ -237,14 +240,15 @@ impl Server {
                 around.regency = around.regency.max(regency);
             }
             Event::Submitted(_, Ok(())) | Event::Ordered(..) | Event::Changed(_) => {}
-            // In an experiment the view never ends, nothing is pruned and no newcomer arrives.
+            // In an experiment the view never ends, nothing is pruned and no bootstrapping member
+            // arrives.
             Event::MakeKey(_) | Event::View(_) | Event::Snapshot(_) | Event::Resaved(..) => {}
             Event::Settled(_) | Event::Anchored(..) | Event::TooFar | Event::Shorter => {}
         }
     }
 
-    /// Marks the requests that `applied` executed. A group is never split, so its first transaction
-    /// suffices.
+    /// Marks the requests that the block `applied` executed. The transactions of one request are
+    /// never split across blocks, so it is enough to look for the first.
     fn note_executed(&mut self, applied: &Applied) {
         for (height, request) in self.open.iter_mut().filter(|(height, _)| height.is_none()) {
             let group = &request.submission.1;
@@ -266,7 +270,7 @@ impl Server {
         }
     }
 
-    /// Rejects a request. The client retries with the same group, and its latency keeps
+    /// Rejects a request. The client retries with the same transactions, and its latency keeps
     /// accumulating.
     fn refuse(&mut self, group: &Digest, denied: Denied, around: &mut Surroundings) {
         let mut open = self.open.iter();

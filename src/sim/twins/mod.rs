@@ -1,14 +1,14 @@
 //! Tests the ordering protocol exhaustively with Twins (Bano et al., OPODIS 2021).
 //!
-//! One seat of four is run by two correct machines with the same key. Together these twins
-//! equivocate, vote twice and forget their locks, without any code for Byzantine behaviour. A
-//! scenario chooses the doubled seat and one network partition for each round. All scenarios are
-//! run, except those that only swap the twins.
+//! One of four committee members is run twice, by two correct machines with the same key. Together
+//! these twins equivocate, vote twice and forget their locks, without any code for Byzantine
+//! behaviour. A scenario chooses the duplicated member and one network partition for each round.
+//! All scenarios are run, except those that only swap the twins.
 //!
 //! A round is one timeout. The ACCEPTs of the previous round are delivered, the progress timers
-//! expire, and the resulting messages are delivered within each group. New ACCEPTs are held back
-//! for the next round's partition. A round therefore ends with locks but without decisions, which
-//! is the hard case for a regency change.
+//! expire, and the resulting messages are delivered within each side of the partition. New ACCEPTs
+//! are held back for the next round's partition. A round therefore ends with locks but without
+//! decisions, which is the hard case for a leader change.
 
 mod stage;
 
@@ -22,9 +22,9 @@ use serde::Serialize;
 use self::stage::Stage;
 use crate::mutants::{self, Mutant};
 
-/// The number of machines: four seats and one twin.
+/// The number of machines: four committee members, and a duplicate (twin) of one of them.
 const NODES: usize = 5;
-/// The maximum number of groups in a partition.
+/// The maximum number of sides into which a partition splits the network.
 const GROUPS_MAX: u8 = 3;
 /// The number of scenarios that a thread takes at a time.
 const CHUNK: u64 = 1_024;
@@ -46,15 +46,16 @@ pub struct TwinsReport {
     pub wall_seconds: f64,
 }
 
-/// The group of each machine, of which machine 4 is the twin. Groups are numbered in the order of
-/// their first machines, so that each partition has one representation.
+/// A network partition, given as the number of each machine's side. Machine 4 is the twin. Sides
+/// are numbered in the order of their first machines, so that each partition has one
+/// representation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Partition([u8; NODES]);
 
 impl Partition {
     const WHOLE: Self = Self([0; NODES]);
 
-    /// Returns all partitions into at most [`GROUPS_MAX`] groups, sorted.
+    /// Returns all partitions into at most [`GROUPS_MAX`] sides, sorted.
     fn all() -> Vec<Self> {
         let mut grown: Vec<Vec<u8>> = vec![Vec::new()];
         for _ in 0..NODES {
@@ -90,10 +91,10 @@ impl Partition {
     }
 }
 
-/// The choice of the doubled seat and of one partition for each round.
+/// The choice of the member to duplicate, and of one network partition for each round.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Scenario {
-    /// The twin belongs to the seat that leads the regency with this number.
+    /// The duplicated member is the one that leads the term with this number.
     doubled: usize,
     rounds: Vec<Partition>,
 }

@@ -15,12 +15,12 @@ use crate::fsm::{
 };
 use crate::machine::{Input, Machine, Outbox, Output, Span, Time, To};
 
-/// The number of seats, one of which is run by two machines.
+/// The number of committee members, one of which is run by two machines.
 pub(super) const SEATS: usize = 4;
-/// The number of heights to decide. Both are open at the same time.
+/// The number of heights to decide. Consensus runs on both at the same time.
 const HEIGHTS: Height = Height(2);
-/// After the network heals, both heights must be decided within this many regencies: one for each
-/// correct leader and one for the doubled seat.
+/// After the network heals, both heights must be decided within this many leader terms: one for
+/// each correct leader and one for the duplicated member.
 const REGENCIES_MAX: u64 = 4;
 /// The maximum number of deliveries and timeouts after the network heals.
 const STEPS_MAX: usize = 20_000;
@@ -43,7 +43,7 @@ struct Node {
 /// The state of one scenario.
 pub(super) struct Stage {
     nodes: Vec<Node>,
-    /// The faulty seat, which two machines run.
+    /// The faulty committee member, which two machines run.
     doubled: Seat,
     wires: VecDeque<Wire>,
     /// The ACCEPTs that are held back for the next round.
@@ -54,12 +54,12 @@ pub(super) struct Stage {
 }
 
 impl Stage {
-    /// Starts the machines without letting them propose. The seat that leads regency `doubled` gets
-    /// the twin.
+    /// Starts the machines without letting them propose. The leader of term number `doubled` is the
+    /// member that runs twice.
     pub(super) fn new(doubled: usize) -> Self {
         let view = view();
         let leader = |regency: usize| view.leader(Regency(regency as u64));
-        // The machines are numbered in the order in which their seats lead.
+        // The machines are numbered in the order in which they become leader.
         let seats = (0..SEATS).chain([doubled]).map(leader);
         let node = |seat: Seat| Node {
             machine: machine(&view, seat),
@@ -90,8 +90,8 @@ impl Stage {
         self.wires.append(&mut self.accepts);
         self.deliver(groups, false);
         for node in 0..NODES {
-            // The progress timer has two halves, and the first only asks the others for their
-            // status.
+            // The progress timer must expire twice to start a leader change. The first expiry only
+            // asks the other members for their status.
             for _half in 0..2 {
                 let timers = self.nodes[node].timers.keys();
                 let progress = timers.copied().find(|t| matches!(t, Timer::Progress(_)));
@@ -132,14 +132,14 @@ impl Stage {
         self.broken.take().map_or(Ok(()), Err)
     }
 
-    /// Returns whether every correct seat has decided every height.
+    /// Returns whether every correct member has decided every height.
     fn is_done(&self) -> bool {
         let mut correct = self.nodes.iter().filter(|node| node.seat != self.doubled);
         correct.all(|node| node.machine.decided() >= HEIGHTS)
     }
 
-    /// Delivers the messages in transit within each group. If `keeps_accepts` is set, ACCEPTs are
-    /// held back.
+    /// Delivers the messages in transit within each side of the partition. If `keeps_accepts` is
+    /// set, ACCEPTs are held back.
     fn deliver(&mut self, groups: &Partition, keeps_accepts: bool) {
         while let Some(wire) = self.wires.pop_front() {
             let is_accept = matches!(&wire.message, Message::Vote(vote)
@@ -176,7 +176,8 @@ impl Stage {
         self.input(node, Input::Timer(timer));
     }
 
-    /// Gives a machine one input, followed by the inputs with which its host would reply.
+    /// Gives a machine one input, and then the inputs with which a real replica would respond to
+    /// the machine's events.
     fn input(&mut self, node: usize, input: Input<Ordering>) {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {

@@ -1,4 +1,4 @@
-//! Byzantine members that attack the regency change (the synchronization phase of Mod-SMaRt).
+//! Byzantine members that attack the leader change (the synchronization phase of Mod-SMaRt).
 //!
 //! They send false STOP-DATA, withhold the SYNC, or send different SYNCs to different members. They
 //! cannot alter the signed STOP-DATA of other members.
@@ -93,11 +93,11 @@ impl Misbehaviour for SyncHider {
     }
 }
 
-/// As the leader, sends half of the members a second SYNC. That one uses a different set of n − f
-/// claims, omits the Byzantine member's own locks and sometimes lacks its proofs.
+/// As the leader, sends half of the members a second SYNC. The second one uses a different set of n
+/// − f STOP-DATA messages, omits the Byzantine member's own locks and sometimes lacks its proofs.
 pub(super) struct TwoFacedSync {
     half: Half,
-    /// The latest STOP-DATA of each other seat.
+    /// The latest STOP-DATA of each other committee member.
     claims: BTreeMap<Seat, (StopData, Vec<Certificate>)>,
 }
 
@@ -112,7 +112,8 @@ impl TwoFacedSync {
     fn second(&self, tools: &mut Toolbox<'_>, sync: &fsm::Sync) -> fsm::Sync {
         let mut set: BTreeMap<Seat, StopData> = BTreeMap::new();
         let mut proofs = sync.proofs.clone();
-        // Prefer the highest seats, because the correct SYNC uses the lowest.
+        // Prefer the members with the highest committee indexes, because the correct SYNC uses the
+        // lowest.
         for (seat, (data, proved)) in self.claims.iter().rev() {
             if data.regency == sync.regency && set.len() + 1 < sync.set.len() {
                 set.insert(*seat, data.clone());

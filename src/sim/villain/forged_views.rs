@@ -1,9 +1,9 @@
 //! Forges a view change that installs the adversary's own committee.
 //!
 //! This is the attack that erasing old keys prevents (SmartChain, Bessani et al., 2020). A forged
-//! step is correct except for its signers, so it would be accepted if the adversary had the keys of
-//! a quorum. `sync_liars` sends such steps, and `tests::forgotten` checks that the remaining keys
-//! never suffice.
+//! reconfiguration block is correct except for its signers, so it would be accepted if the
+//! adversary had the keys of a quorum. `sync_liars` sends such blocks, and `tests::forgotten`
+//! checks that the remaining keys never suffice.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::committee::{
 use crate::crypto::{Digest, SecretKey, Signature};
 use crate::sim::setting::Setting;
 
-/// How to fill in the signatures of seats whose key the adversary lacks.
+/// How to fill in the signatures of committee members whose key the adversary lacks.
 pub(crate) enum Pads<'a> {
     Nothing,
     /// Copy the signatures of another certificate.

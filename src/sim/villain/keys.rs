@@ -1,8 +1,9 @@
 //! Byzantine members that attack view changes.
 //!
 //! They withhold, delay or equivocate on their keys for the next view, replay votes from other
-//! views and chains, and propose control bodies that are not due. Their keys have valid proofs and
-//! their bodies are well formed, so only the ledger's state shows that they are wrong.
+//! views and chains, and propose control blocks, such as reconfigurations, that the ledger does not
+//! call for. Their keys have valid proofs and their blocks are well formed, so only the ledger's
+//! state shows that they are wrong.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,21 +20,24 @@ use crate::sim::rng::Rng;
 
 /// The maximum number of messages that an [`Exhumer`] remembers.
 const REMEMBERED_MAX: usize = 128;
-/// The maximum number of proposals, and of calls for keys, that a [`Usurper`] remembers.
+/// The maximum number of proposals, and of requests for the next view's keys, that a [`Usurper`]
+/// remembers.
 const PROPOSALS_MAX: usize = 64;
 
 /// What a Byzantine member does with its key for the next view.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Trick {
-    /// It sends no key.
+    /// The member sends no key.
     Mute,
-    /// It sends different keys to different members.
+    /// The member sends different keys to different peers.
     Two,
-    /// It sends its key late, usually after the deadline or after another assemble block.
+    /// The member sends its key late, usually after the deadline or after a later block has
+    /// selected the next committee again.
     Late,
 }
 
-/// Misbehaves only with its key for the next view, whether or not it has a seat.
+/// A Byzantine strategy that misbehaves only with the member's key for the next view, whether or
+/// not the member is on the committee.
 pub(super) struct KeyHolder {
     trick: Trick,
     rng: Rng,
@@ -44,7 +48,7 @@ impl KeyHolder {
         Self { trick, rng }
     }
 
-    /// Returns another key for the same call, with valid proofs.
+    /// Returns a different key, with valid proofs, for the same attempt to form the next view.
     fn second(stage: &Stage<'_>, key: &NextKey) -> NextKey {
         let chain = stage.ground.genesis.chain();
         let Call { next, assemble } = key.call;
@@ -171,20 +175,22 @@ impl Misbehaviour for Exhumer {
     }
 }
 
-/// Proposes control bodies that must have no effect: committees that are not due, and
-/// reconfigurations with a changed member list or with the keys of an earlier call.
+/// Proposes control blocks that must have no effect. Some select a new committee at the wrong time.
+/// Others are reconfigurations with a changed member list, or with keys from an earlier attempt to
+/// form the same view.
 #[derive(Default)]
 pub(super) struct Usurper {
     /// The replacement for each proposal, so that all members receive the same one.
     made: BTreeMap<(ViewId, Height, Regency), Option<Message>>,
-    /// The keys that it has received, by call and member.
+    /// The next view's keys that it has received, by the attempt to form that view and by member.
     keys: BTreeMap<Call, BTreeMap<MemberId, KeyProof>>,
     /// The latest genuine reconfiguration.
     last: Option<Reconfiguration>,
 }
 
 impl Usurper {
-    /// Returns `body` with the keys of an earlier call for the same view, if there was one.
+    /// Returns `body` with the keys from an earlier attempt to form the same view, if there was
+    /// one.
     fn stale(&self, body: &Reconfiguration) -> Option<Reconfiguration> {
         let earlier = self
             .keys
@@ -208,14 +214,16 @@ impl Usurper {
                 return Some(Body::Reconfiguration(stale));
             }
             if tools.rng.chance(700) {
-                // Stall until another call replaces this one.
+                // Propose empty blocks until this attempt to form the view is replaced by a new
+                // one.
                 return Some(Body::Transactions(Vec::new()));
             }
         }
         let last = self.last.clone();
         let last = last.filter(|last| last.next == tools.view.id().next());
         if let Some(mut other) = last.filter(|_| tools.rng.chance(500)) {
-            // Change a weight in the list that the assemble block fixed.
+            // Change a weight in the member list, which was fixed when the next committee was
+            // selected.
             let index = tools.rng.index(other.members.len());
             other.members[index].weight += 1;
             return Some(Body::Reconfiguration(other));

@@ -107,7 +107,8 @@ impl Misbehaviour for Withholder {
                     return vec![say(to, message.clone())];
                 };
                 if let Body::Transactions(batches) = &mut proposal.body {
-                    // Derive the name from the proposal, so that all members receive the same one.
+                    // Derive the digest of the nonexistent batch from the proposal, so that all
+                    // members receive the same digest.
                     let name = payload.digest;
                     batches.push(BatchRef::Named(name));
                 }
@@ -121,7 +122,7 @@ impl Misbehaviour for Withholder {
                     Message::Order(fsm::Message::Propose(vote, payload)),
                 )]
             }
-            // Its own WRITE is for the unaltered proposal, so it is suppressed.
+            // The member's own WRITE vote is for the unaltered proposal, so do not send it.
             Message::Order(fsm::Message::Vote(vote))
                 if matches!(vote.ballot.kind, Kind::Write)
                     && tools.view.leader(vote.ballot.regency) == tools.seat() =>

@@ -6,7 +6,7 @@
 //! Invariants:
 //! - A Byzantine member signs only with its own keys.
 //! - Each strategy has its own random stream.
-//! - At most f seats of a committee are Byzantine.
+//! - At most f members of a committee are Byzantine.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -43,16 +43,16 @@ use crate::consortium::{Command, Consortium, Heard, Message};
 use crate::crypto::SecretKey;
 use crate::machine::{Input, Time};
 
-/// How many of a thousand worlds have Byzantine members, if that fault is enabled.
+/// How many of a thousand runs have Byzantine members, if that fault is enabled.
 const VILLAINS_PER_MILLE: u64 = 650;
 
-/// What a strategy knows about its member and the world.
+/// What a Byzantine strategy knows about its member and the simulation.
 pub(crate) struct Stage<'a> {
     /// The time on its member's clock.
     pub(crate) now: Time,
-    /// The member that it controls.
+    /// The member that the strategy controls.
     pub(crate) me: MemberId,
-    /// The world's configuration.
+    /// The simulation's configuration.
     pub(crate) ground: &'a Ground,
     /// Its member's identity key.
     pub(crate) identity: &'a SecretKey,
@@ -63,7 +63,7 @@ pub(crate) struct Stage<'a> {
 }
 
 impl<'a> Stage<'a> {
-    /// Returns its view and its key in that view, or `None` if it has no seat.
+    /// Returns the member's view and its key in that view, or `None` if it is not on the committee.
     fn seat(&self) -> Option<(&'a View, &'a SecretKey)> {
         let view = self.view?;
         Some((view, self.keys.secret(view, &self.me)?))
@@ -95,7 +95,7 @@ pub(crate) trait Villain {
 /// The name and the constructor of a Byzantine strategy.
 type Kind = (&'static str, fn(Rng) -> Box<dyn Villain>);
 
-/// The kinds that any world may draw.
+/// The Byzantine strategies that any run may choose.
 const KINDS: &[Kind] = &[
     ("silent", |rng| cloak(rng, |_| mail::Silent)),
     ("selective", |rng| cloak(rng, mail::Selective::new)),
@@ -119,7 +119,7 @@ const KINDS: &[Kind] = &[
     ("schemer", |rng| cloak(rng, |_| schemer::Schemer::default())),
 ];
 
-/// The kinds that only worlds with view changes draw.
+/// The Byzantine strategies that are chosen only in runs with view changes.
 const VIEW_KINDS: &[Kind] = &[
     ("mute", |rng| Box::new(KeyHolder::new(Trick::Mute, rng))),
     ("two-keyed", |rng| Box::new(KeyHolder::new(Trick::Two, rng))),
@@ -131,8 +131,8 @@ const VIEW_KINDS: &[Kind] = &[
     ("usurper", |rng| cloak(rng, |_| keys::Usurper::default())),
 ];
 
-/// The kinds that attack the layers above ordering. They run only if the options name them, and
-/// `actors` has their behaviour.
+/// The Byzantine strategies that attack the layers above ordering. They run only if the options
+/// name them, and the `actors` module implements their behaviour.
 const APPLICATION_KINDS: &[Kind] = &[
     (VillainKind::ABUSER.0, |_| Box::new(Unchanged)),
     (VillainKind::LIAR.0, |_| Box::new(Unchanged)),
@@ -151,10 +151,11 @@ impl Villain for Unchanged {
     }
 }
 
-/// The kind that ignores all control bodies, including the one that would exclude it.
+/// The strategy that never proposes control blocks, including the reconfiguration that would
+/// exclude its member.
 const DODGER: &str = "dodger";
 
-/// How many of a thousand Byzantine members are drawn from [`VIEW_KINDS`] in a world with view
+/// How many of a thousand Byzantine members are drawn from [`VIEW_KINDS`] in a run with view
 /// changes.
 const VIEW_KINDS_PER_MILLE: u64 = 400;
 
@@ -173,7 +174,7 @@ impl VillainKind {
     pub(crate) const ABUSER: Self = Self("abuser");
     pub(crate) const LIAR: Self = Self("liar");
 
-    /// Returns whether this kind ignores control bodies.
+    /// Returns whether this strategy never proposes control blocks, such as reconfigurations.
     pub(crate) fn dodges(self) -> bool {
         self.0 == DODGER
     }
@@ -238,7 +239,7 @@ pub(crate) fn draw(options: &Options) -> BTreeMap<usize, VillainKind> {
     drawn
 }
 
-/// Chooses which of the `count` potential newcomers are Byzantine, and their kinds.
+/// Chooses which of the `count` machines that may join later are Byzantine, and their kinds.
 pub(crate) fn draw_newcomers(options: &Options, count: usize) -> BTreeMap<usize, VillainKind> {
     let mut rng = Rng::new(options.seed, 15);
     let mut drawn = BTreeMap::new();

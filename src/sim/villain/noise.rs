@@ -13,7 +13,8 @@ use crate::fsm;
 use crate::machine::{Span, To};
 use crate::sim::actors::member::Leaving;
 
-/// The maximum distance by which a flooded height or regency lies ahead.
+/// The maximum amount by which the height or leader term in a flooded message exceeds the current
+/// one.
 const FAR: u64 = 1_000_000_000;
 /// The interval between floods.
 const EVERY: Span = Span::from_ms(50);
@@ -95,11 +96,11 @@ impl Misbehaviour for Garbler {
     }
 }
 
-/// Sends everything that a receiver might be tempted to store: votes for distant heights and
-/// regencies, and requests and acknowledgements for data that does not exist.
+/// Sends everything that a receiver might be tempted to store: votes for distant heights and leader
+/// terms, and requests and acknowledgements for data that does not exist.
 #[derive(Default)]
 pub(super) struct Flooder {
-    /// The regency and height of its replica's latest vote.
+    /// The leader term and height of its replica's latest vote.
     place: (Regency, Height),
 }
 

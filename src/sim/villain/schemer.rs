@@ -1,10 +1,10 @@
-//! A Byzantine strategy that combines several lies in order to exploit an ambush (see
-//! `faults::ambush`).
+//! A Byzantine strategy that combines several lies in order to exploit the isolation of a member
+//! during a leader change (see `faults::ambush`).
 //!
 //! The shortest counterexamples that the model checker found for faulty ordering rules each need
 //! more than one lie. This strategy supports every proposal that another member votes for, claims
-//! locks that do not exist, and leads with an old SYNC. It behaves correctly in half of the
-//! regencies, because a committee with one isolated member could otherwise never make progress.
+//! locks that do not exist, and leads with an old SYNC. It behaves correctly in half of the leader
+//! terms, because a committee with one isolated member could otherwise never make progress.
 
 use std::collections::BTreeMap;
 
@@ -20,14 +20,16 @@ use crate::sim::actors::member::Leaving;
 /// The number of alternative proposals that it remembers.
 const SECONDS_MAX: usize = 64;
 
-/// Its strategy for one regency.
+/// The Byzantine member's behaviour in one leader term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Plan {
     /// It behaves correctly.
     Truth,
-    /// It claims locks that do not exist, or leads with an old SYNC.
+    /// The member claims locks that do not exist. As the leader, it reuses the SYNC of an earlier
+    /// term.
     Invent,
-    /// It claims no locks, or leads with the STOP-DATA that contain the fewest claims.
+    /// The member claims no locks. As the leader, it builds its SYNC from the STOP-DATA messages
+    /// that report the fewest locks.
     Forget,
 }
 
@@ -36,11 +38,11 @@ enum Plan {
 pub(super) struct Schemer {
     /// For each height, a valid proposal that differs from the first one that it saw.
     seconds: BTreeMap<Height, fsm::Payload>,
-    /// The first SYNC that it received, whose claims predate all later locks.
+    /// The first SYNC that the member received. It reports none of the locks that were taken later.
     sync: Option<fsm::Sync>,
-    /// The latest STOP-DATA of each other seat.
+    /// The latest STOP-DATA of each other committee member.
     claims: BTreeMap<Seat, (StopData, Vec<Certificate>)>,
-    /// Its strategy for the most recent regency that it considered.
+    /// The behaviour that the member chose for the most recent leader term.
     plan: Option<(Regency, Plan)>,
 }
 
@@ -75,8 +77,8 @@ impl Schemer {
         Some(second)
     }
 
-    /// Returns a STOP-DATA that claims either nothing, or a lock from the previous regency on each
-    /// alternative proposal.
+    /// Returns a STOP-DATA that claims either nothing, or a lock from the previous leader term on
+    /// each alternative proposal.
     fn lie(&self, tools: &Toolbox<'_>, plan: Plan, data: &StopData) -> Option<StopData> {
         let regency = Regency(data.regency.0.checked_sub(1)?);
         let above = self.seconds.range(data.base.next()..);
@@ -96,7 +98,8 @@ impl Schemer {
         tools.stop_data(data.regency, base, data.timeout_us, claims)
     }
 
-    /// Returns a SYNC made of an empty STOP-DATA of its own and the others' shortest ones.
+    /// Returns a SYNC that reports as few locks as possible. It combines an empty STOP-DATA from
+    /// this member with the shortest ones from the others.
     fn least(&self, tools: &Toolbox<'_>, sync: &fsm::Sync) -> Option<fsm::Sync> {
         let own = sync.set.iter().find(|data| data.seat == tools.seat())?;
         let own = self.lie(tools, Plan::Forget, own)?;
@@ -129,7 +132,7 @@ impl Schemer {
         }
     }
 
-    /// Returns a false replacement for one of its own messages, if it lies in that regency.
+    /// Returns a false replacement for one of its own messages, if it lies in that leader term.
     fn falsify(&mut self, tools: &mut Toolbox<'_>, message: &Message) -> Option<fsm::Message> {
         let Message::Order(order) = message else {
             return None;
@@ -173,7 +176,8 @@ impl Misbehaviour for Schemer {
         if let Message::Order(fsm::Message::Vote(vote)) = message
             && self.lies(tools, vote.ballot.regency)
         {
-            return Vec::new(); // `overhear` sends its votes instead.
+            // Drop the replica's vote, because `overhear` sends this member's votes instead.
+            return Vec::new();
         }
         let falsified = self.falsify(tools, message).map(Message::Order);
         vec![say(to, falsified.unwrap_or_else(|| message.clone()))]

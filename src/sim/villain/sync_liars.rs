@@ -1,8 +1,8 @@
-//! Makes Byzantine members lie to newcomers that are fetching a checkpoint.
+//! Makes Byzantine members lie to members that are bootstrapping from a checkpoint.
 //!
-//! A Byzantine member tells each newcomer one kind of lie for as long as that newcomer's process
-//! runs, so a lie that goes undetected is repeated. Each lie is counted in the report under its
-//! name. The oracles are in `actors::state_sync`.
+//! A Byzantine member tells each bootstrapping member one kind of lie for as long as the victim's
+//! process runs, so a lie that goes undetected is repeated. Each lie is counted in the report under
+//! its name. The oracles are in `actors::state_sync`.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ use crate::sim::world::World;
 /// The range of delays of a slow response, in microseconds.
 const DRIP_US: (u64, u64) = (500_000, 20_000_000);
 
-/// The kind of lie that a Byzantine member tells one newcomer.
+/// The kind of lie that a Byzantine member tells one bootstrapping member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Habit {
     Answer(Manner),
@@ -87,7 +87,7 @@ enum Stand {
     Low,
 }
 
-/// Lies about the chain of views.
+/// Lies about the chain of reconfiguration blocks that leads from genesis to the current view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Chain {
     Forged,
@@ -141,13 +141,14 @@ const HABITS: &[(Habit, &str)] = &[
     (Habit::Steps(Chain::Reversed), "lies: reversed steps"),
 ];
 
-/// The Byzantine members' state for lying to newcomers.
+/// The Byzantine members' state for lying to bootstrapping members.
 pub(crate) struct Liars {
     rng: Rng,
-    /// For each Byzantine member and newcomer, the newcomer's life and the chosen index into
-    /// [`HABITS`].
+    /// For each Byzantine member and each bootstrapping member, the latter's start count and the
+    /// chosen lie, as an index into [`HABITS`].
     habits: BTreeMap<(usize, MemberId), (u64, usize)>,
-    /// The first anchor that each Byzantine member sent, for replaying it later.
+    /// The first statement of its latest certified block that each Byzantine member sent. It
+    /// replays that statement later.
     anchors: BTreeMap<usize, Anchor>,
 }
 
@@ -160,7 +161,8 @@ impl Liars {
         }
     }
 
-    /// Returns how `liar` lies to newcomer `who` during that newcomer's `life`.
+    /// Returns how `liar` lies to the bootstrapping member `who`. The lie stays the same until that
+    /// member restarts, which changes `life`.
     fn habit(&mut self, liar: usize, who: MemberId, life: u64) -> (Habit, &'static str) {
         let drawn = self.rng.index(HABITS.len());
         let held = self.habits.entry((liar, who)).or_insert((life, drawn));
@@ -172,7 +174,8 @@ impl Liars {
 }
 
 impl World {
-    /// Turns a Byzantine member's correct responses to a newcomer into what it actually sends.
+    /// Turns a Byzantine member's correct responses to a bootstrapping member into what it actually
+    /// sends.
     pub(crate) fn lie(&mut self, index: usize, who: MemberId, answers: Vec<Word>) -> Vec<Leaving> {
         let newcomer = self.ground.by_id.get(&who).copied();
         let life = newcomer.map_or(0, |newcomer| self.members[newcomer].life);
@@ -295,9 +298,9 @@ impl World {
         Some(twisted)
     }
 
-    /// Forges a step to the Byzantine members' own committee, in place of the first of `steps` or
-    /// after the newest view. It is signed with every key that any Byzantine member has or has
-    /// erased.
+    /// Forges a reconfiguration block that installs the Byzantine members' own committee. It
+    /// replaces the first of `steps`, or follows the newest view if `steps` is empty. It is signed
+    /// with every key that any Byzantine member has or has erased.
     fn forge(&self, index: usize, steps: &[Bytes]) -> Option<Step> {
         let member = &self.members[index];
         let step = steps.first().and_then(|step| Step::from_bytes(step).ok());

@@ -15,7 +15,8 @@ use crate::machine::To;
 use crate::sim::actors::member::Leaving;
 use crate::sim::rng::Rng;
 
-/// Expands `to` into receivers. A Byzantine member's broadcasts go only to the other seats.
+/// Expands `to` into receivers. A Byzantine member's broadcasts go only to the other committee
+/// members.
 pub(super) fn receivers(view: &View, me: MemberId, to: To<MemberId>) -> Vec<MemberId> {
     let seats = view.seats().iter().map(|seat| seat.member);
     match to {
@@ -67,7 +68,7 @@ impl<'a> Toolbox<'a> {
         }
     }
 
-    /// Returns the members of all other seats.
+    /// Returns all other members of the committee.
     pub(super) fn others(&self) -> Vec<MemberId> {
         receivers(self.view, self.me, To::Committee)
     }
@@ -202,7 +203,7 @@ pub(super) fn as_message(vote: Vote) -> Option<Message> {
     }
 }
 
-/// A fixed half of the seats: those with an even index, or those with an odd one.
+/// A fixed half of the committee members: those with an even index, or those with an odd one.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Half(usize);
 

@@ -1,4 +1,4 @@
-//! Byzantine members that vote twice, for wrong digests, in old regencies or in other members'
+//! Byzantine members that vote twice, for wrong digests, in old leader terms or in other members'
 //! names.
 
 use std::collections::BTreeMap;
@@ -137,7 +137,7 @@ impl Misbehaviour for WrongDigest {
     }
 }
 
-/// Relabels its votes, STOPs, STOP-DATA and statuses with earlier regencies.
+/// Relabels its votes, STOPs, STOP-DATA and statuses with earlier leader terms.
 pub(super) struct Stale;
 
 impl Misbehaviour for Stale {
@@ -182,10 +182,11 @@ impl Misbehaviour for Stale {
     }
 }
 
-/// Sends messages in the names of other seats, with signatures copied from other messages.
+/// Sends messages in the names of other committee members, with signatures copied from other
+/// messages.
 #[derive(Default)]
 pub(super) struct Forger {
-    /// The latest vote that it received from another seat.
+    /// The latest vote that it received from another committee member.
     heard: Option<Vote>,
 }
 
@@ -194,7 +195,8 @@ impl Forger {
         let seats = u64::try_from(tools.view.seats().len()).expect("few seats");
         let seat = Seat(u16::try_from(tools.rng.below(seats)).expect("few seats"));
         let in_name = Vote { seat, ..*vote };
-        // Combine another seat's signature with our ballot, and ours with that seat's ballot.
+        // Combine another member's signature with the contents of our vote, and our signature with
+        // the contents of that member's vote.
         let borrowed = self.heard.map(|heard| Vote {
             ballot: vote.ballot,
             ..heard
@@ -206,7 +208,7 @@ impl Forger {
         let votes = [Some(in_name), borrowed, stolen, self.heard];
         let messages = votes.into_iter().flatten().filter_map(as_message);
         let mut messages: Vec<Message> = messages.collect();
-        // Forge a certificate that repeats our signature forevery signer.
+        // Forge a certificate that repeats our signature for every signer.
         let mut certificate =
             tools.writes(vote.ballot.regency, vote.ballot.height, vote.ballot.digest);
         certificate.ballot.kind = Kind::Persist;

@@ -9,7 +9,8 @@ use crate::committee::Certificate;
 use crate::crypto::Verifier;
 use crate::sim::world::World;
 
-/// The most events in one batch. It is small so that a world has many batches to lie about.
+/// The most events in one batch. It is small so that a simulation run has many batches to lie
+/// about.
 const BATCH_MAX: usize = 8;
 
 /// The events that a member streams, and the evidence that it offers for them.
@@ -66,7 +67,8 @@ impl Readers {
         self.rules.learn(chain);
     }
 
-    /// Delivers the claims up to the first one that the evidence does not prove to be next.
+    /// Delivers the events that a member sent, and stops at the first one that its proof does not
+    /// show to be the next event of the ledger.
     fn verify_and_deliver(&mut self, world: &mut World, batch: Batch) -> Result<(), ClientError> {
         let expected = (self.delivered as u64..).take(batch.claims.len());
         let expected: Vec<u64> = expected.collect();

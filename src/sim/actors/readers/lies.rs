@@ -26,13 +26,15 @@ const INVENTED: &[u8] = b"invented";
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ValueLie {
-    /// A value from a state of its own, under a header that only it has signed.
+    /// An invented value, proved against an invented state whose header only the lying member has
+    /// signed.
     InventedState,
-    /// The same value and Merkle proof, under the real header and certificate.
+    /// An invented value with a Merkle proof from an invented state, but with the real header and
+    /// certificate.
     InventedPath,
     /// The real proof of a key that was never written, to make the value look absent.
     Omitted,
-    /// The first real response that it had for this key.
+    /// An outdated value: the first true response that the lying member had for this key.
     Stale,
 }
 
@@ -46,15 +48,16 @@ pub(super) const VALUE_LIES: [(ValueLie, &str); 4] = [
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum EventLie {
-    /// Another operation, with a group and a receipt that match it.
+    /// An invented operation, with a transaction and a receipt that are forged to match it.
     Invented,
-    /// Another operation, with the real evidence.
+    /// An invented operation, with the proof of the real one.
     Operation,
-    /// Another result, sometimes with a receipt that matches it.
+    /// An invented result, sometimes with a receipt that is forged to match it.
     Result,
-    /// Another time, sometimes with a header that matches it.
+    /// A false block time, sometimes with a header that is forged to match it.
     Time,
-    /// The events after the next one, with their real evidence and sometimes renumbered.
+    /// The next event is left out. The later ones have their real proofs, and are sometimes
+    /// renumbered to hide the gap.
     Omitted,
     /// An event that was already delivered, with its real evidence.
     Stale,
@@ -73,7 +76,7 @@ pub(super) const EVENT_LIES: [(EventLie, &str); 6] = [
 /// The lying member.
 pub(super) struct Liar {
     pub(super) member: usize,
-    /// Its first real response for each key.
+    /// The lying member's first true response for each key, which it replays later.
     first: BTreeMap<Vec<u8>, Response>,
 }
 

@@ -91,7 +91,8 @@ impl World {
         self.readers = Some(readers);
     }
 
-    /// Checks at the end of a run that the follower gets every event, in spite of the lies.
+    /// Checks at the end of a run that the client that follows events gets every event, in spite of
+    /// the lies.
     pub(crate) fn judge_follower(&mut self) {
         let Some(mut readers) = self.readers.take() else {
             return;

@@ -72,9 +72,9 @@ impl Readers {
 
     /// Checks a value that the client accepted, given what the correct members could have said.
     ///
-    /// It must be at least as new as the oldest correct response, because the client must not rely
-    /// on the lying member alone. It must also be as new as the client's earlier reads, if any
-    /// correct member has reached that height.
+    /// The value must be at least as new as the oldest correct response, because the client must
+    /// not rely on the lying member alone. It must also be as new as the client's earlier reads, if
+    /// any correct member has reached that height.
     pub(super) fn judge_read(
         &self,
         world: &mut World,
