@@ -65,7 +65,8 @@ impl Bound {
     /// Appends `bytes` with a four-byte length prefix.
     pub(crate) fn write(&self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), ReadError> {
         self.check(bytes.len())?;
-        let length = u32::try_from(bytes.len()).expect("every bound is below 4 GiB");
+        let length =
+            u32::try_from(bytes.len()).expect("a field's length limit must be below 4 GiB");
         out.extend_from_slice(&length.to_le_bytes());
         out.extend_from_slice(bytes);
         Ok(())
@@ -86,7 +87,7 @@ impl<'a> Cursor<'a> {
         let taken = self.take(N)?;
         Ok(taken
             .try_into()
-            .expect("as many bytes as asked for were taken"))
+            .expect("`take` must return exactly N bytes"))
     }
 
     pub(crate) fn u8(&mut self) -> Result<u8, ReadError> {

@@ -66,7 +66,11 @@ impl Group {
     /// Returns the overlay setup for member `i`. A higher `life` models a restart, with a new
     /// random seed and higher counters.
     pub(crate) fn setup(&self, i: usize, life: u64) -> OverlaySetup {
-        let word = self.chain.0.first_chunk().expect("a digest has 32 bytes");
+        let word = self
+            .chain
+            .0
+            .first_chunk()
+            .expect("a digest must have 32 bytes");
         OverlaySetup {
             chain: self.chain,
             identity: self.secrets[i].clone(),

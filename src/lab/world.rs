@@ -233,7 +233,7 @@ impl<O: Overlay> World<O> {
         match output {
             OverlayOutput::Send { to, bytes } => {
                 let to = self.directory.place(to);
-                let to = to.expect("an overlay sends to members of its group only");
+                let to = to.expect("an overlay must send only to listed members");
                 self.send(member, to as usize, bytes);
             }
             OverlayOutput::Arm { timer, after } => {
@@ -325,7 +325,9 @@ impl Agenda {
         let Reverse((at, serial, index)) = *self.soon.peek().filter(|next| next.0.0 <= until)?;
         self.soon.pop();
         self.free.push(index);
-        let (member, event) = self.events[index].take().expect("an event is due once");
+        let (member, event) = self.events[index]
+            .take()
+            .expect("a queued event must be taken only once");
         Some((at, serial, member, event))
     }
 }

@@ -173,7 +173,10 @@ impl<'a> Reader<'a> {
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Unreadable> {
-        Ok(self.take(N)?.try_into().expect("the slice has N bytes"))
+        Ok(self
+            .take(N)?
+            .try_into()
+            .expect("the slice must have N bytes"))
     }
 
     fn byte(&mut self) -> Result<u8, Unreadable> {

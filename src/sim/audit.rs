@@ -31,7 +31,10 @@ impl Audit {
 /// Returns the first 64 bits of a digest.
 pub(crate) fn brief(digest: &Digest) -> u64 {
     let (head, _) = digest.0.split_at(8);
-    u64::from_le_bytes(head.try_into().expect("eight bytes"))
+    u64::from_le_bytes(
+        head.try_into()
+            .expect("the head of a digest must be eight bytes long"),
+    )
 }
 
 impl fmt::Display for Audit {

@@ -111,7 +111,10 @@ fn hunt_one(options: &Options, plant: Mutant, count: u64) -> Prey {
     let start = Instant::now();
     let cast = VILLAINS.iter().find(|(needs, _)| *needs == plant);
     let villain = cast.map(|(_, villain)| *villain);
-    let forced = villain.map(|name| name.parse().expect("the table names existing strategies"));
+    let forced = villain.map(|name| {
+        name.parse()
+            .expect("`VILLAINS` must name only existing strategies")
+    });
     let mut prey = Prey {
         plant: plant.name(),
         villain,

@@ -44,7 +44,7 @@ impl Rng {
 
     /// Returns an index below `len`, which must not be 0.
     pub(crate) fn index(&mut self, len: usize) -> usize {
-        usize::try_from(self.below(len as u64)).expect("an index below a length fits")
+        usize::try_from(self.below(len as u64)).expect("an index below a length must fit in usize")
     }
 
     /// Returns a delay between 0.1 and 1.5 times `base`. One delay in fifty is up to ten times

@@ -98,7 +98,8 @@ impl Setting {
             (membership_plan::draw(options).1, newcomers::draw(options));
         let mut villains = villain::draw(options);
         villains.extend(villain::draw_newcomers(options, newcomers));
-        let drift = i64::try_from(strength(Fault::Drift, DRIFT_MAX)).expect("a small number");
+        let drift = i64::try_from(strength(Fault::Drift, DRIFT_MAX))
+            .expect("the clock drift must fit in i64");
         let observers = rng.index(2);
         Self {
             seed: options.seed,
@@ -241,7 +242,9 @@ impl Setting {
             founders: founders.collect(),
             successor_of: None,
         };
-        let view = genesis.view().expect("founders have distinct keys");
+        let view = genesis
+            .view()
+            .expect("the founders must have distinct keys");
         let verifier = self.world.map_or(Verifier::ed25519(), Verifier::simulated);
         (genesis, view, verifier)
     }
@@ -250,7 +253,8 @@ impl Setting {
     pub(crate) fn members(&self, genesis: &Genesis) -> Vec<Member> {
         let mut rng = Rng::new(self.seed, 5);
         let mut clock = || {
-            let ahead = i64::try_from(rng.below(2_000_000)).expect("two seconds");
+            let ahead =
+                i64::try_from(rng.below(2_000_000)).expect("a clock offset must fit in i64");
             let drift = match rng.index(3) {
                 0 => self.drift,
                 1 => -self.drift,
@@ -316,7 +320,7 @@ fn parameters(rng: &mut Rng, options: &Options) -> Parameters {
         // committee.
         everyone_below: match options.members as u64 + NEWCOMERS_MAX < EVERYONE_BELOW.into() {
             true => EVERYONE_BELOW,
-            false => u32::try_from(SEATS_MAX).expect("a few hundred"),
+            false => u32::try_from(SEATS_MAX).expect("the maximum committee size must fit in u32"),
         },
         ..ViewRules::default()
     };

@@ -74,7 +74,7 @@ impl Frame {
                 let heard = frame_checkers
                     .judge(vec![opened])
                     .pop()
-                    .expect("each frame gets one verdict");
+                    .expect("the checker must return one result for each frame");
                 if heard.is_ok() {
                     known.extend(fresh);
                 }

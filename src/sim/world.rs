@@ -295,7 +295,7 @@ impl World {
         let Some((at, happening)) = self.queue.pop() else {
             return false;
         };
-        assert!(at >= self.now, "time never goes back");
+        assert!(at >= self.now, "virtual time must not go backwards");
         self.now = at;
         self.counts.steps += 1;
         let paused = happening

@@ -72,7 +72,7 @@ impl<'a> Row<'a> {
 
     /// Returns the bytes that are stored on the ledger.
     pub fn to_json(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("names and text have a JSON form")
+        serde_json::to_vec(self).expect("a row must serialise to JSON")
     }
 }
 

@@ -127,7 +127,7 @@ pub(super) fn operation(bytes: &[u8]) -> Value {
             bytes: hex::encode(bytes),
         },
     };
-    serde_json::to_value(form).expect("a form of strings is JSON")
+    serde_json::to_value(form).expect("an operation must serialise to JSON")
 }
 
 /// Encodes an operation that was written as JSON, and checks its limits.

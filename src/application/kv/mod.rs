@@ -139,7 +139,7 @@ impl Kv {
     ) -> Executed {
         assert!(
             block.height > self.view.height,
-            "a height is executed once, in order"
+            "blocks must be executed once each, in order of height"
         );
         let operations = block.operations.iter();
         let results = operations.map(|operation| apply(self, operation)).collect();
@@ -147,7 +147,7 @@ impl Kv {
         assert_eq!(
             self.bytes,
             state_bytes(&self.view.map),
-            "the map's size matches the accounted size"
+            "the map's size must match the size that was tracked during execution"
         );
         self.view.height = block.height;
         let state_root = block.sealed.then(|| self.seal());
@@ -446,7 +446,8 @@ impl Filling {
             let place = self.edits.iter().position(|edit| {
                 before.value_at(&edit.path, &edit.key).is_some() || !seen.insert(edit.path)
             });
-            let place = place.expect("a missing entry was a duplicate") as u64;
+            let place =
+                place.expect("if the map grew too little, an entry must be a duplicate") as u64;
             let index = before.len() + place;
             return Err(RestoreError::Order { index });
         }

@@ -40,10 +40,10 @@ pub(super) fn write(
         let mut piece = Vec::new();
         for (key, value) in entries {
             KEY.write(&key, &mut piece)
-                .expect("a key in the map is within its bound");
+                .expect("a key in the map must be within the size limit");
             VALUE
                 .write(&value, &mut piece)
-                .expect("a value in the map is within its bound");
+                .expect("a value in the map must be within the size limit");
         }
         Bytes::from(piece)
     });

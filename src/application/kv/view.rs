@@ -75,6 +75,6 @@ impl Reader for View {
         let proof = map.prove(key);
         Ok(proof
             .to_bytes()
-            .expect("every value in the map is within its bound"))
+            .expect("a value in the map must be within the size limit"))
     }
 }

@@ -48,6 +48,6 @@ impl Lent {
             }
             lent = &entry.below[usize::from(turn)];
         }
-        unreachable!("two different paths differ in some bit")
+        unreachable!("two different digests must differ in some bit")
     }
 }

@@ -159,7 +159,7 @@ impl Map {
         let is_digest = trie.is_digest();
         let (found, held) = trie
             .take_first()
-            .expect("a subtree without a fork is a single entry");
+            .expect("a subtree without a branch must have one entry");
         if found == key {
             return MapProof::present(value.unwrap_or(held), steps);
         }

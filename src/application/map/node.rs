@@ -69,7 +69,7 @@ pub(super) fn side(path: &Digest, bit: u8) -> usize {
 pub(super) fn first_difference(one: &Digest, other: &Digest) -> Option<u8> {
     let byte = one.0.iter().zip(&other.0).position(|(a, b)| a != b)?;
     let bit = (one.0[byte] ^ other.0[byte]).leading_zeros();
-    Some(u8::try_from(byte as u32 * 8 + bit).expect("a path has 256 bits"))
+    Some(u8::try_from(byte as u32 * 8 + bit).expect("a bit index in a digest must be below 256"))
 }
 
 /// A change to one key. A `value` of `None` removes it.

@@ -107,7 +107,7 @@ impl<'a> Entry<'a> {
     pub(super) fn difference(&self, other: &Self) -> u8 {
         match (self.prefix ^ other.prefix).leading_zeros() {
             32 => first_difference(&self.path(), &other.path())
-                .expect("different keys have different paths"),
+                .expect("different keys must have different digests"),
             bit => bit as u8,
         }
     }
@@ -132,7 +132,7 @@ impl Part {
         let count = entries.len();
         let bytes: usize = entries.iter().map(Entry::bytes).sum();
         let mut part: Arc<[u8]> = BLANK[..HEAD + count * (PLACE + 32) - 32 + bytes].into();
-        let all = Arc::get_mut(&mut part).expect("the new part is not shared yet");
+        let all = Arc::get_mut(&mut part).expect("a new allocation must not be shared yet");
         let (head, rest) = all.split_at_mut(HEAD);
         let (places, rest) = rest.split_at_mut(count * PLACE);
         let (forks, mut free) = rest.split_at_mut((count - 1) * 32);
@@ -174,7 +174,7 @@ impl Part {
     fn at<const N: usize>(&self, at: usize) -> &[u8; N] {
         self.0[at..]
             .first_chunk()
-            .expect("the offset is within the part")
+            .expect("the offset must be within the packed subtree")
     }
 
     /// Returns the hash of the branch point between the entries at `place - 1` and `place`.
@@ -230,7 +230,10 @@ impl Part {
         let bit = first.difference(&last);
         let mut places = places.clone();
         let high = places.find(|place| self.entry(*place).side(bit) == 1);
-        (bit, high.expect("the last entry is on the high side"))
+        (
+            bit,
+            high.expect("the last entry must have a 1 at the branch's bit"),
+        )
     }
 
     /// Returns the hash of the entries at `places`, which must form a complete subtree.

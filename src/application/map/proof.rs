@@ -135,7 +135,7 @@ impl MapProof {
                 }
             }
         }
-        let count = u16::try_from(self.steps.len()).expect("a walk has at most 256 steps");
+        let count = u16::try_from(self.steps.len()).expect("a proof must have at most 256 steps");
         bytes.extend_from_slice(&count.to_le_bytes());
         for (bit, sibling) in &self.steps {
             bytes.push(*bit);

@@ -97,7 +97,7 @@ impl Draft {
     /// Returns the newest version of `key`, including buffered changes.
     pub(super) fn head(&self, key: &[u8]) -> Option<Head> {
         let body = self.row(&rows::row(ENTRY, key))?;
-        Some(Head::from_body(&body).expect("entries are read as they were written or loaded"))
+        Some(Head::from_body(&body).expect("a stored entry must decode"))
     }
 
     pub(super) fn set_head(&mut self, key: &[u8], head: &Head) {
@@ -176,7 +176,8 @@ impl Draft {
             is_due && due.len() < EXPIRED_MAX + operations
         });
         for row in due {
-            let (_, key) = rows::read_due(&row).expect("it was read above");
+            let (_, key) =
+                rows::read_due(&row).expect("an expiry row that parsed once must parse again");
             self.set(row.clone(), None);
             if let Some(head) = self.head(key) {
                 self.expire_key((key, space_of(key)), head, now_us);

@@ -173,7 +173,7 @@ impl Step<'_> {
                 self.write(&key, head, new);
             }
             if is_told {
-                write!(told, "{effect} ").expect("text");
+                write!(told, "{effect} ").expect("writing to a String must not fail");
             }
         }
         Ok(Bytes::copy_from_slice(told.trim_end().as_bytes()))

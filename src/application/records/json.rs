@@ -133,7 +133,7 @@ pub(super) fn operation(operation: &Operation) -> Value {
             Form::Forget { key, encoding }
         }
     };
-    serde_json::to_value(form).expect("a form of strings and numbers is JSON")
+    serde_json::to_value(form).expect("an operation must serialise to JSON")
 }
 
 fn transact(transaction: &Transaction) -> Form {

@@ -144,7 +144,7 @@ impl Application for Records {
     fn execute_signed(&mut self, block: &Block<'_>, signers: &Signers) -> Executed {
         assert!(
             block.height > self.height,
-            "a height is executed once, in order"
+            "blocks must be executed once each, in order of height"
         );
         let Self { draft, spaces, .. } = self;
         if self.height == 0 && draft.state.tree.bytes() > 0 {

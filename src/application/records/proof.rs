@@ -44,7 +44,10 @@ pub(super) fn prove(state: &State, query: &[u8]) -> Result<Vec<u8>, FormError> {
     let mut out = vec![VERSION];
     out.extend_from_slice(query_digest(query).as_bytes());
     PART.write(query, &mut out)?;
-    PART.write(&way.expect("a root is a short value"), &mut out)?;
+    PART.write(
+        &way.expect("the tree's root must fit in a map proof"),
+        &mut out,
+    )?;
     for page in walk.into_pages().values() {
         PART.write(page.bytes(), &mut out)?;
     }

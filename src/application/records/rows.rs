@@ -35,7 +35,7 @@ pub(super) fn row(kind: u8, key: &[u8]) -> Bytes {
 
 /// Returns the row key for the earlier version `number` of `key`.
 pub(super) fn earlier(key: &[u8], number: u64) -> Bytes {
-    let length = u16::try_from(key.len()).expect("a key is short");
+    let length = u16::try_from(key.len()).expect("a key's length must fit in u16");
     let parts = [
         &[EARLIER],
         &length.to_be_bytes()[..],
@@ -87,7 +87,7 @@ impl Version {
         }
         out.extend_from_slice(self.client.as_bytes());
         let name = self.signer.as_deref().unwrap_or_default();
-        out.push(u8::try_from(name.len()).expect("a signer's name is shorter than 256 bytes"));
+        out.push(u8::try_from(name.len()).expect("a signer's name must be shorter than 256 bytes"));
         out.extend_from_slice(name.as_bytes());
         out.push(self.value.is_some().into());
         out.extend_from_slice(self.value.as_deref().unwrap_or_default());

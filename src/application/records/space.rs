@@ -277,7 +277,7 @@ impl Space {
         let mut out = Vec::new();
         let written = self.owner.write(&mut out).map_err(FormError::from);
         let written = written.and(self.rules.write(&mut out));
-        written.expect("a space that was accepted is within its bounds");
+        written.expect("an accepted space must be within the size limits");
         out.into()
     }
 

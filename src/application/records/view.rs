@@ -58,7 +58,7 @@ impl Reader for View {
         KEY.check(key.len()).map_err(malformed)?;
         let (_, state) = self.under(root).ok_or(QueryError::Root { root: *root })?;
         let proof = state.map.prove_with(key, value(state, key)).to_bytes();
-        Ok(proof.expect("every value is within its bound"))
+        Ok(proof.expect("a stored value must be within the size limit"))
     }
 
     fn read_bytes(&self, operation: &[u8]) -> usize {

@@ -67,7 +67,7 @@ impl Tree {
     /// Returns the body of the row with this `key`.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
         let found = walk::get(&self.root, key, Node::page);
-        found.expect("a whole tree has every page")
+        found.expect("a member's own tree must have no missing page")
     }
 
     /// If a single long row makes the leaf for `key` larger than a normal page, returns that leaf's
@@ -85,7 +85,7 @@ impl Tree {
     pub(crate) fn scan(&self, prefix: &[u8], mut each: impl FnMut(Bytes, Bytes) -> bool) {
         let mut each = |key: Bytes, body| Ok(key.starts_with(prefix) && each(key, body));
         let scanned = walk::scan(&self.root, prefix, &Node::page, &mut each);
-        scanned.expect("a whole tree has every page");
+        scanned.expect("a member's own tree must have no missing page");
     }
 
     /// Applies `edits`, which must be strictly sorted by key. Appends the added and removed page
@@ -93,7 +93,7 @@ impl Tree {
     pub(crate) fn apply(&mut self, edits: &[Change], cache: &mut Cache, fences: &mut Vec<Change>) {
         assert!(
             edits.is_sorted_by(|(one, _), (next, _)| one < next),
-            "edits are sorted by key"
+            "edits must be sorted by key"
         );
         self.root = edit::Editor { cache, fences }.root(&self.root, edits);
     }
@@ -120,7 +120,11 @@ impl Tree {
             {
                 fences.push(Vec::new());
             }
-            write_row(&key, &[], fences.last_mut().expect("the list is not empty"));
+            write_row(
+                &key,
+                &[],
+                fences.last_mut().expect("the list must not be empty"),
+            );
         }
         let mut groups = Vec::new();
         group(std::slice::from_ref(&self.root), most as u64, &mut groups);
@@ -161,7 +165,7 @@ fn group(siblings: &[Node], most: u64, groups: &mut Vec<Vec<Node>>) {
         }
         groups
             .last_mut()
-            .expect("the list is not empty")
+            .expect("the list must not be empty")
             .push(node.clone());
     }
 }

@@ -111,8 +111,8 @@ impl Leaf {
             Place::Store(stored) => {
                 let bytes = stored
                     .read()
-                    .expect("a page of records can be read back from disk");
-                Page::from_bytes(bytes).expect("a page was stored")
+                    .expect("a page of records must be readable from disk");
+                Page::from_bytes(bytes).expect("a page that was read from disk must decode")
             }
         }
     }
@@ -195,6 +195,7 @@ impl Node {
 
     /// Like [`Node::page`], for a complete tree, in which no page is missing.
     pub(super) fn whole_page(&self) -> Page {
-        self.page().expect("a whole tree has every page")
+        self.page()
+            .expect("a member's own tree must have no missing page")
     }
 }

@@ -105,11 +105,11 @@ pub(super) fn row_bytes((key, body): Row<'_>) -> usize {
 
 /// Appends an encoded row to `out`.
 pub(crate) fn write_row(key: &[u8], body: &[u8], out: &mut Vec<u8>) {
-    let length = u16::try_from(key.len()).expect("a row's key is short");
+    let length = u16::try_from(key.len()).expect("the length of a row's key must fit in u16");
     out.extend_from_slice(&length.to_le_bytes());
     out.extend_from_slice(key);
     let written = BODY.write(body, out);
-    written.expect("a row's body is within its bound");
+    written.expect("a row's body must be within the size limit");
 }
 
 /// Decodes the next row.

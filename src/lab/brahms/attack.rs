@@ -221,7 +221,9 @@ impl Mesh for Liar {
                     Gossip::Push { round, proof: 0 }.send(to, post);
                 }
                 for proof in 0..pushes_for(self.plot.view, 10) as u64 {
-                    let to = ticket(&me, round, proof, post).expect("it is listed, with others");
+                    let to = ticket(&me, round, proof, post).expect(
+                        "the member list must contain the pusher and at least one other member",
+                    );
                     Gossip::Push { round, proof }.send(to, post);
                 }
             }

@@ -79,7 +79,7 @@ impl Network {
     pub(crate) fn new(group: Group, links: Links, make: impl Fn(usize) -> Plumtree) -> Self {
         let has_crashed = vec![false; group.directory().len()];
         let seed = group.setup(0, 0).seed.first_chunk().copied();
-        let seed = u64::from_le_bytes(seed.expect("a seed has 32 bytes"));
+        let seed = u64::from_le_bytes(seed.expect("a seed must have 32 bytes"));
         Self {
             world: World::new(&group, links, seed, make),
             group,
@@ -169,7 +169,9 @@ impl Network {
     /// Returns a random live member.
     pub(crate) fn anybody(&mut self) -> usize {
         let living = self.living();
-        *living.choose(self.world.rng()).expect("somebody lives")
+        *living
+            .choose(self.world.rng())
+            .expect("at least one member must be alive")
     }
 
     /// Crashes a member.
@@ -228,7 +230,9 @@ impl Network {
         let report = self.world.machine(member).report();
         let mut numbers = report.counters.iter().chain(&report.gauges);
         let found = numbers.find(|(other, _)| *other == name);
-        found.expect("the overlay reports it").1
+        found
+            .expect("the overlay must report a counter or gauge with this name")
+            .1
     }
 }
 
@@ -252,7 +256,7 @@ impl Traffic {
     }
 
     fn sent(&mut self, group: &Group, from: usize, id: &MemberId, frame: &[u8]) {
-        let part = Part::of(frame).expect("an overlay sends frames");
+        let part = Part::of(frame).expect("an overlay must send only valid frames");
         if part == Part::Datagram {
             self.mesh += 1;
             return;
@@ -275,9 +279,16 @@ impl Traffic {
 }
 
 fn place(group: &Group, id: &MemberId) -> usize {
-    group.directory().place(id).expect("it is in the group") as usize
+    group
+        .directory()
+        .place(id)
+        .expect("the member must be in the member list") as usize
 }
 
 fn number(content: &[u8]) -> usize {
-    u64::from_le_bytes(*content.last_chunk().expect("a content ends in its number")) as usize
+    u64::from_le_bytes(
+        *content
+            .last_chunk()
+            .expect("a payload must end with its index"),
+    ) as usize
 }

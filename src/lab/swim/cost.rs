@@ -97,7 +97,7 @@ impl Stopwatch {
         };
         let machines = (0..n).map(make).collect();
         let Some(OverlayOutput::Arm { timer, .. }) = out.pop() else {
-            unreachable!("a list begins the periods");
+            unreachable!("loading the member list must start the period timer");
         };
         Self {
             group,
@@ -121,10 +121,10 @@ impl Stopwatch {
     fn probe(&mut self) -> [f64; 3] {
         self.now = self.now + PERIOD;
         let (begin, ping) = self.step(0, OverlayInput::Timer(self.timer));
-        let (target, bytes) = ping.expect("a period begins with a probe");
+        let (target, bytes) = ping.expect("a period must begin with a probe");
         let (from, place) = (self.group.id(0), self.group.directory().below(&target));
         let (answer, ack) = self.step(place, OverlayInput::Message { from, bytes });
-        let (from, (_, bytes)) = (target, ack.expect("a probe is answered"));
+        let (from, (_, bytes)) = (target, ack.expect("a probe must be answered"));
         [
             begin,
             answer,
@@ -139,7 +139,10 @@ impl Stopwatch {
         let tell = |i: usize| {
             self.machines[i].notice(self.now, tag("north"), &mut self.out);
             let (_, ping) = self.step(i, OverlayInput::Timer(self.timer));
-            let (from, (_, bytes)) = (self.group.id(i), ping.expect("a probe"));
+            let (from, (_, bytes)) = (
+                self.group.id(i),
+                ping.expect("a period must begin with a probe"),
+            );
             self.step(0, OverlayInput::Message { from, bytes }).0
         };
         (1..n).map(tell).collect()

@@ -91,7 +91,7 @@ fn periods(span: Span) -> f64 {
 /// Returns a notice that sets the tag `zone`.
 fn tag(zone: &str) -> Notice {
     let tags = Tags::try_from(BTreeMap::from([("zone".to_owned(), zone.to_owned())]));
-    Notice::Tags(tags.expect("the zones of experiments are short words"))
+    Notice::Tags(tags.expect("a zone name must be a valid tag value"))
 }
 
 fn sends(outputs: &[OverlayOutput]) -> usize {
@@ -114,7 +114,9 @@ fn number(swim: &Swim, name: &str) -> u64 {
     let report = swim.report();
     let mut all = report.counters.iter().chain(&report.gauges);
     let found = all.find(|(other, _)| *other == name);
-    found.expect("swim reports a number of that name").1
+    found
+        .expect("swim must report a counter or gauge with this name")
+        .1
 }
 
 #[cfg(test)]

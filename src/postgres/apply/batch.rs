@@ -180,7 +180,7 @@ impl Copy<'_> {
     /// Returns a JSON row that contains only the key columns.
     fn key_json(&self, key: &str) -> String {
         let values: BTreeMap<_, _> = self.schema.key.iter().zip(split_key(key)).collect();
-        serde_json::to_string(&values).expect("text has a JSON form")
+        serde_json::to_string(&values).expect("key columns must serialise to JSON")
     }
 }
 

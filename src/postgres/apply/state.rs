@@ -119,7 +119,8 @@ pub(super) async fn save<'a>(
             ON CONFLICT (owner) DO UPDATE SET state = excluded.state)
         INSERT INTO consortium.position VALUES (true, $1, $2, $3, $4)
         ON CONFLICT (is_one) DO UPDATE SET (chain, next, has_history, excepted) = ($1, $2, $3, $4)";
-    let json = |source| serde_json::to_string(source).expect("a source has a JSON form");
+    let json =
+        |source| serde_json::to_string(source).expect("replication state must serialise to JSON");
     let (owners, states): (Vec<_>, Vec<_>) = changed.map(|(owner, it)| (owner, json(it))).unzip();
     let (chain, excepted) = (plan.ledger.rules.chain().to_string(), &plan.excepted);
     let (next, excepted): (_, Vec<&String>) = (next.cast_signed(), excepted.iter().collect());

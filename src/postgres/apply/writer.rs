@@ -178,7 +178,8 @@ impl<'a> Writer<'a> {
         waiting.rows += part.changes.len() as u64;
         waiting.parts += 1;
         let number = waiting.parts;
-        let changes = serde_json::to_vec(&part.changes).expect("changes have a JSON form");
+        let changes =
+            serde_json::to_vec(&part.changes).expect("row changes must serialise to JSON");
         let values = [
             (&owner as _, Type::TEXT),
             (&number as _, Type::INT8),

@@ -35,7 +35,7 @@ pub(super) fn config(address: &Address) -> Result<ClientConfig, Halt> {
     };
     let builder = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()
-        .expect("the ring provider has suites of TLS 1.3")
+        .expect("the ring provider must support the default TLS versions")
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(trust));
     let Some(chain) = address.file("sslcert", ".postgresql/postgresql.crt") else {

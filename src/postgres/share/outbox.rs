@@ -229,7 +229,7 @@ impl<'a> Outbox<'a> {
     }
 
     pub(super) async fn set_schema(&mut self, table: &str, schema: Schema) -> Result<(), Halt> {
-        let json = serde_json::to_vec(&schema).expect("names have a JSON form");
+        let json = serde_json::to_vec(&schema).expect("a schema must serialise to JSON");
         if json.len() + KEY_BYTES_MAX > self.room().min(VALUE_BYTES_MAX) {
             let what = format!("the columns of {table} do not fit into one operation");
             return Err(Halt::stop(
@@ -302,7 +302,8 @@ impl<'a> Outbox<'a> {
             self.settle().await?;
         }
         self.position.step += 1;
-        let position = serde_json::to_vec(&self.position).expect("numbers have a JSON form");
+        let position =
+            serde_json::to_vec(&self.position).expect("a position must serialise to JSON");
         let (key, position) = (Place::Position.key(&self.plan.owner), Bytes::from(position));
         let before = self.written.replace(position.clone());
         let mut all = Transaction::default()

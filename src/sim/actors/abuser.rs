@@ -101,7 +101,10 @@ fn put(key: &[u8], value: &[u8]) -> Bytes {
 }
 
 fn encode(operation: Operation<'_>) -> Bytes {
-    operation.to_bytes().expect("within every bound").into()
+    operation
+        .to_bytes()
+        .expect("the operation must be within the size limits")
+        .into()
 }
 
 impl World {

@@ -209,7 +209,7 @@ impl World {
         };
         let at = running
             .hinted_at
-            .expect("the height is recorded when the event is emitted");
+            .expect("the height must be recorded when a replica decides to follow a hint");
         let heard = self.hints.heard.get(&index);
         let is_true = heard.is_some_and(|(life, height)| *life == member.life && *height > at);
         if !is_true && !self.oracle.is_faulty(index) {

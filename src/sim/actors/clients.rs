@@ -49,7 +49,10 @@ pub(crate) struct Admitted {
 
 /// Returns a random key from the small set that plain `kv` operations use.
 pub(crate) fn key(rng: &mut Rng) -> [u8; 2] {
-    [b'k', u8::try_from(rng.below(KEYS)).expect("few keys")]
+    [
+        b'k',
+        u8::try_from(rng.below(KEYS)).expect("a key's number must fit in u8"),
+    ]
 }
 
 /// Returns a group of `transactions`, signed with `secret`.
@@ -202,8 +205,9 @@ impl Clients {
         } else {
             self.rng.within(0, 40)
         };
-        let byte = u8::try_from(self.rng.below(256)).expect("below 256");
-        let value = vec![byte; usize::try_from(length).expect("a short length")];
+        let byte = u8::try_from(self.rng.below(256)).expect("a number below 256 must fit in u8");
+        let value =
+            vec![byte; usize::try_from(length).expect("a value's length must fit in usize")];
         let operation = match self.rng.below(8) {
             0 => Operation::Get { key },
             1 => Operation::Delete { key },
@@ -215,7 +219,10 @@ impl Clients {
             3 => Operation::Raw { bytes: &value },
             _ => Operation::Put { key, value: &value },
         };
-        operation.to_bytes().expect("within every bound").into()
+        operation
+            .to_bytes()
+            .expect("the operation must be within the size limits")
+            .into()
     }
 
     fn sign(&mut self, who: usize, transactions: Vec<Transaction>, height: Height) -> Submission {

@@ -63,9 +63,11 @@ impl Ground {
         disk: &mut Disk,
         now: Time,
     ) -> Booted {
-        let registry = Registry::standard().expect("our own applications have distinct names");
+        let registry = Registry::standard().expect("the applications must have distinct names");
         let plugin = registry.get(&self.genesis.parameters.application);
-        let app = (plugin.expect("the world's application is registered").make)();
+        let app = (plugin
+            .expect("the simulated application must be registered")
+            .make)();
         let root = Root {
             genesis: &self.genesis,
             view: &self.view,
@@ -80,7 +82,8 @@ impl Ground {
             applied,
         } = disk.recover(&root, app);
         let options = self.replica_options(me, identity, now);
-        let mut replica = Consortium::new(options, restored, now).expect("founders make a view");
+        let mut replica = Consortium::new(options, restored, now)
+            .expect("the founders must form a valid first view");
         self.introduce(&mut replica, now);
         let running = Running::new(replica, app);
         Booted {

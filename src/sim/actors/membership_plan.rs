@@ -143,7 +143,10 @@ pub(crate) fn draw(options: &Options) -> (u64, usize) {
     };
     let machines = rng.within(1, NEWCOMERS_MAX);
     let machines = if acts > 0 { machines } else { 0 };
-    (acts, usize::try_from(machines).expect("a few"))
+    (
+        acts,
+        usize::try_from(machines).expect("the number of machines must fit in usize"),
+    )
 }
 
 impl MembershipPlan {

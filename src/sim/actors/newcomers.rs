@@ -42,7 +42,7 @@ pub(crate) fn draw(options: &Options) -> (usize, bool) {
         None if is_drawn => drawn,
         None => 0,
     };
-    let count = usize::try_from(count).expect("a few");
+    let count = usize::try_from(count).expect("the number of machines must fit in usize");
     (count, options.checkpoint_blocks > 0)
 }
 

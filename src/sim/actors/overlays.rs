@@ -32,7 +32,10 @@ impl Ground {
         for other in self.by_id.keys() {
             replica.set_shares_overlay(now, *other, self.share(&me, other), &mut out);
         }
-        assert!(out.is_empty(), "a machine has no outputs before it starts");
+        assert!(
+            out.is_empty(),
+            "a machine must not have outputs before it starts"
+        );
     }
 
     /// Creates the overlay of a machine that is about to fetch a checkpoint, and configures it as
@@ -41,13 +44,16 @@ impl Ground {
         let identity = self.setting.identity(index);
         let (me, mut out) = (MemberId::of(&identity.public()), Outbox::new());
         let made = NewcomerOverlay::new(&self.replica_options(me, &identity, now));
-        let mut overlay = made.expect("the world's overlays are registered")?;
+        let mut overlay = made.expect("the simulated overlays must be registered")?;
         let shares = |other: &MemberId| Command::Shares(*other, self.share(&me, other));
         let commands = self.by_id.keys().map(shares);
         for command in commands.chain([Command::Notice(self.observers_of(me))]) {
             overlay.handle(now, Input::Command(command), &mut out);
         }
-        assert!(out.is_empty(), "a machine has no outputs before it starts");
+        assert!(
+            out.is_empty(),
+            "a machine must not have outputs before it starts"
+        );
         Some(overlay)
     }
 

@@ -105,8 +105,12 @@ impl Spaces {
                 Act::ListClient(name.into(), consent).to_bytes()
             }
             6 => Act::StrikeClient(name.into()).to_bytes(),
-            7 => register::Operation::Reject(loosening.ballot().expect("a motion has a ballot"))
-                .to_bytes(),
+            7 => register::Operation::Reject(
+                loosening
+                    .ballot()
+                    .expect("a proposal for a vote must have a ballot"),
+            )
+            .to_bytes(),
             _ => loosening.to_bytes(),
         };
         own.into()
@@ -129,11 +133,14 @@ impl Spaces {
                 value: value.as_bytes(),
             },
         };
-        plain.to_bytes().expect("within every bound").into()
+        plain
+            .to_bytes()
+            .expect("the operation must be within the size limits")
+            .into()
     }
 
     fn space(&self, rng: &mut Rng) -> u8 {
-        u8::try_from(rng.below(self.asked.into())).expect("few spaces")
+        u8::try_from(rng.below(self.asked.into())).expect("a space's number must fit in u8")
     }
 }
 
@@ -142,5 +149,8 @@ fn prefix(space: u8) -> Bytes {
 }
 
 fn bytes_of(operation: &Operation) -> Bytes {
-    operation.to_bytes().expect("within every bound").into()
+    operation
+        .to_bytes()
+        .expect("the operation must be within the size limits")
+        .into()
 }

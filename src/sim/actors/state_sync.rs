@@ -314,7 +314,8 @@ impl World {
         }
         let held = member.disk.snapshot_store().to_go_on();
         let regained = Regained::of(&held);
-        let machine = Bootstrap::new(options, held).expect("saved steps and pages verify again");
+        let machine = Bootstrap::new(options, held)
+            .expect("saved reconfiguration blocks and manifest pages must still verify");
         let overlay = self
             .ground
             .newcomer_overlay(index, member.clock.read(self.now));
@@ -476,7 +477,8 @@ impl World {
         let member = &mut self.members[index];
         match output {
             Output::Save(Record::Step(bytes)) => {
-                let step = Step::from_bytes(&bytes).expect("a saved step decodes");
+                let step =
+                    Step::from_bytes(&bytes).expect("a saved reconfiguration block must decode");
                 member.disk.snapshot_store_mut().add_step(step);
             }
             Output::Save(Record::Target(target)) => {

@@ -93,11 +93,11 @@ impl Tables {
         let height = self.ledger.height();
         if height > Height(0) {
             let loaded = app.load(&mut self.rows.iter().cloned().map(Ok), height.0);
-            loaded.expect("these are the entries of the same application");
+            loaded.expect("an application must be able to load its own stored entries");
             if let Some(root) = self.ledger.tip().state {
                 assert!(
                     app.retain(height.0, &root),
-                    "the loaded state matches its header's root"
+                    "the loaded state must match the state root in its header"
                 );
             }
         }
@@ -363,7 +363,7 @@ impl Disk {
             block: &|height| self.block(height),
             secret: &|view| root.secret(view),
         });
-        let restored = restored.expect("the blocks of views were applied");
+        let restored = restored.expect("the blocks that start views must have been applied");
         Recovered {
             restored,
             app,
@@ -388,14 +388,15 @@ impl Disk {
                     let held = open.iter().find(|batch| batch.digest == *digest).cloned();
                     let stored = || Some(root.batch(&self.batch(digest)?));
                     let batch = held.or_else(stored);
-                    let batch = batch.expect("a batch is durable before the block that names it");
+                    let batch =
+                        batch.expect("a batch must be durable before a block that refers to it");
                     groups.extend(batch.into_inner().groups);
                 }
             }
         }
         let execute = ledger.begin(Decided::replay(block.clone(), groups));
         let applied = ledger.finish(run(app, &execute));
-        let applied = applied.expect("an application gives one outcome per operation");
+        let applied = applied.expect("an application must return one outcome per operation");
         let name = root.me;
         assert_eq!(
             applied.block, *block,
@@ -512,7 +513,7 @@ impl Root<'_> {
     fn batch(&self, bytes: &Bytes) -> Verified<CheckedBatch> {
         let bounds = self.genesis.parameters.bounds();
         let decoded = CheckedBatch::decode(bytes.clone(), self.view.chain(), &bounds);
-        let (batch, _) = decoded.expect("a batch in the log was checked before it was saved");
+        let (batch, _) = decoded.expect("a batch in the log must be valid, because it was checked");
         Verified::vouch(batch)
     }
 }

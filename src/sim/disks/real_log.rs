@@ -49,7 +49,9 @@ impl RealLog {
             log: None,
             appended: 0,
         };
-        again.open().expect("an empty disk opens");
+        again
+            .open()
+            .expect("opening the log on an empty disk must succeed");
         again.close(records);
         again
     }
@@ -68,7 +70,7 @@ impl RealLog {
         let medium = Arc::new(self.disk.clone());
         let (log, _) = Log::open_on(medium, self.store, options, |record| {
             let record = log_records::decode(record.kind, record.payload);
-            read.push(record.expect("a record with a valid checksum decodes"));
+            read.push(record.expect("a record with a valid checksum must decode"));
         })?;
         self.log = Some(log);
         self.appended = read.len();
@@ -136,7 +138,7 @@ impl RealLog {
                 .iter()
                 .rposition(|byte| *byte != 0)
                 .unwrap_or_default();
-            let bit = u8::try_from(rng.below(8)).expect("below 8");
+            let bit = u8::try_from(rng.below(8)).expect("a bit index must fit in u8");
             self.disk.flip(name, rng.below(used as u64 + 1), bit);
         }
     }

@@ -20,7 +20,7 @@ use crate::storage::simulated::{Crash, SimulatedDisk};
 /// so that a power loss finds both synced and unsynced ones.
 const SYNC_BYTES: usize = 6 << 10;
 /// The message for operations that cannot fail, because no faults are injected into them.
-const WORKS: &str = "no failure is planned on this disk";
+const WORKS: &str = "a disk without injected faults must not fail";
 
 /// The pack files of one bootstrapping member.
 #[derive(Default)]
@@ -63,7 +63,10 @@ impl RealPacks {
 
     /// Stores a segment. Returns `false` if it was already present.
     pub(crate) fn add(&mut self, digest: &Digest, bytes: &[u8]) -> bool {
-        let packs = self.packs.as_ref().expect("a newcomer opens its packs");
+        let packs = self
+            .packs
+            .as_ref()
+            .expect("the pack files must be open before a segment is added");
         let is_new = packs.append(digest, bytes).expect(WORKS);
         self.unsynced += bytes.len();
         if self.unsynced >= SYNC_BYTES {

@@ -57,7 +57,7 @@ impl Snapshot {
             segments.push(segment);
             Ok::<(), CutError<io::Error>>(())
         });
-        let (manifest, taken) = cut.expect("a small state is within all bounds");
+        let (manifest, taken) = cut.expect("a simulated state must be within the snapshot limits");
         Self {
             taken,
             manifest,
@@ -89,9 +89,11 @@ impl Snapshot {
 
     /// Restores the ledger and the application from this snapshot.
     pub(crate) fn restore(&self, root: &Root<'_>) -> (Ledger, Box<dyn Application>) {
-        let registry = Registry::standard().expect("our own applications have distinct names");
+        let registry = Registry::standard().expect("the applications must have distinct names");
         let plugin = registry.get(&root.genesis.parameters.application);
-        let mut app = (plugin.expect("it is registered").make)();
+        let mut app = (plugin
+            .expect("the simulated application must be registered")
+            .make)();
         let mut reader = Reader::default();
         let mut pieces = Vec::new();
         for (leaf, segment) in self.manifest.leaves().iter().zip(&self.segments) {
@@ -99,23 +101,26 @@ impl Snapshot {
                 Section::Application => pieces.push(Ok(segment.clone())),
                 Section::Ledger | Section::Memory => {
                     let took = reader.take(leaf.section, segment);
-                    took.expect("it is the certified segment");
+                    took.expect("a segment of a certified snapshot must decode");
                 }
             }
         }
         let content = reader.finish(&root.genesis.chain());
-        let content = content.expect("they are the certified segments");
+        let content = content.expect("the segments of a certified snapshot must be complete");
         let restored = app.restore(&mut pieces.into_iter());
-        restored.expect("they are the certified pieces");
+        restored.expect("the application must restore from a certified snapshot");
         let checked = content.check(&self.taken, &app.state_digest());
-        checked.expect("the state is the certified one");
+        checked.expect("the restored state must match the certified one");
         let tip = content.parts.tip.clone();
         if let Some(root) = tip.state {
             app.retain(tip.height.0, &root);
         }
         let register = Some(content.register);
         let ledger = Ledger::restore(root.genesis, content.parts, register, content.memory);
-        (ledger.expect("a snapshot of a valid ledger restores"), app)
+        (
+            ledger.expect("a snapshot of a valid ledger must restore"),
+            app,
+        )
     }
 }
 
@@ -250,7 +255,7 @@ impl SnapshotStore {
         }
         assert!(
             self.floor <= self.base,
-            "the blocks above the base snapshot are retained"
+            "the blocks above the snapshot that recovery starts from must be retained"
         );
     }
 
@@ -359,7 +364,7 @@ impl SnapshotStore {
     pub(crate) fn assemble(&mut self, target: &Target, manifest: &Manifest, records: usize) {
         let segments = manifest.leaves().iter().map(|leaf| {
             let segment = self.find(&leaf.digest);
-            segment.expect("every segment was fetched or already present")
+            segment.expect("every segment must be on disk when a download is complete")
         });
         let snapshot = Snapshot {
             taken: target.taken(),

@@ -152,7 +152,8 @@ impl World {
                 self.later(lasts, Happening::FastDisk(one));
             }
             Fault::Jump => {
-                let by = i64::try_from(rng.below(JUMP_US_MAX)).expect("a short jump");
+                let by =
+                    i64::try_from(rng.below(JUMP_US_MAX)).expect("a clock jump must fit in i64");
                 self.members[one]
                     .clock
                     .jump(if rng.chance(500) { by } else { -by });

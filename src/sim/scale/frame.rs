@@ -23,12 +23,12 @@ impl Frame {
     pub(super) fn new(checker: &FrameChecker, from: MemberId, message: &Message) -> Self {
         let bytes = message.to_bytes();
         let opened = checker.open(&from, &bytes);
-        let opened = opened.expect("correct members of one view send sound frames");
+        let opened = opened.expect("a frame from a correct member must be valid");
         let signatures = opened.checks().iter().map(Check::name).collect();
         let heard = checker.judge(vec![opened]).remove(0);
         Self {
             from,
-            heard: heard.expect("signatures of correct members hold"),
+            heard: heard.expect("a correct member's signatures must be valid"),
             bytes: bytes.len(),
             purpose: purpose(message),
             signatures,

@@ -97,7 +97,7 @@ fn put(signer: usize) -> Bytes {
     let key = &(signer as u64).to_le_bytes();
     let encode = |value: &[u8]| {
         let bytes = Operation::Put { key, value }.to_bytes();
-        bytes.expect("within every bound")
+        bytes.expect("the operation must be within the size limits")
     };
     encode(&[b'a'; OPERATION_BYTES][encode(&[]).len()..]).into()
 }

@@ -165,7 +165,7 @@ impl Server {
 
     fn synced(&mut self, upto: usize, around: &mut Surroundings) {
         let is_durable = self.disk.synced(upto);
-        assert!(is_durable, "no disk fails here");
+        assert!(is_durable, "a sync must not fail in a scale experiment");
         self.running.syncs = false;
         let mut leaving = Vec::new();
         self.running.release(&self.disk, &mut leaving);
@@ -181,7 +181,7 @@ impl Server {
                     self.later(after.0 * 1_000, Task::Timer(timer, number), around);
                 }
                 Leaving::Bytes(..) | Leaving::Later(..) | Leaving::Wake(..) => {
-                    unreachable!("an experiment has no Byzantine members")
+                    unreachable!("a scale experiment must not have Byzantine members")
                 }
             }
         }
@@ -275,7 +275,9 @@ impl Server {
     fn refuse(&mut self, group: &Digest, denied: Denied, around: &mut Surroundings) {
         let mut open = self.open.iter();
         let place = open.position(|(_, request)| request.submission.1.digest == *group);
-        let (_, request) = self.open.remove(place.expect("it was submitted here"));
+        let (_, request) = self
+            .open
+            .remove(place.expect("a rejected request must be among the member's unanswered ones"));
         self.charge(Work::Answer, around);
         around.tally.refusals += 1;
         let rest_ms = match denied {

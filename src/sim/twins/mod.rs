@@ -66,7 +66,11 @@ impl Partition {
             });
             grown = longer.collect();
         }
-        let whole = |groups: Vec<u8>| groups.try_into().expect("one group for each machine");
+        let whole = |groups: Vec<u8>| {
+            groups
+                .try_into()
+                .expect("a partition must include every machine")
+        };
         grown.into_iter().map(whole).map(Self).collect()
     }
 
@@ -85,7 +89,7 @@ impl Partition {
                 names.push(*group);
                 names.len() - 1
             });
-            *group = u8::try_from(name).expect("few groups");
+            *group = u8::try_from(name).expect("the number of a partition's side must fit in u8");
         }
         Self(groups)
     }
@@ -154,7 +158,7 @@ impl Space {
         let digit = |rest: &mut u64, base: u64| {
             let digit = *rest % base;
             *rest /= base;
-            usize::try_from(digit).expect("below a small base")
+            usize::try_from(digit).expect("a digit of a scenario's number must fit in usize")
         };
         let mut rest = number;
         let doubled = digit(&mut rest, stage::SEATS as u64);

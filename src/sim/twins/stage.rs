@@ -272,7 +272,10 @@ fn work(ordered: Height) -> Work {
 }
 
 fn secret(seat: usize) -> SecretKey {
-    let seed = Digest::of(Domain::Audit, &[u8::try_from(seat).expect("few seats")]);
+    let seed = Digest::of(
+        Domain::Audit,
+        &[u8::try_from(seat).expect("the committee size must be small")],
+    );
     SecretKey::simulated(seed.0, Digest::ZERO)
 }
 
@@ -282,7 +285,7 @@ fn view() -> View {
         key: Some(secret(seat).public()),
     });
     let chain = Digest::of(Domain::Chain, b"twins");
-    View::new(ViewId(0), chain, seats.collect(), &chain).expect("distinct members and keys")
+    View::new(ViewId(0), chain, seats.collect(), &chain).expect("members and keys must be distinct")
 }
 
 fn machine(view: &View, seat: Seat) -> Ordering {

@@ -82,7 +82,7 @@ pub(crate) fn certify(
         if let Some(mut voter) = Voter::new(view, secret.clone()) {
             let (_, vote) = voter
                 .persist(height, digest)
-                .expect("it has promised nothing");
+                .expect("a new voter must sign any vote");
             signed.insert(vote.seat, vote.signature);
         }
     }

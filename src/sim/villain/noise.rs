@@ -77,7 +77,7 @@ impl Garbler {
                 let next = regency.next();
                 let none = (Height(0), digest);
                 let data = tools.stop_data(next, none, u64::MAX, claims.collect());
-                let data = data.expect("the claims are sorted and from an earlier regency");
+                let data = data.expect("the claims must be sorted and from an earlier leader term");
                 Message::Order(fsm::Message::StopData(data, Vec::new()))
             }
         }
@@ -134,7 +134,7 @@ impl Flooder {
         };
         let none = (Height(0), digest);
         let data = tools.stop_data(later, none, u64::MAX, Vec::new());
-        let data = data.expect("an empty list of claims is canonical");
+        let data = data.expect("a STOP-DATA without claims must be valid");
         flood.extend([
             Message::Order(fsm::Message::Stop(stop)),
             Message::Order(fsm::Message::Status(status)),
@@ -184,7 +184,7 @@ impl Mutator {
                 0 => bytes[index].wrapping_add(1),
                 1 => bytes[index].wrapping_sub(1),
                 2 => bytes[index] ^ (1 << tools.rng.below(8)),
-                _ => u8::try_from(tools.rng.below(256)).expect("below 256"),
+                _ => u8::try_from(tools.rng.below(256)).expect("a number below 256 must fit in u8"),
             };
         }
         bytes

@@ -192,8 +192,10 @@ pub(super) struct Forger {
 
 impl Forger {
     fn forged(&self, tools: &mut Toolbox<'_>, vote: &Vote) -> Vec<Message> {
-        let seats = u64::try_from(tools.view.seats().len()).expect("few seats");
-        let seat = Seat(u16::try_from(tools.rng.below(seats)).expect("few seats"));
+        let seats =
+            u64::try_from(tools.view.seats().len()).expect("the committee size must be small");
+        let seat =
+            Seat(u16::try_from(tools.rng.below(seats)).expect("the committee size must be small"));
         let in_name = Vote { seat, ..*vote };
         // Combine another member's signature with the contents of our vote, and our signature with
         // the contents of that member's vote.

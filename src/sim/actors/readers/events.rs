@@ -59,11 +59,11 @@ impl Readers {
         let mut chain = self
             .rules
             .proved()
-            .expect("the rules have a genesis document");
+            .expect("the client's rules must include a genesis document");
         let known = chain.newest().view.id().0 as usize;
         let new = steps.get(known..).unwrap_or_default();
         let walked = chain.walk(new, &Verifier::ed25519());
-        walked.expect("members store only certified steps");
+        walked.expect("a member must store only certified reconfiguration blocks");
         self.rules.learn(chain);
     }
 

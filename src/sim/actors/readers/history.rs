@@ -60,7 +60,9 @@ impl History {
             let Verdict::Executed(executed) = &answer.verdict else {
                 continue;
             };
-            let receipt = receipts.next().expect("each execution has a receipt");
+            let receipt = receipts
+                .next()
+                .expect("each executed transaction must have a receipt");
             let (_, group) = &self.groups[&receipt.group];
             let operation = group.transactions[receipt.index as usize].operation.clone();
             let outcome = &executed.outcome;
@@ -116,7 +118,7 @@ impl History {
         Evidence {
             headers,
             certificate: certificate.clone(),
-            path: path.expect("the certified log contains these receipts"),
+            path: path.expect("the certified log must contain these receipts"),
             groups: receipts.iter().map(group).collect(),
             receipts,
         }
@@ -141,7 +143,9 @@ impl Evidence {
 }
 
 pub(super) fn empty_application(genesis: &Genesis) -> Box<dyn Application> {
-    let registry = Registry::standard().expect("our own applications have distinct names");
+    let registry = Registry::standard().expect("the applications must have distinct names");
     let plugin = registry.get(&genesis.parameters.application);
-    (plugin.expect("the world's application is registered").make)()
+    (plugin
+        .expect("the simulated application must be registered")
+        .make)()
 }

@@ -202,5 +202,5 @@ impl Readers {
 fn invented_put(key: &[u8]) -> Vec<u8> {
     let value = INVENTED;
     let operation = kv::Operation::Put { key, value }.to_bytes();
-    operation.expect("within every bound")
+    operation.expect("the operation must be within the size limits")
 }

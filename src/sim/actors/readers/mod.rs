@@ -44,7 +44,7 @@ pub(crate) struct Readers {
 impl Readers {
     /// Creates the clients of a ledger in which the member with the index `liar` lies.
     pub(crate) fn new(genesis: &Genesis, liar: usize, rng: Rng) -> Self {
-        let rules = Rules::of(genesis).expect("founders make a view");
+        let rules = Rules::of(genesis).expect("the founders must form a valid first view");
         Self {
             history: History::new(genesis),
             liar: Liar::new(liar),

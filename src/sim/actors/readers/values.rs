@@ -24,7 +24,7 @@ impl World {
         let map = application.prove(key, &root).ok()?;
         let value = application.verify(&root, key, &map);
         Some(Response {
-            value: value.expect("an application verifies its own proofs"),
+            value: value.expect("an application must accept its own proofs"),
             proof: StateProof {
                 header: certified.header,
                 certificate: certified.certificate,
